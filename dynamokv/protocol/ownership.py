@@ -96,8 +96,9 @@ class Ownership:
     def locate_all(self, names: list[bytes]) -> tuple[list[bytes], tuple[NodeId, ...] | None]:
         """The row keys of names, and their common owners; ``None`` if the owners differ."""
         if len(names) == 1:
-            key, owners = self.locate(names[0])
-            return [key], owners
+            # ``locate``, inlined: nearly every request comes here.
+            partition = position_of(names[0], self._seed) >> self._shift
+            return [self._prefixes[partition] + names[0]], self._owners[partition]
         if self.shared_owners is not None:
             seed, shift, prefixes = self._seed, self._shift, self._prefixes
             return [

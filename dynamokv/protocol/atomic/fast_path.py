@@ -40,7 +40,7 @@ class FastForward(FastOperation):
 
     def finish(self, state: NodeState, message: Any) -> list[Effect]:
         if state.copies.dropped:
-            state.copies.after_forward(self.began, self.key, message)
+            state.copies.after_forward(self.began, self.keys[0], message)
         _, ticket = self.origin
         return [_new(Reply, (ticket, _new(AtomicDone, (ticket, *message[1:]))))]
 
@@ -62,13 +62,13 @@ class FastProposal(FastOperation):
     outcome: Outcome
 
     def finish(self, state: NodeState, message: Any) -> list[Effect]:
-        keys = () if is_lease_row(self.key) else self.proposal.keys
+        keys = () if is_lease_row(self.keys[0]) else self.keys
         shown = _new(Shown, (keys, self.proposal.records, self.yes, self.owners, False, True))
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *self.outcome)), shown)
 
     def full(self, state: NodeState) -> AtomicOp:
         it = AtomicOp(self.id, self.origin, self.request, self.began, self.atomic)
-        it.key, it.term, [it.record] = self.key, self.proposal.term, self.proposal.records
+        it.key, it.term, [it.record] = self.keys[0], self.proposal.term, self.proposal.records
         it.epoch, it.quorum = self.epoch, quorum_so_far(self)
         it.outcome, it.proposed = self.outcome, True
         return it
@@ -87,19 +87,20 @@ class FastRead(FastOperation):
         outcome, change = decide(register, self.request, 0, state.clock.wall_ms())
         if change is not None or self.epoch != state.epoch:
             return None
-        if self.origin.peer and not _is_newest(state, self.key, record):
+        if self.origin.peer and not _is_newest(state, self.keys[0], record):
             return None
-        shown = _new(Shown, ([self.key], [record], self.yes, self.asked, True, False))
+        shown = _new(Shown, (self.keys, [record], self.yes, self.asked, True, False))
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *outcome)), shown)
 
     def full(self, state: NodeState) -> AtomicOp | AtomicReadsOp:
         fields = self.id, self.origin, self.request, self.began, self.atomic
         it = AtomicOp(*fields) if self.origin.peer else AtomicReadsOp(*fields)
         if isinstance(it, AtomicOp):
-            it.key, (it.term, it.record, _) = self.key, self.found
+            it.key, (it.term, it.record, _) = self.keys[0], self.found
         else:
-            it.keys, it.owners = [self.key], self.owners
-            it.terms[self.key], it.records[self.key], it.registers[self.key] = self.found
+            it.keys, it.owners = self.keys, self.owners
+            [key] = self.keys
+            it.terms[key], it.records[key], it.registers[key] = self.found
         it.epoch, it.quorum, it.turn = self.epoch, quorum_so_far(self), self.turn
         asked = (state.node_id, *self.asked)
         it.spare = [Send(owner, self.claim) for owner in self.owners if owner not in asked]
@@ -137,14 +138,14 @@ class AtomicFastPath:
             and (first := state.owners[partition][0]) != state.node_id
             and (request.action != READ or state.node_id not in owners)
         ):
-            return self._forward(FastForward(state, origin, request, key, owners, size), first)
+            return self._forward(FastForward(state, origin, request, [key], owners, size), first)
         others = self._others[owners]
         if not others or standing.why_not(state, standing.PROPOSE, (partition,)):
             return None
         try:
             if request.action == READ:
-                return self._read(FastRead(state, origin, request, key, owners, size), others)
-            return self._write(FastProposal(state, origin, request, key, owners, size), others)
+                return self._read(FastRead(state, origin, request, [key], owners, size), others)
+            return self._write(FastProposal(state, origin, request, [key], owners, size), others)
         except StorageError:
             return None
 
@@ -155,12 +156,13 @@ class AtomicFastPath:
         if not state.writable or state.load.credit.is_silent(first, operation.began):
             return None
         state.load.retries.earn()
-        operation.version, operation.yes = state.version, [state.node_id]
+        operation.version = state.version
+        operation.yes = [state.node_id]
         id = self._pending.enter(operation, (first,), operation.size)
         return [_new(Send, (first, _new(AtomicRequest, (id, state.version, *request[2:]))))]
 
     def _write(self, operation: FastProposal, others: tuple[NodeId, ...]) -> list[Effect] | None:
-        state, key, request = self._state, operation.key, operation.request
+        state, [key], request = self._state, operation.keys, operation.request
         term, held = own_term(state, key), state.reader.newest(key) or records.ABSENT
         atomic, register = self._atomic, latest(held)
         if not atomic.surveys.knows(key, term, held, register):
@@ -182,7 +184,7 @@ class AtomicFastPath:
         return replicate(state, id, [(key, record)], proposal, others)
 
     def _read(self, operation: FastRead, others: tuple[NodeId, ...]) -> list[Effect] | None:
-        state, key, id = self._state, operation.key, self._state.last_id + 1
+        state, [key], id = self._state, operation.keys, self._state.last_id + 1
         found = may_be_decided(state, key)
         if found is None or found[0] != promised_for(state, key) or is_lease_row(key):
             return None

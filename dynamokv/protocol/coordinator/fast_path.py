@@ -1,4 +1,4 @@
-"""The coordinator's fast path: one key, this node owns it, all owners are healthy, quorum of two.
+"""The coordinator's fast path: this node owns the keys, all owners are healthy, quorum of two.
 
 Nearly every request is like that from start to end, and needs little of what ``GetOp`` and
 ``PutOp`` can do. So it starts as a ``FastGet`` or ``FastPut``, which handles only the expected
@@ -17,12 +17,13 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from operator import attrgetter
 from typing import Any, Final, TypeAlias
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol import effects as e
 from dynamokv.protocol import standing
-from dynamokv.protocol.coordinator.get import GetOp
+from dynamokv.protocol.coordinator.get import GetOp, seals_of
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
@@ -36,7 +37,6 @@ from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.context import seal_of
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import Message
@@ -44,6 +44,8 @@ from dynamokv.wire.record import ABSENT
 
 _new: Final = tuple.__new__
 """Makes a named tuple without a call of its constructor, which is a Python function."""
+
+_RECORD, _TOKEN = attrgetter("record"), attrgetter("token")
 
 MAJORITY: Final = 2
 """The quorum of such a request: this node and one other owner."""
@@ -65,7 +67,7 @@ class FastGet(FastOperation):
     """A read that completes when one other owner confirms this node's copy."""
 
     awaits, reads = m.Same, True
-    record: bytes
+    found: list[bytes]
     version: int
     raised: int
     delay: float
@@ -73,21 +75,21 @@ class FastGet(FastOperation):
     def finish(self, state: NodeState, message: Message) -> list[Effect] | None:
         if self.raised != state.horizons.raised:
             return None
+        found, seals = self.found, []
+        if self.origin.peer and len(found) > 1:
+            found = records.fitting(found)
         if state.copies.partitions:
-            state.copies.after_read(self.began, (self.key,), (self.record,))
-        seals = []
+            state.copies.after_read(self.began, self.keys, found)
         if self.request.sealed:
-            assert state.topology is not None
-            context = records.context_bytes(self.record)
-            seals = [seal_of(context, self.key, state.topology.context_key)]
-        fields = (self.origin.id, self.epoch, MAJORITY, self.yes, [self.record], seals)
+            seals = seals_of(state, self.keys, found)
+        fields = (self.origin.id, self.epoch, MAJORITY, self.yes, found, seals)
         return [e.answer(self.origin, _new(m.GetDone, fields))]
 
     def full(self, state: NodeState) -> GetOp:
         get = GetOp(self.id, self.origin, self.request, self.began)
         get.epoch, get.version, get.raised = self.epoch, self.version, self.raised
-        get.keys, get.quorum, get.waiting = [self.key], quorum_so_far(self), [*self.asked]
-        get.local = get.answers[state.node_id] = [self.record]
+        get.keys, get.quorum, get.waiting = self.keys, quorum_so_far(self), [*self.asked]
+        get.local = get.answers[state.node_id] = self.found
         get.spare = [o for o in self.owners if o not in (state.node_id, *self.asked)]
         get.backoff, get.turn = self.delay, self.turn
         return get
@@ -97,17 +99,18 @@ class FastPut(FastOperation):
     """A write that completes when it is durable on this node and on one other owner."""
 
     awaits = m.Replicated
-    made: NewVersion
+    made: list[NewVersion]
+    records: list[bytes]
 
     def finish(self, state: NodeState, message: Message) -> list[Effect]:
-        (record, token), yes = self.made, self.yes
-        done = _new(m.PutDone, (self.origin.id, self.epoch, MAJORITY, yes, False, [], [token], []))
-        shown = _new(Shown, ([self.key], [record], yes, self.owners, False, True))
+        tokens, yes = [*map(_TOKEN, self.made)], self.yes
+        done = _new(m.PutDone, (self.origin.id, self.epoch, MAJORITY, yes, False, [], tokens, []))
+        shown = _new(Shown, (self.keys, self.records, yes, self.owners, False, True))
         return acknowledge(state, self, done, shown)
 
     def full(self, state: NodeState) -> PutOp:
         put = PutOp(self.id, self.origin, self.request, self.began)
-        put.resume(self.key, self.made, may_reissue=True)
+        put.resume(self.keys, self.made, may_reissue=True)
         put.epoch, put.quorum, put.owner_sets = self.epoch, quorum_so_far(self), (self.owners,)
         put.stored = state.node_id in self.yes
         return put
@@ -162,14 +165,15 @@ class FastPath:
         return begin(_new(Origin, (peer, request.id)), request)
 
     def get(self, origin: Origin, request: m.GetRequest) -> list[Effect] | None:
-        """Send a digest of the local record to another owner; ``None`` if it does not qualify."""
+        """Send digests of the local records to another owner; ``None`` if it does not qualify."""
         state, names = self.state, request.names
-        if len(names) != 1 or request.level not in LEVELS or state.slow or state.returned:
+        if request.level not in LEVELS or state.slow or state.returned:
             return None
-        (key, owners), size = state.locate(names[0]), MESSAGE_BYTES + len(names[0])
-        if not self.pending.admits(size, reads=True) or not (others := self.healthy_others[owners]):
+        (keys, owners), size = state.locate_all(names), sum(map(len, names), MESSAGE_BYTES)
+        others = owners and self.healthy_others[owners]
+        if not (owners and others and self.pending.admits(size, reads=True)):
             return None
-        get = FastGet(state, origin, request, key, owners, size)
+        get = FastGet(state, origin, request, keys, owners, size)
         load, now, turn = state.load, get.began, state.read_turn
         if load.answer_times.lags or state.far:
             peer = state.read_order(others, turn, now)[0]
@@ -179,37 +183,37 @@ class FastPath:
         if load.credit.is_behind(peer, now - load.hedging.delay, now):
             return None
         try:
-            get.record = record = state.reader.visible(key) or ABSENT
+            get.found = found = [it or ABSENT for it in map(state.reader.visible, keys)]
         except StorageError:
             return None
         get.version, get.raised, get.yes = state.version, state.horizons.raised, [state.node_id]
         get.turn, state.read_turn = min(get.deadline, now + get.delay), turn + 1
         load.hedging.budget.earn()
-        id = self.pending.enter(get, (peer,), MESSAGE_BYTES + len(key))
-        fields = (id, state.version, request.budget_ms, [key], [records.digest(record)], m.CALL)
+        id = self.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
+        fields = (id, state.version, request.budget_ms, keys, [*map(records.digest, found)], m.CALL)
         return [_new(e.Send, (peer, _new(m.Fetch, fields)))]
 
     def put(self, origin: Origin, request: m.PutRequest) -> list[Effect] | None:
         """Write locally, and at the other owners; ``None`` if the request does not qualify."""
         state, pending, names = self.state, self.pending, request.names
-        if len(names) != 1 or request.level not in LEVELS or request.contexts:
+        if request.level not in LEVELS or request.contexts:
             return None
-        size = MESSAGE_BYTES + len(names[0]) + len(request.values[0])
+        size = sum(map(len, names + request.values), MESSAGE_BYTES)
         if not state.writable or state.memory_full or not pending.admits(size):
             return None
-        key, owners = state.locate(names[0])
-        if not (others := self.healthy_others[owners]):
+        keys, owners = state.locate_all(names)
+        if not owners or not (others := self.healthy_others[owners]):
             return None
-        put = FastPut(state, origin, request, key, owners, size)
-        [put.made], put.yes = make_plain(state, request, [key], request.values), []
-        record = put.made.record
-        id = pending.enter(put, others, MESSAGE_BYTES + len(key) + len(record))
-        if state.amnesia and standing.why_not(state, standing.COUNT, (partition_of(key),)):
-            # The record that it replaces was damaged.
+        put = FastPut(state, origin, request, keys, owners, size)
+        put.made, put.yes = make_plain(state, request, keys, request.values), []
+        put.records = made = [*map(_RECORD, put.made)]
+        id = pending.enter(put, others, sum(map(len, keys + made), MESSAGE_BYTES))
+        if state.amnesia and standing.why_not(state, standing.COUNT, map(partition_of, keys)):
+            # A record that it replaces was damaged.
             full = pending.operations[id] = put.full(state)
             full.abstain(state)
-        message = _new(m.Replicate, (id, state.version, request.budget_ms, [key], [record], m.CALL))
-        return replicate(state, id, [(key, record)], message, others)
+        message = _new(m.Replicate, (id, state.version, request.budget_ms, keys, made, m.CALL))
+        return replicate(state, id, zip(keys, made, strict=True), message, others)
 
     def answer(self, peer: Any, message: Any) -> list[Effect] | None:
         """Handle an answer to a fast, light or ended request; ``None`` leaves it to the node."""

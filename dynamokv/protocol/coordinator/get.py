@@ -28,6 +28,7 @@ Rules:
 
 from __future__ import annotations
 
+from itertools import repeat
 from typing import Final
 
 from dynamokv import limits
@@ -57,6 +58,13 @@ from dynamokv.wire.messages import (
 
 RETRY_SECONDS: Final = 0.01
 """How often a read looks whether the grace period is over."""
+
+
+def seals_of(state: NodeState, keys: list[bytes], found: list[bytes]) -> list[bytes]:
+    """The checksums of the contexts of these records, which may be fewer than the keys."""
+    assert state.topology is not None
+    contexts = map(records.context_bytes, found)
+    return [*map(seal_of, contexts, keys, repeat(state.topology.context_key))]
 
 
 class GetOp(QuorumOperation):
@@ -313,20 +321,13 @@ class GetOp(QuorumOperation):
         return joined
 
     def _reply(self, state: NodeState) -> list[Effect]:
-        assert state.topology is not None
         joined = self._joined()
         if self.origin.peer != LOCAL:
             joined = records.fitting(joined)
         self.replied = True
         if state.copies.partitions and self.quorum.is_majority:
             state.copies.after_read(self.began, self.keys, joined)
-        context_key = state.topology.context_key
-        seals = []
-        if self.request.sealed:
-            seals = [
-                seal_of(records.context_bytes(record), key, context_key)
-                for key, record in zip(self.keys, joined, strict=False)
-            ]
+        seals = seals_of(state, self.keys, joined) if self.request.sealed else []
         replicas: list[bytes] = list(self.quorum.yes)
         done = GetDone(self.origin.id, self.epoch, self.quorum.needed, replicas, joined, seals)
         return [answer(self.origin, done)]

@@ -91,7 +91,7 @@ class PendingOperation(Protocol[OperationState]):
 
 
 class FastOperation(Coordinated):
-    """A request for one key on the fast path (``fast_path.py``). It ends with the answers of this
+    """A request on the fast path (``fast_path.py``). It ends with the answers of this
     node and one other. Further attributes mean what those of a ``PendingOperation`` do.
 
     Attributes:
@@ -111,12 +111,12 @@ class FastOperation(Coordinated):
         state: ProcessState,
         origin: Origin,
         request: Any,
-        key: bytes,
+        keys: list[bytes],
         owners: tuple[NodeId, ...],
         size: int,
     ) -> None:
         self.origin, self.request = origin, request
-        self.key, self.owners = key, owners
+        self.keys, self.owners = keys, owners
         self.size, self.epoch = size, state.epoch
         self.began = now = state.clock.monotonic()
         self.turn = self.deadline = now + request.budget_ms / 1000

@@ -130,10 +130,10 @@ class PutOp(QuorumOperation):
         self.hinted: list[bytes] = []
         self.parts: dict[NodeId, list[int]] = {}
 
-    def resume(self, key: bytes, made: NewVersion, *, may_reissue: bool) -> None:
-        """Go on with one key whose version exists already. ``start`` replicates that version."""
-        self.keys, self.indexes = [key], [0]
-        self.records, self.contexts = [made.record], [made.token]
+    def resume(self, keys: list[bytes], made: list[NewVersion], *, may_reissue: bool) -> None:
+        """Go on with keys whose versions exist already. ``start`` replicates those."""
+        self.keys, self.indexes = keys, [*range(len(keys))]
+        self.records, self.contexts = [it.record for it in made], [it.token for it in made]
         self.starts, self.made_again = 1, not may_reissue
 
     def start(self, state: NodeState) -> list[Effect]:
@@ -341,10 +341,7 @@ class PutOp(QuorumOperation):
         """Create the new records, except for keys that are refused."""
         request = self.request
         if not any(request.contexts):
-            all_made = make_plain(state, request, keys, request.values)
-            self.keys, self.indexes = keys, list(range(len(keys)))
-            self.records = [made.record for made in all_made]
-            self.contexts = [made.token for made in all_made]
+            self.resume(keys, make_plain(state, request, keys, request.values), may_reissue=True)
             return list(zip(keys, self.records, strict=True))
         errors = [0] * len(keys)
         for at, (key, value, token) in enumerate(

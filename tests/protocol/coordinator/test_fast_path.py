@@ -70,23 +70,28 @@ class Twins:
         request = request._replace(id=self.tickets, epoch=epoch)
         self.do(lambda lone: lone.receive(asker, request))
 
+    def some_names(self):
+        return self.random.sample(self.names, self.random.choice((1, 1, 2, 3)))
+
     def put(self) -> None:
         self.tickets += 1
         fields: dict[str, Any] = {
-            "names": [self.random.choice(self.names)],
+            "names": self.some_names(),
             "level": self.random.choice(LEVELS),
             "ttl_ms": self.random.choice((0, 0, 700)),
             "delete": self.random.random() < 0.2,
             "budget_ms": self.random.choice((50, 5000)),
         }
-        fields["values"] = [b"" if fields["delete"] else b"%d" % self.tickets]
+        fields["values"] = [b"" if fields["delete"] else b"%d" % self.tickets] * len(
+            fields["names"]
+        )
         self.ask(put_request(**fields))
 
     def get(self) -> None:
         self.tickets += 1
-        name, level = self.random.choice(self.names), self.random.choice(LEVELS)
+        names, level = self.some_names(), self.random.choice(LEVELS)
         sealed = self.random.random() < 0.5
-        self.ask(get_request(name, level=level, sealed=sealed))
+        self.ask(get_request(*names, level=level, sealed=sealed))
 
     def answer(self) -> None:
         if self.questions:

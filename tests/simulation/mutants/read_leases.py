@@ -52,7 +52,7 @@ _ANSWERS: Final = (
     Mutant(
         "a put on the fast path waits for no holder",
         "a write is answered when each holder has confirmed it, or its lease has ended",
-        (Edit(FastPut.finish, "[self.key]", "[]"),),
+        (Edit(FastPut.finish, "self.keys", "[]"),),
         trial=when(scenarios.a_holder_is_cut_off_from_the_writer),
     ),
     Mutant(
