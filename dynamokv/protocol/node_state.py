@@ -33,6 +33,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
+from dynamokv.wire.atomic import AtomicDone
 
 Answered: TypeAlias = Callable[[bytes, Any], list[Effect]]
 """Handles a peer's answer or refusal."""
@@ -209,6 +210,10 @@ class NodeState(ProcessState):
         except StorageError:
             # Another owner answers the read. The store has logged the damage.
             return None
+
+    def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
+        if self.copies.dropped:
+            self.copies.after_forward(began, self.locate(request.names[0])[0], done)
 
     def readable(self, key: bytes) -> bytes | None:
         """As ``held``, for a write that may still be refused: damage has no consequences yet."""

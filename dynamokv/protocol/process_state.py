@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 from enum import Enum
 from math import inf
+from typing import Any
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
@@ -19,7 +20,7 @@ from dynamokv.protocol.overload.load_control import LoadControl
 from dynamokv.protocol.ownership import Ownership
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.messages import AtomicDone, FailedCode
 
 NO_MEMBER = NodeId(b"")
 """The node id of a process that owns no data."""
@@ -194,6 +195,9 @@ class ProcessState(Ownership):
     def read_here(self, name: bytes) -> bytes | None:
         """The record in the own replica. A process without a store has none."""
         return None
+
+    def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
+        """An owner has answered a request for an atomic key. Only a member has a use for that."""
 
     def forget_member(self, peer: NodeId) -> None:
         """Drop what is known of a former member."""

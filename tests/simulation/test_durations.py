@@ -152,7 +152,7 @@ def a_write_beside_a_stalled_disk(kind):
     return call(first, ring.put_request())
 
 
-@within("read-leases: hear that the write has ended, within [an eighth of a second]")
+@within("read-leases: next renewal at the latest, within [an eighth of a second]")
 def a_copy_after_a_write():
     ring, first, _, holder = ring_of(is_atomic=True)
     ring.make_copy(holder)

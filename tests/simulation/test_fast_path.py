@@ -12,13 +12,13 @@ from dynamokv.protocol.coordinator.fast_path import FastPath
 from tests.simulation.campaign import many
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.many import Campaign, play_some, run_campaign
-from tests.simulation.campaign.plan import Plan, draw
+from tests.simulation.campaign.plan import Plan, draw, draw_for_leases
 from tests.simulation.campaign.run import play
 from tests.simulation.mutants.patch import Edit
 
 SECONDS = 1.0
 
-ANOTHER_PEER = Edit(FastPath._get, "others[turn % len(others)]", "others[0]")
+ANOTHER_PEER = Edit(FastPath.get, "others[turn % len(others)]", "others[0]")
 """A short path that asks somebody else than the full operation does."""
 
 
@@ -33,6 +33,12 @@ def test_both_ways_are_one_run(seed: int) -> None:
     assert outcome.writes
     assert outcome.findings == []
     assert outcome.happened["slices on both paths"] == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_both_ways_are_one_run_with_atomic_keys_under_leases(seed: int) -> None:
+    assert play(replace(draw_for_leases(seed), both_paths=True)).findings == []
 
 
 def test_a_plan_may_begin_with_either() -> None:

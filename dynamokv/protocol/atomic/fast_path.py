@@ -48,7 +48,7 @@ class FastForward(FastOperation):
         operation = ForwardOp(self.id, self.origin, self.request, self.deadline)
         operation.epoch, operation.version, operation.starts = self.epoch, self.version, 1
         at = self.owners.index(self.asked[0])
-        operation.asked = [*self.asked]
+        operation.asked, operation.began = [*self.asked], self.began
         operation.untried = [*self.owners[at + 1 :], *self.owners[:at]]
         return operation
 

@@ -36,6 +36,7 @@ Rules:
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
@@ -47,6 +48,7 @@ from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import (
     CLOSING,
     AtomicBatch,
+    AtomicDone,
     AtomicRequest,
     CallRequest,
     Failed,
@@ -101,7 +103,7 @@ class ForwardOp:
     is_light = True
 
     refusal: Failed | None = None
-    starts = 0
+    starts, began = 0, -inf
     waits_for_link = has_lost_attempt = replied = done = has_failed = no_room = False
 
     def __init__(self, id: int, origin: Origin, request: CallRequest, deadline: float) -> None:
@@ -172,6 +174,8 @@ class ForwardOp:
         if kind not in CALL_ANSWERS:
             return self.on_failure(state, peer, "sent an unexpected reply", untouched=False)
         self.done = True
+        if type(message) is AtomicDone:
+            state.after_forward(self.began, self.request, message)
         # Each of these messages begins with its id.
         return [answer(self.origin, _new(kind, (self.origin.id, *message[1:])))]
 

@@ -178,7 +178,7 @@ class PendingRequests(Generic[State]):
         now = state.clock.monotonic()
         state.last_id = id = state.last_id + 1
         operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
-        operation.refusal = refusal
+        operation.refusal, operation.began = refusal, now
         return self.start(operation, now)
 
     def start(self, operation: PendingOperation[State], now: float) -> list[Effect]:

@@ -285,8 +285,9 @@ def test_a_lock_has_no_copy():
 
 
 @pytest.mark.parametrize("surprise", ["", "missed write", "later touch", "other value", "damage"])
-def test_the_answer_to_a_forwarded_write_is_its_notice(surprise):
-    lone = holding()
+@pytest.mark.parametrize("fast_path", [True, False])
+def test_the_answer_to_a_forwarded_write_is_its_notice(surprise, fast_path):
+    lone = holding(fast_path=fast_path)
     lone.state.slow.clear()
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     name = next(it for it in names if lone.owners_of(it)[0] != lone.me)

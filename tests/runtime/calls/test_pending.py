@@ -67,3 +67,17 @@ def test_refused_calls_say_nothing_about_how_long_calls_take(
         calls.submit(put_request(), cast(Any, waiter))
     assert [type(reply) for reply in waiter.replies] == [m.Failed] * 2
     assert calls.queue._ended == 0
+
+
+def test_the_reply_to_a_batch_ends_a_round():
+    """Atomic calls that have waited for the batch start then, and not by a timer."""
+    noted = Noted()
+    calls = calls_of(noted)
+    tickets = []
+    calls._batcher._begin = lambda ticket, _: tickets.append(ticket)
+    for _ in range(3):
+        calls.submit(put_request(names=[b"\0%d" % len(calls)]), Waiter())
+    calls.end_round()
+    noted.told.clear()
+    calls.on_reply(*tickets, m.Failed.because(0, m.FailedCode.INDETERMINATE, "no"))
+    assert noted.told == ["end soon"]

@@ -287,7 +287,7 @@ _COPIES: Final = (
             "a write counts as a read of its own record, which began when the write did",
             (Edit(LeasedCopies.after_forward, condition, ""),),
             trial=shown_by(
-                test_copies.test_the_answer_to_a_forwarded_write_is_its_notice, surprise
+                test_copies.test_the_answer_to_a_forwarded_write_is_its_notice, surprise, True
             ),
         )
         for surprise, condition in (
