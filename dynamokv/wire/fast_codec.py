@@ -20,6 +20,7 @@ from struct import Struct
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import (
@@ -96,7 +97,8 @@ def _fetch(message: Any) -> Parts:
     try:
         [key], [digest] = keys, digests
         start = _pack_request(b"\x86\x03\x1b", id, _U32, epoch, _U32, budget_ms, _KEY, len(key))
-    except _UNUSUAL:
+    except _UNUSUAL as error:
+        raise_interrupt(error)
         return _general(message)
     return start, key, b"\x81", _wide(digest)
 
@@ -108,7 +110,8 @@ def _replicate(message: Any) -> Parts:
     try:
         [key], [record] = keys, records
         start = _pack_request(b"\x86\x01\x1b", id, _U32, epoch, _U32, budget_ms, _KEY, len(key))
-    except _UNUSUAL:
+    except _UNUSUAL as error:
+        raise_interrupt(error)
         return _general(message)
     return start, key, b"\x81", _before_value(len(record)), record
 
@@ -118,7 +121,8 @@ def _propose(message: Any) -> Parts:
         id, epoch, budget, term, [key], [record] = message
         start = _pack_propose(b"\x87\x18\x41\x1b", id, _U32, epoch, _U32, budget, _SHORT, len(term))
         return start, term, _before_key(len(key)), key, b"\x81", _before_value(len(record)), record
-    except _UNUSUAL:
+    except _UNUSUAL as error:
+        raise_interrupt(error)
         return _general(message)
 
 
@@ -127,7 +131,8 @@ def _claim_all(message: Any) -> Parts:
         id, epoch, budget_ms, [term], [key], [digest] = message
         start = _pack_atomic(b"\x87\x18\x44\x1b", id, _U32, epoch, _U32, budget_ms, _KEY, len(term))
         return start, term, _before_key(len(key)), key, b"\x81", _wide(digest)
-    except _UNUSUAL:
+    except _UNUSUAL as error:
+        raise_interrupt(error)
         return _general(message)
 
 
@@ -140,7 +145,8 @@ def _atomic_request(message: Any) -> Parts:
             _pack_options(_U64, expected, _U32, ttl, _FLAGS[keeps], _SHORT, len(token)), token,
             _FLAGS[again],
         )  # fmt: skip
-    except _UNUSUAL:
+    except _UNUSUAL as error:
+        raise_interrupt(error)
         return _general(message)
 
 
@@ -274,6 +280,7 @@ def read(fields: Any) -> Message:
     try:
         shape = fields[0], type(fields), *map(type, fields)
         message: Message | None = _reader_of(shape, check_message)(fields)
-    except (LookupError, TypeError, ValueError):
+    except (LookupError, TypeError, ValueError) as error:
+        raise_interrupt(error)
         message = None
     return message or check_message(fields)

@@ -18,6 +18,7 @@ from struct import Struct
 from typing import Any, Final
 
 from dynamokv.classes import NamedTuple
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.wire.atomic import TERM_BYTES, TOKEN_BYTES, Action, ClaimAll, Propose
 from dynamokv.wire.fast_codec import CONTENT_BYTES_MAX
 from dynamokv.wire.frame import HEAD_BYTES
@@ -195,5 +196,6 @@ def read_single(frame: bytes) -> Any:
     match = _match(frame, HEAD_BYTES)
     try:
         return match and _READERS[match.lastindex](frame)
-    except (KeyError, struct.error):
+    except (KeyError, struct.error) as error:
+        raise_interrupt(error)
         return None
