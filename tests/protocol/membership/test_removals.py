@@ -28,7 +28,7 @@ def ring_of(count, **settings):
     """A ring, and its members with the leader first."""
     ring = ChangingRing(count, **{"remove_after": AFTER, "partitions": 4, **settings})
     for member in ring.members:
-        table = member.node.reach.detector.member_table
+        table = member.core.reach.detector.member_table
         table.settings = table.settings._replace(suspicion_periods=3.0, suspicion_spread=1.0)
     return ring, *in_order(ring)
 

@@ -11,6 +11,7 @@ from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import why_not_here
+from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.doubt import abstention, catching_up
 from dynamokv.protocol.doubt.witnesses import Witnesses
 from dynamokv.protocol.stored.doubt import PartitionsInDoubt
@@ -67,7 +68,10 @@ DOUBT: Final = (
     Mutant(
         "a member in doubt coordinates atomic keys",
         "its copy does not count for its own atomic calls",
-        (Edit(awaits_repair, "unfit is None", "unfit in (None, standing.IN_DOUBT)"),),
+        (
+            Edit(awaits_repair, "unfit is None", "unfit in (None, standing.IN_DOUBT)"),
+            Edit(admit, "if unfit or ", "if "),
+        ),
         trial=shown_by(test_catching_up.test_a_counter_does_not_go_back),
     ),
     Mutant(
