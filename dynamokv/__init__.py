@@ -98,6 +98,7 @@ else:
         import fractions as _fractions  # noqa: F401
         import queue as _queue  # noqa: F401
         import shlex as _shlex  # noqa: F401
+        import zlib as _zlib  # noqa: F401
 
         from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
         from dynamokv.api.url import from_url

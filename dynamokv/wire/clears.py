@@ -28,7 +28,7 @@ class ClearRequest(NamedTuple):
 
     @property
     def names(self) -> list[bytes]:
-        """It names no key. The fast path looks here first."""
+        """It names no key."""
         return []
 
 

@@ -239,10 +239,7 @@ def only_value(record: bytes) -> bytes | None:
     record. The record must be valid."""
     if record[2:5] == _SINGLE:
         return record[_VALUES[record[5]]]
-    if record[2:4] != _ONE:
-        return None
-    actor_count = int.from_bytes(record[4:6])
-    return record[_HEAD.size + _ENTRY.size * actor_count + _VERSION.size :]
+    return record[len(head_of(record)) :] if record[2:4] == _ONE else None
 
 
 def lasting_value(record: bytes) -> bytes | None:

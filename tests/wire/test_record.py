@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
@@ -41,6 +41,7 @@ def test_a_write_over_a_record_is_an_update_of_its_state(
     held = records.encode(state) if state.context else None
     known = records.time_of(held, actor) if held else 0
     assert known == state.context.get(actor, 0)
+    assume(known + 1 < U64)
     value = b"" if tombstone else value
     version = Version(Dot(actor, known + 1), value, tombstone, expires_ms)
     made = records.encode_over(
@@ -388,3 +389,13 @@ def test_as_many_records_as_an_answer_carries(
     monkeypatch.setattr(limits, "ANSWER_BYTES_MAX", 10)
     found = [bytes(size) for size in sizes]
     assert records.fitting(found) == found[:fit]
+
+
+@pytest.mark.parametrize("actors", [1, 255, 256])
+def test_the_only_value_is_found_behind_any_number_of_actors(actors: int) -> None:
+    record = b""
+    for number in range(actors):
+        record = records.encode_over(
+            record, number.to_bytes(8), 1, b"value", tombstone=False, expires_ms=0
+        )
+    assert records.only_value(record) == b"value"

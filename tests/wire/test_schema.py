@@ -11,6 +11,7 @@ from dynamokv import limits
 from dynamokv.wire import messages as m
 from dynamokv.wire import pages, schema
 from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
+from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from dynamokv.wire.messages import Message
@@ -560,3 +561,9 @@ def test_a_request_for_a_page_names_no_keys_and_can_be_a_scan() -> None:
 def test_a_fingerprint_depends_on_the_root_and_the_secret() -> None:
     found = {pages.fingerprint_of(root, key) for root in (b"a", b"b") for key in (b"1", b"2")}
     assert [len(it) for it in found] == [pages.FINGERPRINT_BYTES] * 4
+
+
+def test_requests_that_any_member_takes_name_no_keys() -> None:
+    """The queue of calls weighs a request by its names."""
+    scan = m.Scan(1, 2, 3, False, ROWS[0], 8, b"prefix")
+    assert not any(it.names for it in (TOUCH, scan, ClearRequest(1, 2, 3, b"\x81c", [], 0)))

@@ -137,8 +137,6 @@ class HeldAnswers:
 
     def _owners(self, keys: Sequence[bytes]) -> Iterable[NodeId]:
         owners = self._state.owners
-        if len(keys) == 1:
-            return owners[partition_of(keys[0])]
         return dict.fromkeys([owner for key in keys for owner in owners[partition_of(key)]])
 
     def _ask(self, holder: NodeId, held: _Held) -> list[Effect]:
