@@ -25,6 +25,7 @@ Rules:
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import time
@@ -66,6 +67,9 @@ LEFT: Final = "LEFT.lock"
 RENEW_SECONDS: Final = 1.0
 """Lost lock files are made again after this time. A command that is still deleting the directory
 would fail on them."""
+
+WATCH_SECONDS: Final = 0.03
+"""Before a takeover, no file may vanish for this long."""
 
 HINT_SHARE: Final = 1 / 8
 """Share of that file system for hints. Another member that is down must not fill it."""
@@ -204,6 +208,15 @@ class SharedDirectory:
         self._claim_rank()
         self._use = _locked(self._users, fcntl.LOCK_SH)
         return True
+
+    async def is_vacant(self) -> bool:
+        """Whether no process runs the member, and none is deleting its files. Programs often delete
+        a directory just after closing it, and a takeover would then open half a store."""
+        if self.attaches or _is_locked(self._folder / LOCK, fcntl.LOCK_SH):
+            return False
+        files = _names_in(self._folder)
+        await asyncio.sleep(WATCH_SECONDS)
+        return files <= _names_in(self._folder)
 
     def take(self) -> bool:
         """Take the lock. Returns whether this process may run the member now."""
@@ -433,6 +446,13 @@ def _delete_unless_locked(path: Path) -> None:
                 path.unlink()
             finally:
                 lock.release()
+
+
+def _names_in(folder: Path) -> set[str]:
+    try:
+        return {path.name for path in folder.iterdir()}
+    except OSError:
+        return set()  # the attempt to open it says what is wrong
 
 
 def _is_locked(path: Path, kind: int) -> bool:

@@ -236,7 +236,7 @@ class Host:
         if not directory.renew_locks():
             return
         if self.member is None:
-            if await self.run_if_free():
+            if await directory.is_vacant() and await self.run_if_free():
                 log.info("this process runs the shared member now")
         elif directory.must_yield() and not self.member.lost_directory:
             log.info("a server, or a process with a fixed address, takes over the shared member")

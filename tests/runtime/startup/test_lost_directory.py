@@ -1,5 +1,6 @@
 """Real members whose directories are taken away."""
 
+import asyncio
 import shutil
 import sys
 from contextlib import ExitStack, suppress
@@ -152,3 +153,17 @@ def test_no_lock_file_is_made_under_the_command_that_deletes_the_directory(tmp_p
     assert not directory.renew_locks()
     assert not list(tmp_path.iterdir())
     directory.leave()
+
+
+@pytest.mark.asyncio
+async def test_no_takeover_begins_while_the_files_are_being_deleted(tmp_path):
+    config = dynamokv.NodeConfig(data_dir=tmp_path, shared=True)
+    first, second = (shared_directory.SharedDirectory(config) for _ in range(2))
+    assert first.take()
+    assert not await second.is_vacant()
+    (table := tmp_path / "table-00000001").touch()
+    first.leave()
+    asyncio.get_running_loop().call_soon(table.unlink)
+    assert not await second.is_vacant()
+    assert await second.is_vacant()
+    second.leave()
