@@ -19,7 +19,7 @@ SIZES: Final = (50, 2_000_000)
 
 TRAIL: Final = 4
 TRAIL_BYTES: Final = 200
-"""For each request of a visitor, a crawler leaves so many entries of this size."""
+"""For each request of a visitor, a crawler leaves this many entries of this size."""
 
 
 class Entry(NamedTuple):

@@ -24,7 +24,7 @@ RETRY_SECONDS: Final = 1.0
 
 
 class AbandonedParts:
-    """The parts that one write has sent.
+    """The parts of a large entry that one write has sent.
 
     Args:
         scope: of the bucket of parts.

@@ -28,16 +28,16 @@ from dynamokv.wire.clears import ClearReply, ClearRequest
 
 SMALL_KEYS: Final = 1000
 SMALL_ROWS: Final = 10_000
-"""A cache is small up to so many keys, and so many rows with those of deleted keys. Either takes
+"""The most keys of a small cache, and its most rows including tombstones. Either takes
 about as long as a mark."""
 
 TIMEOUTS: Final = 3
-"""A call tries for so many request timeouts, because the ring may need another leader first."""
+"""The time limit of a clear, in request timeouts: the ring may need another leader first."""
 
 PAUSE_SECONDS: Final = 0.05
 
 FEW_LARGE: Final = 16
-"""A small cache has at most so many large entries, each of which takes several round trips."""
+"""The most large entries of a small cache. Deleting one takes several round trips."""
 
 TIDYING_STEPS: Final = 8 * FEW_LARGE
 """Round trips that its call spends on them. The bucket may have many more, of other functions or
@@ -47,7 +47,7 @@ from before an earlier clear."""
 def clear_cache(
     session: Access, scope: Scope, prefix: bytes = b"", lengths: Sequence[int] = ()
 ) -> Call[None]:
-    """Delete the keys with this prefix. ``lengths``: only those in which so many bytes follow."""
+    """Delete the keys with this prefix. ``lengths``: only those whose rest has such a length."""
     pages, keys, may_mark = Pages(scope, prefix, with_cleared=True), list[Key](), True
     large = LargeEntries(session, scope)
     while not pages.over:

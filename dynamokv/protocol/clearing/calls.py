@@ -59,7 +59,7 @@ class _ClearCall:
 
 
 class ClearCalls:
-    """The calls that one member coordinates.
+    """The ``ClearRequest`` calls that one member coordinates.
 
     Attributes:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.

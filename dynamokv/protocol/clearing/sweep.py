@@ -8,7 +8,7 @@ Rules:
     - Watched keys come first, and do not wait for the background rate: a watcher reads its key
       again only after a write.
     - The parts of a large entry go after its head, because the caller of the clear may have exited.
-      They stay if the key still holds that head, which a repeated write may have stored anew.
+      They stay if the key still holds that head, which a repeated write may have stored again.
     - A pass is clean only if it has read all of this member's copies under one stored topology.
 """
 
@@ -44,7 +44,7 @@ STEP_SECONDS: Final = 0.004
 BUDGET_MS: Final = 1000
 
 START_SECONDS: Final = 0.5
-"""The first pass waits so long, because it would slow down the rest of the call that clears. A full
+"""The delay of the first pass, which would slow down the rest of the call that clears. A full
 member does not wait, because it refuses writes meanwhile."""
 
 REST_SECONDS: Final = 3.0
