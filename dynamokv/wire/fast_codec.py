@@ -9,6 +9,8 @@ Rules:
       to what ``codec`` writes, in every release. The decoded messages equal those of ``schema``.
       A property test compares both paths.
     - A message of an unusual form is left to those two. The schema raises all errors.
+    - A message with several keys gets there without an exception. Concurrent calls send many, and
+      to tell an exception from an interrupt costs more than the whole message.
 """
 
 from __future__ import annotations
@@ -92,7 +94,7 @@ def _same(message: Any) -> Parts:
 
 def _fetch(message: Any) -> Parts:
     id, epoch, budget_ms, keys, digests, purpose = message
-    if purpose is not CALL or budget_ms in REPAIR_BUDGETS:
+    if len(keys) != 1 or purpose is not CALL or budget_ms in REPAIR_BUDGETS:
         return _general(message)
     try:
         [key], [digest] = keys, digests
@@ -105,7 +107,7 @@ def _fetch(message: Any) -> Parts:
 
 def _replicate(message: Any) -> Parts:
     id, epoch, budget_ms, keys, records, purpose = message
-    if purpose is not CALL or budget_ms in REPAIR_BUDGETS:
+    if len(keys) != 1 or purpose is not CALL or budget_ms in REPAIR_BUDGETS:
         return _general(message)
     try:
         [key], [record] = keys, records
@@ -127,6 +129,8 @@ def _propose(message: Any) -> Parts:
 
 
 def _claim_all(message: Any) -> Parts:
+    if len(message.keys) != 1:
+        return _general(message)
     try:
         id, epoch, budget_ms, [term], [key], [digest] = message
         start = _pack_atomic(b"\x87\x18\x44\x1b", id, _U32, epoch, _U32, budget_ms, _KEY, len(term))
@@ -205,15 +209,18 @@ def _read_stamp(fields: list[Any]) -> Any:
 
 
 def _read_for_replica(fields: list[Any]) -> Any:
-    tag, id, epoch, budget_ms, [key], [other] = fields
+    tag, id, epoch, budget_ms, keys, others = fields
+    if len(keys) != 1:
+        return None
+    [key], [other] = keys, others
     if (id | epoch) >> 64 or budget_ms not in _DURATIONS or budget_ms in REPAIR_BUDGETS:
         return None
     if type(key) is not bytes or not is_data_row(key):
         return None
     if tag == 1 and type(other) is bytes:
-        return _new(Replicate, (id, epoch, budget_ms, [key], [other], CALL))
+        return _new(Replicate, (id, epoch, budget_ms, keys, others, CALL))
     if tag == 3 and type(other) is int and not other >> 64:
-        return _new(Fetch, (id, epoch, budget_ms, [key], [other], CALL))
+        return _new(Fetch, (id, epoch, budget_ms, keys, others, CALL))
     return None
 
 
@@ -227,7 +234,10 @@ def _read_propose(fields: list[Any]) -> Any:
 
 
 def _read_claim_all(fields: list[Any]) -> Any:
-    _, id, epoch, budget_ms, [term], [key], [digest] = fields
+    _, id, epoch, budget_ms, terms, keys, digests = fields
+    if len(keys) != 1:
+        return None
+    [term], [key], [digest] = terms, keys, digests
     if type(term) is not bytes or type(key) is not bytes or type(digest) is not int:
         return None
     if (id | epoch | digest) >> 64 or budget_ms not in _DURATIONS or len(term) != TERM_BYTES:

@@ -138,3 +138,16 @@ def test_each_field_of_an_atomic_message_is_checked(seed):
         for other in (*numbers, *blobs, None, [], [b""], [0], [b"\0\5\1\0key"], field * 2):
             changed = [*fields[:at], other, *fields[at + 1 :]]
             assert outcome(changed, fast_codec.read) == outcome(changed)
+
+
+def test_messages_of_concurrent_calls_raise_no_exception_on_their_way(monkeypatch):
+    """For each one, its receiver looked up the handlers of all signals."""
+    monkeypatch.setattr(fast_codec, "raise_interrupt", lambda error: pytest.fail(repr(error)))
+    keys = [row_keys.row_key(0, row_keys.atomic_name(b"", key)) for key in (b"a", b"b")]
+    messages = [
+        m.Fetch(1, 1, 1000, keys, [1, 2], m.CALL),
+        m.Replicate(2, 1, 1000, keys, [b"1", b"2"], m.CALL),
+        atomic.ClaimAll(3, 1, 1000, [bytes(atomic.TERM_BYTES)] * 2, keys, [1, 2]),
+    ]
+    frame = frames.encode_frame(frames.head(frames.NO_TAG, frames.NO_SENDER), messages)
+    assert frames.FrameReader().messages(frame) == messages
