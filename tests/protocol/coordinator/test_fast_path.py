@@ -181,3 +181,16 @@ def test_it_is_taken() -> None:
         twins.random.choice((twins.put, twins.get, twins.answer, twins.answer, twins.disk))()
     assert twins.usual[FastGet] > STEPS / 4
     assert twins.usual[FastPut] > STEPS / 4
+
+
+def test_a_deadline_on_the_fast_path_ends_the_idle_time() -> None:
+    """Otherwise the runtime leaves its timer as it is, and the call outlasts its timeout."""
+    for call, kind in ((SingleNode.get, FastGet), (SingleNode.put, FastPut)):
+        lone = SingleNode(fast_path=True)
+        lone.state.slow.clear()
+        lone.state.returned.clear()
+        lone.state.idle_until = lone.state.clock.monotonic() + 1
+        call(lone, budget_ms=500)
+        [operation] = lone.node.pending.operations.values()
+        assert type(operation) is kind
+        assert lone.state.idle_until == operation.turn

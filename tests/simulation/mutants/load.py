@@ -18,7 +18,7 @@ from dynamokv.protocol.overload.credit import Credit
 from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.protocol.overload.retry_budget import RetryBudget
-from tests.protocol.coordinator import test_get
+from tests.protocol.coordinator import test_fast_path, test_get
 from tests.protocol.overload import test_answer_times, test_hedging, test_queue_delay
 from tests.simulation import overload_trials
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
@@ -43,6 +43,12 @@ LOAD: Final = (
         trial=shown_by(
             test_queue_delay.test_a_node_that_is_busy_with_a_change_of_the_ring_takes_a_light_load
         ),
+    ),
+    Mutant(
+        "a deadline of the fast path sets no timer",
+        "a request is hedged and ended on time, also in an idle member",
+        (Edit(pending.PendingRequests.enter, "state.idle_until = operation.turn", "pass"),),
+        trial=shown_by(test_fast_path.test_a_deadline_on_the_fast_path_ends_the_idle_time),
     ),
     Mutant(
         "credit is never taken",
