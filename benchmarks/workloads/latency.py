@@ -10,6 +10,9 @@ the ring's background work has ended. Without Redis, the report has only the rin
 
 With --mostly-reads, 95 % of the calls are gets, and each member has read every key before. The rate
 rises in small steps, with short turns, until each store has missed the limits twice in a row.
+
+With --third, half of the calls are puts, and only Redis's rate rises in that way. The ring then has
+one turn at a third of the highest rate that Redis has held, and one at 2,500 calls per second.
 """
 
 from __future__ import annotations
@@ -31,7 +34,8 @@ from benchmarks.harness.report import shown
 from benchmarks.workloads import peers
 from dynamokv.limits import KiB, MiB
 
-RATES: Final = (8000, 4000, 2500, 2000, 1000, 500)
+GOAL_RATE: Final = 2500
+RATES: Final = (8000, 4000, GOAL_RATE, 2000, 1000, 500)
 """Calls per second of all processes together."""
 
 FLUSHING_RATE_MIN: Final = 2000
@@ -50,6 +54,7 @@ PARTS: Final = {
 }
 HELD: Final = "highest rate with p99 under 10 ms for gets and 50 ms for puts (0: none)"
 READS: Final = f"95 % gets: {HELD}"
+THIRD: Final = "a third of Redis's highest rate"
 
 FIGURES: Final = {
     f"latency.{rate}.{name}": Figure(f"{rate:,} calls per second", label, unit)
@@ -66,10 +71,19 @@ FIGURES: Final = {
 FIGURES.update(
     {f"latency.reads.{side}": Figure(READS, store, "ops/s") for side, store in SIDES.items()}
     | {"latency.reads.ratio": Figure(READS, "dynamokv / Redis", "x")}
+    | {"latency.third.rate": Figure(THIRD, "offered", "ops/s")}
+    | {
+        f"latency.third.ours.{part}": Figure(THIRD, f"{label}: dynamokv", unit)
+        for part, (label, unit) in PARTS.items()
+    }
 )
 TARGETS: Final = {
     "latency.held.ours": Target("a mostly idle ring has no queues", at_least=1000),
     "latency.reads.ratio": Target("most reads send no message", at_least=1.0),
+    **{
+        f"latency.third.ours.{call}.p99": Target("three members do each write", at_most=limit)
+        for call, limit in P99_MS_MAX.items()
+    },
 }
 
 
@@ -80,7 +94,7 @@ class Counts:
     calls: in a turn of the ring. Half of them are puts, and a memtable takes 26,000 rows.
     seconds: a turn of the ring below 2,000 calls per second.
     redis_seconds: a turn of Redis.
-    step_seconds, steps: with --mostly-reads, a turn of either store, and the most rates to try.
+    step_seconds, steps: while the rate rises, a turn of either store, and the most rates to try.
     """
 
     keys: int = 100_000
@@ -92,6 +106,7 @@ class Counts:
     memtable_bytes: int = 32 * MiB
     members: int = 3
     mostly_reads: bool = False
+    third: bool = False
     step_seconds: float = 1.5
     steps: int = len(RISING_RATES)
 
@@ -121,12 +136,11 @@ async def measure(counts: Counts, results: Results) -> None:
         redis = await peers.redis_callers(ring, results, counts.keys, processes=len(members))
         for caller in redis:
             await caller.run(stores.throughput, "get", 4 * CALLERS)  # opens its connections
-        search = _rise if counts.mostly_reads else _descend
+        search = _mostly_reads if counts.mostly_reads else _third if counts.third else _descend
         await search(ring, redis, counts, results)
 
 
 async def _descend(ring: Cluster, redis: list[Child], counts: Counts, results: Results) -> None:
-    members = list(ring.members.values())
     held = dict.fromkeys(SIDES if redis else ["ours"], 0)
     for rate in (rate for rate in RATES if counts.lowest <= rate <= counts.highest):
         progress(f"{rate:,} calls per second")
@@ -134,9 +148,8 @@ async def _descend(ring: Cluster, redis: list[Child], counts: Counts, results: R
         await background.wait_until_done(ring)
         if redis:
             turns["theirs"] = await _offer(redis, rate, counts.redis_seconds, counts.keys)
-        seconds = counts.calls / rate if rate >= FLUSHING_RATE_MIN else counts.seconds
         async with background.counted(ring) as done:
-            turns["ours"] = await _offer(members, rate, seconds, counts.keys)
+            turns["ours"] = await _turn_of_ring(ring, rate, counts)
         for name, count in done.items():
             results.add(f"latency.{rate}.{name}", count)
         for side, outcomes in turns.items():
@@ -149,17 +162,51 @@ async def _descend(ring: Cluster, redis: list[Child], counts: Counts, results: R
         results.add(f"latency.held.{side}", rate)
 
 
-async def _rise(ring: Cluster, redis: list[Child], counts: Counts, results: Results) -> None:
+async def _turn_of_ring(ring: Cluster, rate: int, counts: Counts) -> Outcomes:
+    seconds = counts.calls / rate if rate >= FLUSHING_RATE_MIN else counts.seconds
+    return await _offer(list(ring.members.values()), rate, seconds, counts.keys)
+
+
+async def _third(ring: Cluster, redis: list[Child], counts: Counts, results: Results) -> None:
+    rates = {str(GOAL_RATE): GOAL_RATE}
+    if redis:
+        [held] = (await _rise(ring, {"theirs": redis}, (), counts, results)).values()
+        results.add("latency.held.theirs", held)
+        if held:
+            rates["third"] = round(held / 3)
+            results.add("latency.third.rate", rates["third"])
+    for name, rate in rates.items():
+        progress(f"{rate:,} calls per second: dynamokv")
+        await background.wait_until_done(ring)
+        _report(f"latency.{name}.ours", await _turn_of_ring(ring, rate, counts), results)
+
+
+async def _mostly_reads(
+    ring: Cluster, redis: list[Child], counts: Counts, results: Results
+) -> None:
     sides = {"ours": list(ring.members.values())} | ({"theirs": redis} if redis else {})
     progress("reading every key")
     await asyncio.gather(*(member.run(_read_all, counts.keys) for member in sides["ours"]))
+    held = await _rise(ring, sides, MOSTLY_READS, counts, results)
+    for side, rate in held.items():
+        results.add(f"latency.reads.{side}", rate)
+    if held.get("theirs"):
+        results.add("latency.reads.ratio", held["ours"] / held["theirs"])
+
+
+async def _rise(
+    ring: Cluster,
+    sides: dict[str, list[Child]],
+    mix: Sequence[str],
+    counts: Counts,
+    results: Results,
+) -> dict[str, int]:
+    """The highest of the rising rates at which each side holds the limits."""
     held, misses = dict.fromkeys(sides, 0), dict.fromkeys(sides, 0)
     for rate in RISING_RATES[: counts.steps]:
         for side in [side for side in sides if misses[side] < 2]:
             await background.wait_until_done(ring)
-            outcomes = await _offer(
-                sides[side], rate, counts.step_seconds, counts.keys, MOSTLY_READS
-            )
+            outcomes = await _offer(sides[side], rate, counts.step_seconds, counts.keys, mix)
             p99 = (
                 f"{call} p99 {shown(outcomes.percentile_ms(0.99, call))} ms" for call in P99_MS_MAX
             )
@@ -169,10 +216,7 @@ async def _rise(ring: Cluster, redis: list[Child], counts: Counts, results: Resu
                 held[side], misses[side] = rate, 0
             else:
                 misses[side] += 1
-    for side, rate in held.items():
-        results.add(f"latency.reads.{side}", rate)
-    if held.get("theirs"):
-        results.add("latency.reads.ratio", held["ours"] / held["theirs"])
+    return held
 
 
 async def _read_all(store: stores.Store, keys: int) -> None:
@@ -217,7 +261,7 @@ async def _open_loop(
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    if "latency.held.theirs" not in rows:
+    if any(f"latency.held.{side}" not in rows for side in SIDES):
         return {}
     head = ("calls a second", "store", *(", ".join(part) for part in PARTS.values()))
     lines = [

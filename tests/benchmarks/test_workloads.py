@@ -176,6 +176,17 @@ def test_latency_reports_the_highest_rate_within_the_limits():
         assert medians[f"latency.{latency.QUICK.highest}.{side}.get.p50"] > 0
 
 
+@needs_redis
+def test_the_ring_is_offered_a_third_of_the_highest_rate_of_redis(monkeypatch):
+    monkeypatch.setattr(latency, "holds", lambda _: True)
+    results = Results(latency.FIGURES, latency.TARGETS)
+    asyncio.run(latency.measure(replace(latency.QUICK, third=True), results))
+    medians = {row.name: row.median for row in results.rows()}
+    assert (medians["latency.held.theirs"], medians["latency.third.rate"]) == (1414, 471)
+    assert medians["latency.third.ours.put.p99"] > 0
+    assert medians["latency.2500.ours.put.p99"] > 0
+
+
 def test_no_read_is_lost_or_stale_while_members_change(quick):
     medians = quick("elastic")
     calls = {name: value for name, value in medians.items() if name.endswith(".calls")}
