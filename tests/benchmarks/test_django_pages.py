@@ -10,15 +10,33 @@ from benchmarks.workloads import pages
 pytestmark = [pytest.mark.program, pytest.mark.timeout(240)]
 
 
+def quick_run(tmp_path, options=""):
+    if how := pages.missing().get("dynamokv"):
+        pytest.skip(how)
+    output = tmp_path / "latest.json"
+    assert main(["pages", "--quick", f"--output={output}", *options.split()]) == 0
+    return {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
+
+
+def test_a_kill_is_timed_and_the_other_hosts_go_on(tmp_path):
+    found = quick_run(tmp_path, "--hosts 3 --stores dynamokv --shapes three down --pages read kill")
+    assert found.get("pages.kill.dynamokv.until_local", 0) < pages.QUICK.after_kill
+    assert found["pages.kill.dynamokv.longest_write"] > 0
+    assert found["pages.down.dynamokv.mean"] > 0
+
+
+def test_a_ring_that_would_not_survive_is_not_killed(tmp_path):
+    with pytest.raises(SystemExit, match="--hosts 1"):
+        quick_run(tmp_path, "--shapes down")
+
+
 def test_a_quick_run_reports_every_page_of_the_installed_stores(tmp_path):
-    absent, output = pages.missing(), tmp_path / "latest.json"
-    if "dynamokv" in absent:
-        pytest.skip(absent["dynamokv"])
-    assert main(["pages", "--quick", f"--output={output}"]) == 0
-    found = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
+    absent, found = pages.missing(), quick_run(tmp_path)
+    measured = tuple(f"{pages.name_of('clients', page)}." for page in pages.QUICK.pages)
     assert found.keys() == {
         name
         for name in pages.FIGURES
+        if name.startswith(measured)
         if name.split(".")[2] not in absent and not ("redis" in absent and name.endswith(".ratio"))
     }
     for name, value in found.items():

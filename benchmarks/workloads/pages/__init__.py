@@ -10,7 +10,19 @@ The stores take turns with the same requests.
          The n-th fragment is chosen 1/n times as often as the first.
   mixed  also sets one fragment, chosen in the same way.
   write  increments a counter and changes the session.
-  wide   is a read page with 100,000 fragments that are chosen evenly. Few were read before.
+
+Two more entries of --pages measure an event.
+
+  restart  read pages in the first ten seconds after a rolling restart.
+  kill     the time from the kill of a host until reads are local, and the longest write meanwhile.
+
+Each page is measured in each shape of the ring. The other stores always have three hosts.
+
+  three    three hosts.
+  down     one of the three was killed. This shape has no events.
+  six      six hosts.
+  clients  the workers are clients of three members. An event hits both hosts and members.
+  wide     three hosts, and 100,000 fragments that are chosen evenly. Few were read before.
 
 A store that is not installed is skipped and listed.
 """
@@ -28,7 +40,7 @@ from benchmarks.harness import servers, stores
 from benchmarks.harness.calls import MILLISECONDS
 from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.cluster import free_ports
-from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
+from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.workloads import services
 from benchmarks.workloads.pages import web
 from benchmarks.workloads.pages.web import Site, Turn
@@ -38,8 +50,21 @@ PAGES: Final = {
     "read": "read page: a session and ten fragments",
     "mixed": "mixed page: a session, ten fragments, and one set",
     "write": "write page: a counter and a changed session",
-    "wide": "read page, with many fragments that are read evenly",
+    "restart": "read page, just after a rolling restart",
+    "kill": "after a host is killed",
 }
+EVENTS: Final = ("restart", "kill")
+SHAPES: Final = {
+    "three": "three hosts",
+    "down": "one of three hosts down",
+    "six": "six hosts",
+    "clients": "workers as clients",
+    "wide": "many fragments, read evenly",
+}
+RINGS: Final = (("three", "down"), ("six",), ("clients",), ("wide",))
+"""The shapes that each ring takes in turn. "wide" is last, because the database cache counts all of
+its rows at each set."""
+
 STORES: Final = {
     "dynamokv": "dynamokv",
     "redis": "Redis",
@@ -53,16 +78,44 @@ PARTS: Final = {
     "p99": ("p99", "ms"),
     "local": ("local reads", "%"),
 }
+KILL_PARTS: Final = {
+    "until_local": ("until reads are local again", "s"),
+    "longest_write": ("longest write", "s"),
+}
+
+
+def name_of(shape: str, page: str) -> str:
+    """How the names of a page's figures begin."""
+    if shape == "three":
+        return f"pages.{page}"
+    return f"pages.{shape}" if page == "read" else f"pages.{shape}_{page}"
+
 
 FIGURES: Final = {
-    f"pages.{page}.{store}.{part}": Figure(title, f"{label}: {STORES[store]}", unit)
+    f"{name_of(shape, page)}.{store}.{part}": Figure(
+        f"{SHAPES[shape]}; {title}", f"{label}: {STORES[store]}", unit
+    )
+    for shape in SHAPES
     for page, title in PAGES.items()
-    for part, (label, unit) in PARTS.items()
-    for store in STORES
-    if (part, store) != ("ratio", "redis") and (part != "local" or store == "dynamokv")
+    if shape != "down" or page not in EVENTS
+    for part, (label, unit) in (KILL_PARTS if page == "kill" else PARTS).items()
+    for store in (["dynamokv"] if page == "kill" or part == "local" else STORES)
+    if (part, store) != ("ratio", "redis")
 }
 TARGETS: Final = {
+    **{
+        f"{name_of(ring[0], 'kill')}.dynamokv.{part}": target
+        for ring in RINGS
+        for part, target in (
+            ("until_local", Target("leases go on without the dead owner", at_most=3.0)),
+            ("longest_write", Target("a write waits for one lease at most", at_most=0.8)),
+        )
+    },
     "pages.read.dynamokv.ratio": Target("a warm read sends no message", at_most=0.25),
+    "pages.down.dynamokv.ratio": Target("a majority grants the leases", at_most=0.3),
+    "pages.six.dynamokv.ratio": Target("a host borrows what it does not own", at_most=0.4),
+    "pages.clients.dynamokv.ratio": Target("a client borrows what it reads often", at_most=0.4),
+    "pages.wide.dynamokv.ratio": Target("a first read stays on its host", at_most=2.0),
     "pages.mixed.dynamokv.ratio": Target("ten local reads pay for one write", at_most=1.6),
     "pages.write.dynamokv.ratio": Target("only the two writes leave the host", at_most=4.5),
 }
@@ -70,23 +123,38 @@ TARGETS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """In each round, each store has a turn of `seconds`. Before the rounds of a page, each store
-    serves read pages for `warm_up` seconds. The page `wide` has `wide_fragments`."""
+    """In each round, each store has a turn of `seconds`. Before the pages of a shape, dynamokv
+    serves read pages for `warm_up` seconds. The shape `wide` has `wide_fragments`, and `six` has
+    twice the `hosts`. The events are watched for `after_restart` and `after_kill` seconds."""
 
     rounds: int = 5
     seconds: float = 0.6
     warm_up: float = 2.5
+    after_restart: float = 10.0
+    after_kill: float = 5.0
     fragments: int = 2000
     wide_fragments: int = 100_000
     users: int = 50
     hosts: int = 3
+    shapes: Sequence[str] = tuple(SHAPES)
     pages: Sequence[str] = tuple(PAGES)
     stores: Sequence[str] = tuple(STORES)
 
 
 FULL: Final = Counts()
+SHORT: Final = Counts(seconds=0.3, stores=("dynamokv", "redis"))
 QUICK: Final = Counts(
-    rounds=1, seconds=0.05, warm_up=0.0, fragments=20, wide_fragments=50, users=2, hosts=1
+    rounds=1,
+    seconds=0.05,
+    warm_up=0.0,
+    after_restart=0.05,
+    after_kill=0.1,
+    fragments=20,
+    wide_fragments=50,
+    users=2,
+    hosts=1,
+    shapes=("clients",),
+    pages=("read", "mixed", "write", "restart"),
 )
 
 
@@ -99,36 +167,56 @@ def missing() -> dict[str, str]:
 
 
 async def measure(counts: Counts, results: Results) -> None:
+    if counts.hosts < 3 and ("down" in counts.shapes or "kill" in counts.pages):
+        raise SystemExit(
+            f"a ring of --hosts {counts.hosts} survives no kill: give it three hosts, or name "
+            "--shapes without down and --pages without kill"
+        )
     absent = results.details["missing"] = missing()
     results.notes += [f"skipped: {name} is not installed: {how}" for name, how in absent.items()]
+    wanted = [store for store in counts.stores if store not in absent]
     async with Processes() as processes:
-        sites = {
-            store: await _start(processes, store, counts)
-            for store in counts.stores
-            if store not in absent
+        others = {
+            it: await _start_other(processes, it, counts) for it in wanted if it != "dynamokv"
         }
-        # "wide" is last, because the database cache counts all of its rows at each set.
-        for page in (page for page in PAGES if page in counts.pages):
-            progress(PAGES[page])
-            for site in sites.values():
-                await _prepare(site, page, counts)
-            await _compare(page, sites, counts, results)
+        for ring in RINGS:
+            if shapes := [shape for shape in ring if shape in counts.shapes]:
+                async with Processes() as of_ring:
+                    sites = dict(others)
+                    if "dynamokv" in wanted:
+                        sites = {"dynamokv": await _start_ring(of_ring, ring[0], counts)} | others
+                    await Comparison(sites, counts, results).run(shapes)
 
 
-async def _start(processes: Processes, store: str, counts: Counts) -> Child:
+async def _start_other(processes: Processes, store: str, counts: Counts) -> Child:
     """Start a store and its site, and return the child that makes the requests."""
     progress(f"starting the site for {STORES[store]}")
-    if store == "dynamokv":
-        options = host_options(processes, counts.hosts)
-    else:
-        redis = servers.redis if store == "redis" else servers.durable_redis
-        starting = (servers.postgres,) if store == "postgres" else (redis, processes.folder)
-        server = await processes.spawn(*starting)
-        options = [{"port": await server.run(int)}] * counts.hosts  # The subject is the port.
+    redis = servers.redis if store == "redis" else servers.durable_redis
+    starting = (servers.postgres,) if store == "postgres" else (redis, processes.folder)
+    server = await processes.spawn(*starting)
+    options = [{"port": await server.run(int)}] * counts.hosts  # The subject is the port.
     site = await processes.spawn(web.site, store, options)
+    await _populate(site, counts)
+    await site.run(Site.browse, Turn("read", counts.warm_up, counts.fragments, is_even=False))
+    return site
+
+
+async def _start_ring(processes: Processes, shape: str, counts: Counts) -> Child:
+    progress(f"starting the site for dynamokv: {SHAPES[shape]}")
+    members = host_options(processes, counts.hosts * (2 if shape == "six" else 1))
+    if shape == "clients":
+        client = {"nodes": members[0]["seeds"], "secret_file": members[0]["secret_file"]}
+        site = await processes.spawn(web.site, "dynamokv", [client] * counts.hosts, members)
+    else:
+        site = await processes.spawn(web.site, "dynamokv", members)
+    await site.run(Site.settle)
+    await _populate(site, counts)
+    return site
+
+
+async def _populate(site: Child, counts: Counts) -> None:
     await site.run(Site.fill, 0, counts.fragments)
     await site.run(Site.log_in, counts.users)
-    return site
 
 
 def host_options(processes: Processes, hosts: int) -> list[dict[str, Any]]:
@@ -146,33 +234,87 @@ def host_options(processes: Processes, hosts: int) -> list[dict[str, Any]]:
     ]
 
 
-async def _prepare(site: Child, page: str, counts: Counts) -> None:
-    if page == "wide":
-        await site.run(Site.fill, counts.fragments, counts.wide_fragments)
-    await site.run(Site.browse, Turn("read", counts.warm_up, counts.fragments, seed=-1))
-    await site.run(Site.warm, counts.fragments)
+class Comparison:
+    """Measures the site of one ring beside those of the other stores."""
 
+    def __init__(self, sites: Mapping[str, Child], counts: Counts, results: Results) -> None:
+        self._sites, self._counts, self._results = sites, counts, results
+        self._ours = sites.get("dynamokv")
+        self._is_whole = True
 
-async def _compare(page: str, sites: Mapping[str, Child], counts: Counts, results: Results) -> None:
-    order = list(sites)
-    fragments = counts.wide_fragments if page == "wide" else counts.fragments
-    reads, local_before = 0, await _local_reads(sites)
-    for number in rounds(counts.rounds):
-        turn = Turn(page, counts.seconds, fragments, seed=number)
-        taken = {store: await sites[store].run(Site.browse, turn) for store in order}
-        order = order[1:] + order[:1]
-        reads += len(taken.get("dynamokv", ())) * web.READS[page]
+    async def run(self, shapes: Sequence[str]) -> None:
+        counts = self._counts
+        for shape in shapes:
+            is_wide = shape == "wide"
+            fragments = counts.wide_fragments if is_wide else counts.fragments
+            turn = Turn("read", counts.seconds, fragments, is_even=is_wide)
+            await self._prepare(shape, turn)
+            for page in (page for page in PAGES if page in counts.pages):
+                name = name_of(shape, page)
+                if page not in EVENTS:
+                    progress(f"{SHAPES[shape]}; {PAGES[page]}")
+                    await self._take_turns(name, turn._replace(page=page))
+                elif self._ours and self._is_whole:
+                    progress(f"{SHAPES[shape]}; {PAGES[page]}")
+                    event = self._restart if page == "restart" else self._kill
+                    await event(self._ours, name, turn)
+
+    async def _prepare(self, shape: str, turn: Turn) -> None:
+        for site in self._sites.values():
+            await site.run(Site.fill, self._counts.fragments, turn.fragments)
+        if self._ours:
+            if shape == "down" and self._is_whole:
+                self._is_whole = False
+                await self._ours.run(Site.kill)
+            progress("warming up")
+            await self._ours.run(Site.browse, turn._replace(seconds=self._counts.warm_up))
+            await self._ours.run(Site.warm, 0 if turn.is_even else turn.fragments)
+
+    async def _take_turns(self, name: str, turn: Turn) -> None:
+        order, pages, local_before = list(self._sites), 0, await self._local_reads()
+        for number in range(self._counts.rounds):
+            pages += await self._round(name, dict.fromkeys(order, turn._replace(seed=number)))
+            order = order[1:] + order[:1]
+        await self._add_local(name, pages * web.READS[turn.page], local_before)
+
+    async def _restart(self, ours: Child, name: str, turn: Turn) -> None:
+        """dynamokv has the first turn. The other stores are not restarted."""
+        counts = self._counts
+        turn = turn._replace(seconds=counts.seconds * counts.rounds, seed=counts.rounds)
+        turns = dict.fromkeys(self._sites, turn)
+        turns["dynamokv"] = turn._replace(seconds=counts.after_restart)
+        await ours.run(Site.restart)
+        local_before = await self._local_reads()
+        pages = await self._round(name, turns)
+        await self._add_local(name, pages * web.READS[turn.page], local_before)
+
+    async def _kill(self, ours: Child, name: str, turn: Turn) -> None:
+        await ours.run(Site.browse, turn)
+        self._is_whole, most = False, self._counts.after_kill
+        until_local, longest_write = await ours.run(Site.time_kill, most)
+        figure = f"{name}.dynamokv.until_local"
+        if until_local < most or not TARGETS[figure].met_by(most):  # a short watch proves nothing
+            self._results.add(figure, until_local)
+        self._results.add(f"{name}.dynamokv.longest_write", longest_write)
+        if until_local >= most:
+            self._results.notes.append(f"{name}: reads were still not local after {most:g} s")
+
+    async def _round(self, name: str, turns: Mapping[str, Turn]) -> int:
+        """Give each store its turn. Returns the number of dynamokv's pages."""
+        taken = {it: await self._sites[it].run(Site.browse, turn) for it, turn in turns.items()}
+        add = self._results.add
         for store, seconds in taken.items():
-            name = f"pages.{page}.{store}"
-            results.add(f"{name}.mean", fmean(seconds) * MILLISECONDS)
-            results.add(f"{name}.p50", percentile(seconds, 0.5) * MILLISECONDS)
-            results.add(f"{name}.p99", percentile(seconds, 0.99) * MILLISECONDS)
+            add(f"{name}.{store}.mean", fmean(seconds) * MILLISECONDS)
+            add(f"{name}.{store}.p50", percentile(seconds, 0.5) * MILLISECONDS)
+            add(f"{name}.{store}.p99", percentile(seconds, 0.99) * MILLISECONDS)
             if store != "redis" and "redis" in taken:
-                results.add(f"{name}.ratio", fmean(seconds) / fmean(taken["redis"]))
-    if reads:
-        local = await _local_reads(sites) - local_before
-        results.add(f"pages.{page}.dynamokv.local", 100 * local / reads)
+                add(f"{name}.{store}.ratio", fmean(seconds) / fmean(taken["redis"]))
+        return len(taken.get("dynamokv", ()))
 
+    async def _local_reads(self) -> int:
+        return await self._ours.run(Site.local_reads) if self._ours else 0
 
-async def _local_reads(sites: Mapping[str, Child]) -> int:
-    return await sites["dynamokv"].run(Site.local_reads) if "dynamokv" in sites else 0
+    async def _add_local(self, name: str, reads: int, local_before: int) -> None:
+        if reads:
+            local = await self._local_reads() - local_before
+            self._results.add(f"{name}.dynamokv.local", 100 * local / reads)

@@ -1,31 +1,36 @@
-"""Starts the hosts of the Django site under gunicorn, and plays its users."""
+"""Starts the hosts of the Django site, and plays its users and its operator."""
 
 from __future__ import annotations
 
 import contextlib
-import http.client
 import itertools
-import json
 import random
-import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from threading import Event
 from typing import Any, Final, NamedTuple
 
 from benchmarks.harness import calls, servers
 from benchmarks.harness.cluster import free_ports
+from benchmarks.workloads.pages.hosts import Gunicorn, User
 
-MODULE: Final = f"{__package__}.site"
 WORKERS: Final = 2
-REQUEST_SECONDS: Final = 120
+OWNERS: Final = 3
 FRAGMENTS_PER_PAGE: Final = 10
 FRAGMENTS_PER_FILL: Final = 1000
+FRAGMENTS_PER_WARM: Final = 200
 
-READS: Final = dict.fromkeys(("read", "mixed", "wide"), 1 + FRAGMENTS_PER_PAGE) | {"write": 2}
+READS: Final = dict.fromkeys(("read", "mixed"), 1 + FRAGMENTS_PER_PAGE) | {"write": 2}
 """The gets of each page. Django reads a session again before it saves it."""
+
+STEADY_SECONDS: Final = 1.0
+"""After a kill, reads count as local once they stay so for this long, which outlasts a lease."""
+
+WRITE_PAUSE_SECONDS: Final = 0.05
+"""Between two writes after a kill."""
 
 
 class Turn(NamedTuple):
@@ -34,101 +39,147 @@ class Turn(NamedTuple):
     page: str
     seconds: float
     fragments: int
-    seed: int
-
-
-@dataclass(slots=True)
-class User:
-    """A browser, and the number of write pages that its session must have counted."""
-
-    cookie: str = ""
-    visits: int = 0
+    is_even: bool
+    seed: int = -1
 
 
 class Site:
-    """The hosts of one store. The public methods are jobs, for ``Child.run``."""
+    """The hosts of one store. The public methods are jobs, for ``Child.run``.
 
-    def __init__(self, ports: Sequence[int]) -> None:
-        self._ports = ports
+    Args:
+        elsewhere: the members, if the hosts are clients. They serve no pages.
+    """
+
+    def __init__(self, hosts: list[Gunicorn], elsewhere: list[Gunicorn]) -> None:
+        self._hosts, self._elsewhere = hosts, elsewhere
+        self._owns_all = not elsewhere and len(hosts) <= OWNERS
         self._users: list[User] = []
-        self._counter = 0
+        self._counter = self._reads_in_workers = 0
 
     def fill(self, first: int, end: int) -> None:
         """Store the fragments with these numbers."""
-        for start in range(first, end, FRAGMENTS_PER_FILL):
-            _get(self._ports[0], f"/fill/{start}/{min(end, start + FRAGMENTS_PER_FILL)}", User())
+        paths = [f"/fill/{span}" for span in _spans(first, end, FRAGMENTS_PER_FILL)]
+        with ThreadPoolExecutor(len(self._hosts)) as pool:
+            list(pool.map(Gunicorn.get, itertools.cycle(self._hosts), paths))
 
     def log_in(self, users: int) -> None:
         self._users = [User() for _ in range(users)]
-        for user, port in zip(self._users, itertools.cycle(self._ports)):
-            _get(port, "/login", user)
+        for user, host in zip(self._users, itertools.cycle(self._hosts)):
+            host.get("/login", user)
 
     def warm(self, fragments: int) -> None:
-        """Let each host read all fragments and sessions."""
-        for port in self._ports:
-            _get(port, f"/warm/{fragments}", User())
-            for user in self._users:
-                _get(port, "/read", user)
+        """Let each member, or each client, read so many fragments and all sessions repeatedly. The
+        hosts take short turns: leases end on an overloaded machine, and on an idle host."""
+        paths = [f"/warm/{span}" for span in _spans(0, fragments, FRAGMENTS_PER_WARM)][::-1]
+        paths.append(f"/warm/0/0?{'&'.join(user.cookie for user in self._users)}")
+        readers = WORKERS if self._elsewhere else 1
+        with ThreadPoolExecutor(readers) as pool:
+            for path, host in itertools.product(paths, self._hosts):
+                warm = set[int]()
+                while len(warm) < readers:  # at once, so that different workers answer
+                    warm |= {it["worker"] for it in pool.map(host.get, [path] * readers)}
 
     def browse(self, turn: Turn) -> list[float]:
         """Request at least one page, and return the seconds that each spent in the cache."""
         chance, numbers = random.Random(f"{turn.page}.{turn.seed}"), range(turn.fragments)
-        skew = (
-            None if turn.page == "wide" else [*itertools.accumulate(1 / (n + 1) for n in numbers)]
-        )
+        skew = None if turn.is_even else [*itertools.accumulate(1 / (n + 1) for n in numbers)]
         end, seconds = time.monotonic() + turn.seconds, list[float]()
         while not seconds or time.monotonic() < end:
             chosen = chance.choices(numbers, cum_weights=skew, k=FRAGMENTS_PER_PAGE + 1)
-            port, user = chance.choice(self._ports), chance.choice(self._users)
-            seconds.append(self._visit(port, user, turn.page, chosen))
+            host, user = chance.choice(self._hosts), chance.choice(self._users)
+            seconds.append(self._visit(host, user, turn.page, chosen)["seconds"])
         return seconds
 
-    def local_reads(self) -> int:
-        return sum(_get(port, "/counters", User()).get("local_reads", 0) for port in self._ports)
-
-    def _visit(self, port: int, user: User, page: str, fragments: Sequence[int]) -> float:
+    def _visit(self, host: Gunicorn, user: User, page: str, fragments: Sequence[int]) -> Any:
         if page == "write":
-            answer = _get(port, "/write", user)
+            answer = host.get("/write", user)
             user.visits, self._counter = user.visits + 1, self._counter + 1
             calls.check(answer["counter"], self._counter)
         else:
-            query = [f"get={number}" for number in fragments[:-1]]
+            query = [f"get={number}" for number in fragments[:FRAGMENTS_PER_PAGE]]
             query += [f"set={fragments[-1]}"] if page == "mixed" else []
-            answer = _get(port, f"/read?{'&'.join(query)}", user)
+            answer = host.get(f"/read?{'&'.join(query)}", user)
             calls.check(answer["found"], FRAGMENTS_PER_PAGE)
         calls.check(answer["visits"], user.visits)
-        return float(answer["seconds"])
+        self._reads_in_workers += READS[page] - answer["asked"]
+        return answer
+
+    # Only for dynamokv.
+
+    def local_reads(self) -> int:
+        """The reads so far that sent no message to another host. A member also counts what it
+        answers for other hosts, so where hosts lack keys, only reads within a worker count."""
+        if not self._owns_all:
+            return self._reads_in_workers
+        return sum(host.get("/counters")["local_reads"] for host in self._hosts)
+
+    def settle(self) -> None:
+        """Wait until all members are up, and no partition moves."""
+        members = self._elsewhere or self._hosts
+        servers.wait_until(lambda: all(it.get("/ring")["settled"] for it in members), "the ring")
+
+    def restart(self) -> None:
+        """A rolling restart, of the members first."""
+        for host in self._elsewhere + self._hosts:
+            host.restart()
+            self.settle()
+
+    def kill(self) -> None:
+        """Kill the last host, and the last of the members that run elsewhere."""
+        for hosts in filter(None, (self._elsewhere, self._hosts)):
+            hosts.pop().kill()
+
+    def time_kill(self, seconds: float) -> tuple[float, float]:
+        """``kill``. Returns the time until reads are local again, which is ``seconds`` at most, and
+        the longest write meanwhile."""
+        self.warm(2 * FRAGMENTS_PER_PAGE)
+        self._until_local(min(seconds, STEADY_SECONDS))
+        self.kill()
+        with ThreadPoolExecutor(1) as pool:
+            writes = pool.submit(self._longest_write, done := Event())
+            try:
+                local_after = self._until_local(seconds)
+            finally:
+                done.set()
+            return local_after, writes.result()
+
+    def _until_local(self, seconds: float) -> float:
+        """Request one read page from all hosts, until their workers answer it by themselves."""
+        began, local_after, hosts = time.monotonic(), 0.0, itertools.cycle(self._hosts)
+        while local_after < seconds and time.monotonic() < began + local_after + STEADY_SECONDS:
+            if self._visit(next(hosts), self._users[0], "read", range(FRAGMENTS_PER_PAGE))["asked"]:
+                local_after = time.monotonic() - began
+        return min(local_after, seconds)
+
+    def _longest_write(self, done: Event) -> float:
+        """Set fragments that all hosts have read, but that are not on that page."""
+        hosts, seconds = itertools.cycle(self._hosts), list[float]()
+        while not seconds or not done.wait(WRITE_PAUSE_SECONDS):
+            number = FRAGMENTS_PER_PAGE + len(seconds) % FRAGMENTS_PER_PAGE
+            seconds.append(next(hosts).get(f"/change/{number}")["seconds"])
+        return max(seconds)
 
 
-def _get(port: int, path: str, user: User) -> Any:
-    connection = http.client.HTTPConnection(servers.HOST, port, timeout=REQUEST_SECONDS)
-    with contextlib.closing(connection):
-        connection.request("GET", path, headers={"Cookie": user.cookie})
-        response = connection.getresponse()
-        if response.status != 200:
-            raise servers.ServerFailed(f"{path}: {response.status} {response.read(500)!r}")
-        user.cookie = response.headers.get("Set-Cookie", user.cookie).partition(";")[0]
-        return json.load(response)
+def _spans(first: int, end: int, size: int) -> list[str]:
+    return [f"{start}/{min(end, start + size)}" for start in range(first, end, size)]
 
 
 @contextlib.contextmanager
-def site(store: str, options: Sequence[Mapping[str, Any]]) -> Iterator[Site]:
-    """Start one gunicorn for each host's options."""
-    ports = free_ports(len(options))
-    gunicorn = [sys.executable, "-m", "gunicorn", "--no-control-socket", "--graceful-timeout=1"]
-    gunicorn += [f"--workers={WORKERS}", f"--timeout={REQUEST_SECONDS}"]
-    # The master imports the module once, and each worker opens its store after the fork.
-    gunicorn += [f"--config=python:{MODULE}"]
-    with tempfile.TemporaryDirectory("", "dynamokv-bench-") as ready:
-        commands = [
-            [
-                *gunicorn,
-                f"--bind={servers.HOST}:{port}",
-                f"{MODULE}:create({store!r}, {json.dumps(of_host)!r}, {ready!r})",
-            ]
-            for of_host, port in zip(options, ports, strict=True)
-        ]
-        workers = WORKERS * len(ports)
-        with servers.running(lambda: len(list(Path(ready).iterdir())) >= workers, *commands):
-            _get(ports[0], "/install", User())
-            yield Site(ports)
+def site(
+    store: str, options: Sequence[Mapping[str, Any]], elsewhere: Sequence[Mapping[str, Any]] = ()
+) -> Iterator[Site]:
+    """Start one gunicorn for each host's options, and for each member that runs elsewhere."""
+    with tempfile.TemporaryDirectory("", "dynamokv-bench-") as ready, contextlib.ExitStack() as end:
+
+        def start(group: Sequence[Mapping[str, Any]], workers: int) -> list[Gunicorn]:
+            hosts = []
+            for of_host, port in zip(group, free_ports(len(group)), strict=True):
+                hosts.append(Gunicorn(store, of_host, port, workers, Path(ready, str(port))))
+                end.callback(hosts[-1].kill)
+            for host in hosts:
+                host.wait()
+            return hosts
+
+        members, hosts = start(elsewhere, 1), start(options, WORKERS)
+        hosts[0].get("/install")
+        yield Site(hosts, members)
