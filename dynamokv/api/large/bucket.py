@@ -35,6 +35,11 @@ from dynamokv.wire.atomic import ANY_VERSION, Action
 WARNING_SECONDS: Final = 30.0
 """The least time between two warnings that the ring has no room. A full ring refuses every set."""
 
+HERE_BYTES_MAX: Final = 64 * 1024
+"""Loading a larger value may hold up an event loop for milliseconds."""
+
+NOT_HERE: Final = object()
+
 _HEAD: Any = object()
 _MISSING: Any = object()
 
@@ -82,6 +87,20 @@ class LargeBucket(AtomicBucket[Any]):
             self._scope.lookups.misses += 1
             return default
         self._scope.lookups.hits += 1
+        return value
+
+    def look_up_here(self, key: Key, default: Any, load: Callable[[Any], Any]) -> Any:
+        """``look_up`` for an event loop, with ``load`` applied to a value. Returns ``NOT_HERE``
+        unless the table of copies has the answer, and that is small."""
+        scope = self._scope
+        content = calls.content_here(self._session, scope, scope.name(key))
+        if content is None or content[:1] in KINDS or len(content) > HERE_BYTES_MAX:
+            return NOT_HERE
+        if not content:
+            scope.lookups.misses += 1
+            return default
+        value = load(calls.decode(scope, content))
+        scope.lookups.hits += 1
         return value
 
     def look_up_all(self, keys: Iterable[Key]) -> BatchResult[Any]:

@@ -20,22 +20,33 @@ Rules:
       stores, which may be a lock.
     - A value that is too large, or that may be evicted and finds no room, is not cached. It deletes
       the older one, which would be stale. Only a session raises.
+    - An async read that the table of copies answers takes no thread, unless the project's own code
+      has a part in it: an overridden method, a ``KEY_FUNCTION`` or a serializer. That code may
+      block, or take a tenant from the thread's database connection. Errors are left to the thread.
 """
 
 from __future__ import annotations
 
+import asyncio
 import math
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, KeysView, Mapping
 from contextlib import contextmanager
 from functools import cached_property
 from hashlib import sha256
 from itertools import islice
+from types import MethodType
 from typing import Any, Final
 
 from asgiref.sync import sync_to_async
-from django.core.cache.backends.base import DEFAULT_TIMEOUT, MEMCACHE_MAX_KEY_LENGTH, BaseCache
+from django.core.cache.backends.base import (
+    DEFAULT_TIMEOUT,
+    MEMCACHE_MAX_KEY_LENGTH,
+    BaseCache,
+    default_key_func,
+)
 from django.core.cache.backends.redis import RedisSerializer
+from django.core.signing import JSONSerializer
 from django.utils.module_loading import import_string
 
 from dynamokv import limits
@@ -44,9 +55,10 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
 from dynamokv.api.host import HostNode
-from dynamokv.api.large.bucket import LargeBucket, set_all, warn_uncached
+from dynamokv.api.large.bucket import NOT_HERE, LargeBucket, set_all, warn_uncached
 from dynamokv.api.large.upgrades import is_upgraded
 from dynamokv.api.receipts import BatchResult
+from dynamokv.api.sessions.session import HITS_IN_A_ROW
 from dynamokv.api.values import CBOR
 from dynamokv.config.parsing import cache_timeout, flag
 from dynamokv.contrib.django import mistakes, patterns, process, sessions
@@ -155,8 +167,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     def validate_key(self, key: str) -> None:
         """Warn of a key that memcached would refuse, as all of Django's backends do."""
         # Django's own check takes as long as a read from the table of copies.
-        is_plain = type(key) is str and key.isprintable() and " " not in key
-        if not is_plain or len(key) > MEMCACHE_MAX_KEY_LENGTH:
+        if not _is_plain(key):
             super().validate_key(key)
 
     def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float | None:
@@ -415,6 +426,53 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             lambda: self._bucket, name, timeout, sleep, blocking, blocking_timeout, thread_local
         )
 
+    # Local reads on the event loop. Django's ``ahas_key`` and its sessions call ``aget``.
+
+    async def aget(self, key: str, default: Any = None, version: int | None = None) -> Any:
+        """Async version of ``get``. A local read takes no thread."""
+        value = self._get_here(key, default, version) if self._reads_here("get") else NOT_HERE
+        if value is NOT_HERE:
+            return await super().aget(key, default, version)
+        await asyncio.sleep(0)  # A task that polls a key must let its writer run.
+        return value
+
+    async def aget_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
+        """Async version of ``get_many``. Local reads take no thread."""
+        is_lazy = not isinstance(keys, (list, tuple, set, frozenset, dict, KeysView))  # a QuerySet
+        if is_lazy or not self._reads_here("get_many"):
+            return await sync_to_async(self.get_many)(keys, version)
+        wanted, values = [*dict.fromkeys(keys)], dict[str, Any]()
+        for done, key in enumerate(wanted):
+            value = self._get_here(key, _MISSING, version)
+            if value is NOT_HERE:
+                return values | await sync_to_async(self.get_many)(wanted[done:], version)
+            if value is not _MISSING:
+                values[key] = value
+            if (done + 1) % HITS_IN_A_ROW == 0:
+                await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        return values
+
+    def _reads_here(self, method: str) -> bool:
+        """Whether this method would run no code of the project. Tracers patch it at any time."""
+        for name in (method, *_KEY_METHODS):
+            found = getattr(self, name)
+            if type(found) is not MethodType or found.__func__ is not _OWN_METHODS[name]:
+                return False
+        has_plain_keys = self.key_func is default_key_func and type(self.key_prefix) is str
+        return has_plain_keys and self._encoding.is_of_django
+
+    def _get_here(self, key: str, default: Any, version: int | None) -> Any:
+        """``get``, or ``NOT_HERE`` if that might wait, warn or fail."""
+        if type(key) is not str or not _is_plain(name := self.make_key(key, version)):
+            return NOT_HERE
+        try:
+            if self._source.is_open():
+                return self._bucket.look_up_here(name, default, self._encoding.load)
+        except Exception as error:  # Unpickling may query the database, which only a thread can.
+            raise_interrupt(error)
+        return NOT_HERE
+
     # Django's own versions of these make one call after the other, so that increments get lost.
 
     async def aincr(self, key: str, delta: int = 1, version: int | None = None) -> Any:
@@ -431,10 +489,6 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         value = default() if callable(default) else default
         return await sync_to_async(self._fill)(key, value, timeout, version)
 
-    async def aget_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
-        """Async version of ``get_many``."""
-        return await sync_to_async(self.get_many)(keys, version)
-
     async def aset_many(
         self, data: Mapping[str, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[str]:
@@ -444,6 +498,10 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     async def adelete_many(self, keys: Iterable[str], version: int | None = None) -> None:
         """Async version of ``delete_many``."""
         await sync_to_async(self.delete_many)(keys, version)
+
+
+_KEY_METHODS: Final = ("make_key", "validate_key", "make_and_validate_key")
+_OWN_METHODS: Final = {it: getattr(DynamoCache, it) for it in ("get", "get_many", *_KEY_METHODS)}
 
 
 class _Encoding:
@@ -465,6 +523,7 @@ class _Encoding:
                 f"OPTIONS of a cache: SERIALIZER cannot be loaded ({error}): name a class that has "
                 "dumps and loads and takes no arguments, such as django.core.signing.JSONSerializer"
             ) from error
+        self.is_of_django = type(self._serializer) in (RedisSerializer, JSONSerializer)
 
     @cached_property
     def keeps_integers(self) -> bool:
@@ -478,6 +537,16 @@ class _Encoding:
     def load(self, data: Any) -> Any:
         """Decode a stored value."""
         return data if type(data) is int else self._serializer.loads(data)
+
+
+def _is_plain(name: object) -> bool:
+    """Whether memcached would surely take this key. Then it is within the store's limit too."""
+    return (
+        type(name) is str
+        and len(name) <= MEMCACHE_MAX_KEY_LENGTH
+        and name.isprintable()
+        and " " not in name
+    )
 
 
 def _fitted(name: str, most: int) -> str:

@@ -78,12 +78,19 @@ class Source(ABC):
         """
         return self._ring_of_tests() if self._is_isolated() else self._store(hurried)
 
+    def is_open(self) -> bool:
+        """Whether ``store`` returns at once, so that an event loop may call it."""
+        return forks.origin() in self._of_tests if self._is_isolated() else self._is_open()
+
     def status(self) -> dict[str, Any]:
         """The status of the store, for a probe. Raises why the store is not open."""
         return cast("Client | Node", self.store(hurried=lambda: True)).status()
 
     @abstractmethod
     def _start(self) -> None: ...
+
+    @abstractmethod
+    def _is_open(self) -> bool: ...
 
     @abstractmethod
     def _store(self, hurried: Callable[[], bool]) -> BlockingStore: ...
@@ -108,6 +115,10 @@ class Lent(Source):
         is_simulated = isinstance(store, BlockingStore) and not isinstance(store, ThreadHandle)
         super().__init__(live_in_tests or is_simulated)
         self._lent = store
+        self._was_found = False
+
+    def _is_open(self) -> bool:
+        return self._was_found  # The first import of its module may join a ring.
 
     def _found(self) -> object:
         return import_string(self._lent) if isinstance(self._lent, str) else self._lent
@@ -122,6 +133,7 @@ class Lent(Source):
                 "OPTIONS['store'] must be a handle from dynamokv.join() or connect(), or its "
                 f"dotted path, not {found!r}: open the handle before the first use of the cache"
             )
+        self._was_found = True
         return found
 
 
@@ -152,6 +164,9 @@ class Configured(Source):
     def _start(self) -> None:
         self._began.get()
         boot.serve(self.handle)
+
+    def _is_open(self) -> bool:
+        return self._session.opened
 
     def status(self) -> dict[str, Any]:
         """Only a new worker waits for its store."""
