@@ -213,7 +213,9 @@ class HostSession(LazySession):
     @property
     def opened(self) -> bool:
         """Whether the next call has a connection."""
-        return super().opened or ((guest := self._of_guest()) is not None and guest.opened)
+        if (connection := self._connection) is not None and connection.opener.has_started:
+            return True
+        return (guest := self._of_guest()) is not None and guest.opened
 
     def peek(self) -> tuple[Life, Runtime | None]:
         """That of the guest's connection, until there is one of the server."""
@@ -243,11 +245,11 @@ class HostSession(LazySession):
         )
 
     def _session(self) -> ProcessSession:
-        while not super().opened:
+        while (connection := self._connection) is None or not connection.opener.has_started:
             if guest := self._of_guest():
                 return guest._session()
             self.wait_until_open()
-        return super()._session()
+        return connection.session
 
     def copy_of(self, name: bytes) -> bytes | None:
         """The copy in the table of the host's member."""

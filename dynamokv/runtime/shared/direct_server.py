@@ -25,6 +25,7 @@ from dynamokv.runtime.shared.unix_stream import REQUESTS, UnixStream, can_spare
 from dynamokv.storage.files import PRIVATE, owner_of, pass_on
 from dynamokv.transport.links import local_sockets
 from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import READ
 from dynamokv.wire.schema import is_write
 
 log = get_logger("dynamokv.runtime")
@@ -122,7 +123,9 @@ class DirectServer:
                 return
             if type(request) not in REQUESTS:
                 raise ValueError(f"a {type(request).__name__} is not a direct call")
-            if stream.has_input() and is_write(request) and stream.receive() is not None:
+            is_read = type(request) is m.AtomicRequest and request.action == READ
+            has_more = not is_read and stream.has_input()  # a system call, which reads are spared
+            if has_more and is_write(request) and stream.receive() is not None:
                 raise ValueError("a second request came before the reply to the first")
         except OSError:
             self._drop(stream)
