@@ -12,7 +12,8 @@ Rules:
     - An owner serves its own reads of atomic keys. Other requests for these go to the first owner.
       While that owner has a batch of this process, further calls collect in the next batch.
       Otherwise concurrent callers, whose next keys have different first owners, would fall apart
-      into ever smaller batches.
+      into ever smaller batches. Forwarded puts collect too, but only behind a large batch of their
+      kind, so that a light load does not wait.
     - An unreadable key fails only its own call. The other keys of its batch are requested again.
       So does a write that a full member refuses.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
@@ -28,7 +29,6 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import common_owners
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.types import NodeId
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action
@@ -42,7 +42,10 @@ BYTES_MAX: Final = 64 * limits.KiB
 """Bytes of values in a batch. They cross a slow link in a tenth of a second."""
 
 WAIT_SECONDS: Final = 0.02
-"""How long requests for atomic keys wait at most for the batch before them."""
+"""How long calls wait at most for the batch before them."""
+
+LARGE_CALLS: Final = 4
+"""Forwarded puts wait for a batch before them that has this many calls."""
 
 SMOOTHING: Final = 8
 """The average size of a read is taken over about this many batches."""
@@ -56,16 +59,17 @@ _NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 
 
 class _Batch:
-    """Calls that share one request: their tickets and their own requests."""
+    """Calls that share one request: their tickets and their own requests. It waits while another
+    batch of its ``lane`` is under way; without one, it never waits."""
 
-    __slots__ = ("bytes", "calls", "coordinator", "deadline", "names")
+    __slots__ = ("bytes", "calls", "deadline", "lane", "names")
 
     def __init__(self) -> None:
         self.calls: list[tuple[int, Any]] = []
         self.names: list[bytes] = []
         self.bytes = 0.0
         self.deadline = 0.0
-        self.coordinator: NodeId | None = None
+        self.lane: object = None
 
 
 class Batcher:
@@ -89,13 +93,13 @@ class Batcher:
         self._answer = answer
         self._flush_within = flush_within
         self._open: dict[Any, _Batch] = {}
-        # Keys written in this round.
+        # Keys written in this round, or by puts that wait.
         self._written: set[bytes] = set()
         self._under_way: dict[int, _Batch] = {}
         self._read_bytes = 0.0
-        # Requests for atomic keys that wait, and the coordinators that have a batch of them.
+        # Requests for atomic keys that wait, and the lanes that have a batch under way.
         self._atomic: dict[Any, _Batch] = {}
-        self._busy: set[NodeId] = set()
+        self._busy: set[object] = set()
         # Tickets of batches are negative, those of calls positive.
         self._last_ticket = -1
 
@@ -119,7 +123,7 @@ class Batcher:
         name = names[0]
         if writes:
             if name in self._written:
-                self.flush()
+                self.flush(every_put=True)
                 begun = True
             self._written.add(name)
         batch_key = options
@@ -131,6 +135,9 @@ class Batcher:
             batch, begun = None, True
         if batch is None:
             batch = self._open[batch_key] = _Batch()
+            if writes and not (self._state.owns_all or self._state.owns(name)):
+                batch.lane = batch_key
+                batch.deadline = self._state.clock.monotonic() + WAIT_SECONDS
         batch.calls.append((ticket, request))
         batch.bytes += size
         if len(batch.calls) < CALLS_MAX:
@@ -146,7 +153,7 @@ class Batcher:
         batch = self._atomic.get(batch_key)
         if batch is None:
             batch = self._atomic[batch_key] = _Batch()
-            batch.coordinator = owner
+            batch.lane = owner
             batch.deadline = state.clock.monotonic() + WAIT_SECONDS
         batch.calls.append((ticket, request))
         batch.bytes += len(request.content)
@@ -155,31 +162,38 @@ class Batcher:
         self._send(self._atomic.pop(batch_key))
         return True
 
+    def _must_wait(self, batch: _Batch) -> bool:
+        return batch.lane in self._busy and self._state.clock.monotonic() < batch.deadline
+
     def _flush_atomic(self) -> None:
-        now, batches = self._state.clock.monotonic(), self._atomic
-        self._atomic = {}
+        batches, self._atomic = self._atomic, {}
         for batch_key, batch in batches.items():
-            if batch.coordinator in self._busy and now < batch.deadline:
+            if self._busy and self._must_wait(batch):
                 self._atomic[batch_key] = batch
             else:
                 self._send(batch)
-        if self._atomic:
-            self._flush_within(WAIT_SECONDS)
 
     def _add_alone(self, ticket: int, request: Any) -> bool:
-        self.flush()
+        self.flush(every_put=True)
         self._begin(ticket, request)
         return True
 
-    def flush(self) -> None:
-        """Send all open batches, at the end of a round."""
+    def flush(self, *, every_put: bool = False) -> None:
+        """Send the batches that need not wait, at the end of a round. ``every_put``: also the puts
+        that would, because a later call must not overtake them."""
         self._written.clear()
         if self._open:
             batches, self._open = self._open, {}
-            for batch in batches.values():
-                self._send(batch)
+            for batch_key, batch in batches.items():
+                if self._busy and not every_put and self._must_wait(batch):
+                    self._open[batch_key] = batch
+                    self._written.update([put.names[0] for _, put in batch.calls])
+                else:
+                    self._send(batch)
         if self._atomic:
             self._flush_atomic()
+        if self._open or self._atomic:
+            self._flush_within(WAIT_SECONDS)
 
     def forget(self, ticket: int) -> None:
         """Drop a cancelled call. A request that was already started continues."""
@@ -197,8 +211,8 @@ class Batcher:
         batch = self._under_way.pop(ticket, None)
         if batch is None:
             return False
-        if batch.coordinator is not None:
-            self._busy.discard(batch.coordinator)
+        if batch.lane is not None:
+            self._busy.discard(batch.lane)
         if type(reply) is m.GetDone:
             self._reads(batch, reply)
         elif type(reply) is m.PutDone:
@@ -224,8 +238,8 @@ class Batcher:
             return
         request = calls[0][1]
         names = [call.names[0] for _, call in calls]
-        if batch.coordinator is not None:
-            self._busy.add(batch.coordinator)
+        if batch.lane and (len(calls) >= LARGE_CALLS or type(request) is m.AtomicRequest):
+            self._busy.add(batch.lane)
         if type(request) is m.AtomicRequest:
             packed = [atomic.encode_call(call) for _, call in calls]
             joined: Any = m.AtomicBatch(0, 0, request.budget_ms, names, packed, [])

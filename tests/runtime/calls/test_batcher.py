@@ -223,6 +223,43 @@ def test_writes_that_are_passed_on_share_the_owner_they_go_to() -> None:
         assert len({state.owners_of(int.from_bytes(one))[0] for one in partitions}) == 1
 
 
+def behind_forwarded_puts(count: int) -> tuple[Calls, str]:
+    """A batch of this size is under way, and a round has ended with one more put, of this key."""
+    calls = Calls(4)
+    state = calls.lone.state
+    owners = state.locate(calls.lone.name(mine=False))[1]
+    keys = (key for key in map(str, range(9999)) if state.locate(name(key))[1] == owners)
+    first = first_owner(state, calls.lone.name(mine=False))
+    keys = (key for key in keys if first_owner(state, name(key)) == first)
+    for ticket in range(1, count + 1):
+        calls.put(ticket, next(keys))
+    calls.batcher.flush()
+    calls.put(50, key := next(keys))
+    calls.batcher.flush()
+    return calls, key
+
+
+def test_forwarded_puts_do_not_wait_for_a_small_batch() -> None:
+    calls, _ = behind_forwarded_puts(batching.LARGE_CALLS - 1)
+    assert (len(calls.begun), calls.waits) == (2, [])
+
+
+@pytest.mark.parametrize("until", ["reply", "time", "same key", "context"])
+def test_forwarded_puts_collect_behind_a_large_batch(until: str) -> None:
+    """The batches of a client with 64 callers fell apart into batches of six."""
+    calls, key = behind_forwarded_puts(batching.LARGE_CALLS)
+    [(ticket, _)] = calls.begun
+    assert calls.waits == [batching.WAIT_SECONDS]
+    if until == "reply":
+        calls.batcher.reply(ticket, m.PutDone(0, 1, 2, [], False, [], [], []))
+    elif until == "time":
+        calls.lone.wait(batching.WAIT_SECONDS)
+    else:
+        calls.put(51, key, budget_ms=77, contexts=[b"context"] * (until == "context"))
+    calls.batcher.flush()
+    assert calls.begun[1][0] == 50
+
+
 def test_a_full_batch_does_not_wait() -> None:
     calls = Calls()
     begun = [calls.get(number, str(number)) for number in range(CALLS_MAX)]

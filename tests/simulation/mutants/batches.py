@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.runtime.calls.batcher import Batcher
-from tests.simulation.mutants.patch import Edit, Mutant
+from tests.runtime.calls import test_batcher
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 BATCHES: Final = (
     Mutant(
@@ -22,6 +23,14 @@ BATCHES: Final = (
         "a batch writes a key twice",
         "before the second write of a key, what waits is begun",
         (Edit(Batcher.add, "if name in self._written:", "if False:"),),
+    ),
+    Mutant(
+        "a put that waits is overtaken",
+        "writes of one key keep their order",
+        (Edit(Batcher.flush, " and not every_put", ""),),
+        trial=shown_by(
+            lambda: test_batcher.test_forwarded_puts_collect_behind_a_large_batch("same key")
+        ),
     ),
     Mutant(
         "a write with a context joins a batch",
