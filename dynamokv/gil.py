@@ -79,13 +79,16 @@ def write(descriptor: int, data: bytes) -> int:
     return count
 
 
-_getrandom: Final = c_function("getrandom", "ssize_t", "void_p", "size_t", "uint")
+_NONBLOCK: Final[int] = getattr(os, "GRND_NONBLOCK", 0)
+_getrandom: Final = (
+    c_function("getrandom", "ssize_t", "void_p", "size_t", "uint") if _NONBLOCK else None
+)
 
 
 def urandom(size_bytes: int) -> bytes:
     """``os.urandom`` for a few bytes."""
-    if _getrandom is not None and hasattr(os, "GRND_NONBLOCK"):
-        buffer = ctypes.create_string_buffer(size_bytes)
-        if _getrandom(buffer, size_bytes, os.GRND_NONBLOCK) == size_bytes:
+    if _getrandom is not None:
+        buffer = (ctypes.c_char * size_bytes)()
+        if _getrandom(buffer, size_bytes, _NONBLOCK) == size_bytes:
             return buffer.raw
     return os.urandom(size_bytes)

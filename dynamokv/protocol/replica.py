@@ -97,7 +97,7 @@ def supersede(
     if not (earliest and state.horizons.let_in(earliest) and state.hybrid.observe(latest, wall_ms)):
         return None
     if purpose is CALL:
-        state.lags_ms.append(max(0, wall_ms - wall_ms_of(latest)))
+        state.lags_ms.append(wall_ms - wall_ms_of(latest))
     done = _new(Send, (peer, _new(Replicated, (id,))))
     refused = _new(Send, (peer, _new(Refused, (id, _STORAGE, DISK_REFUSED, True))))
     return [_new(Write, (reader.stage(zip(keys, found, strict=True)), done, refused, False))]
@@ -117,7 +117,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 continue
             if joined is not None and message.purpose is CALL:
                 written_ms = wall_ms_of(max(theirs.values(), default=0))
-                state.lags_ms.append(max(0, state.clock.wall_ms() - written_ms))
+                state.lags_ms.append(state.clock.wall_ms() - written_ms)
             if joined is not incoming and message.id:
                 held = joined or state.held(key)
                 if held and (context := records.beside(incoming, held)):

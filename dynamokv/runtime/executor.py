@@ -17,6 +17,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import dropwhile, filterfalse
+from math import inf
 from operator import is_, is_not
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -150,7 +151,14 @@ def carry_on(error: Exception) -> None:
 
 class Executor:
     """Runs one core. ``on_bug`` gets each internal error of the core first. If it raises, the
-    process ends, which is what a simulator wants."""
+    process ends, which is what a simulator wants.
+
+    Attributes:
+        tick_due: when the owner's timer expires; ``-inf`` if the owner asks the core itself.
+        tick_at: gets the core's next deadline after a round, if that may be before ``tick_due``.
+    """
+
+    tick_at: Callable[[float], None]
 
     def __init__(
         self,
@@ -160,7 +168,8 @@ class Executor:
         listener: ExecutorListener,
         on_bug: Callable[[Exception], None] = carry_on,
     ) -> None:
-        self.core = core
+        self.core, self._state = core, core.state
+        self.tick_due = -inf
         self.transport = transport
         self._commit: Callable[[], object] = tuple if committer is None else committer.commit
         self.listener = listener
@@ -279,7 +288,8 @@ class Executor:
 
     def flush(self) -> None:
         """End a round: send the queued messages, then commit the queued writes, until both queues
-        are empty. In this order, the other replicas of a write work while this node's disk does."""
+        are empty. In this order, the other replicas of a write work while this node's disk does.
+        Then set the timer."""
         if not self._outbox:
             self._commit()
         while self._outbox:
@@ -295,6 +305,8 @@ class Executor:
                 else:
                     self._report_undelivered(peer, messages)
             self._commit()
+        if self._state.idle_until < self.tick_due:
+            self.tick_at(self.core.next_deadline())
 
     def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
         """Handle a frame that arrived by this link or route. ``is_client``: its sender has the key
@@ -355,7 +367,7 @@ class Executor:
         tag, sender = frames.read_head(frame)
         untagged = tag != self._tag or tag == NO_TAG
         # A client reads the topology of another ring, which may have replaced its own.
-        if untagged and NO_TAG not in (tag, self._tag) and self.core.state.node_id:
+        if untagged and NO_TAG not in (tag, self._tag) and self._state.node_id:
             self._refuse_other_cluster(source)
             return source, []
         peer, messages = source, self._read(frame)
@@ -404,7 +416,7 @@ class Executor:
         """Whether this link is that of a member, or of a former one: a lost owner counts until its
         partitions have moved. Another process has answered at its address, because addresses are
         reused. So the link is dropped, and the core connects to a member again later."""
-        state = self.core.state
+        state = self._state
         if not state.node_id or not (state.is_member(link) or link in state.seen_up):
             return False
         if link in state.linked:
@@ -415,7 +427,7 @@ class Executor:
 
     def _refuse_other_cluster(self, source: bytes) -> None:
         self._rare["wrong_cluster"] += 1
-        state = self.core.state
+        state = self._state
         cluster = state.topology.cluster if state.topology is not None else state.settings.cluster
         log.error(
             "refused a message from a process of another ring (this ring is %r): check its seeds",
@@ -462,7 +474,7 @@ class Executor:
 
     def _learn_tag(self) -> None:
         """Once the core knows its topology, frames carry the tag of its cluster."""
-        topology = self.core.state.topology
+        topology = self._state.topology
         if topology is not None and self._tag == NO_TAG:
             self._tag = frames.tag_of(topology.cluster_id)
             self._head = frames.head(self._tag, self._sender)

@@ -90,9 +90,10 @@ class Runtime:
         self._describe = describe
         self.startup = Startup(loop, core, member=committer is not None, refusal=self._why_refused)
         self.timer = DeadlineTimer(loop, self._tick)
-        self._tick_due = math.inf
         self.transport = transport
         self.executor = Executor(core, transport, committer, self)
+        self.executor.tick_due, self.executor.tick_at = math.inf, self._tick_at
+        self.flush = self.executor.flush
         self.calls = Calls(loop, self.state, self.executor, self.flush, self._flush_soon)
         self.on_reply = self.calls.on_reply
         # This continues while the process closes, until its sockets are closed: the core then
@@ -221,14 +222,6 @@ class Runtime:
         if self.committer is not None:
             self.committer.close()
 
-    # --- rounds of the loop -----------------------------------------------------------------------
-
-    def flush(self) -> None:
-        """Send the queued messages, start the queued writes, and set the timer."""
-        self.executor.flush()
-        if self.state.idle_until < self._tick_due:
-            self._tick_at(self.core.next_deadline())
-
     # --- what the executor and the transport report -----------------------------------------------
 
     def on_ready(self) -> None:
@@ -288,7 +281,7 @@ class Runtime:
         self.flush()
 
     def _tick(self) -> None:
-        self._tick_due = math.inf
+        self.executor.tick_due = math.inf
         due = self.core.next_deadline()
         if due > self.state.clock.monotonic():
             # The deadline that the timer was set for is over: its request was answered in time.
@@ -298,6 +291,6 @@ class Runtime:
         self.flush()
 
     def _tick_at(self, due: float) -> None:
-        if due < self._tick_due and not self.closed:
-            self._tick_due = due
+        if due < self.executor.tick_due and not self.closed:
+            self.executor.tick_due = due
             self.timer.within(due - self.state.clock.monotonic())

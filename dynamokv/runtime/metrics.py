@@ -98,7 +98,7 @@ def metrics_of(
         "cache_hit_rate": float(hit_rate),
         "storage_used": _bytes(storage),
         "storage_used_fraction": fraction,
-        "replication_lag": percentile(list(state.lags_ms), 0.99) / 1000,
+        "replication_lag": max(0, percentile(list(state.lags_ms), 0.99)) / 1000,
         "loop_lag": loop_lag,
         "in_flight": len(core.pending.operations),
         "calls_waiting": len(calls),

@@ -47,6 +47,7 @@ class Core:
         self.state: Any = SimpleNamespace(
             node_id=ME,
             topology=topology,
+            idle_until=0.0,
             linked={ME, PEER},
             seen_up={PEER},
             is_member=lambda peer: peer in (ME, PEER),
