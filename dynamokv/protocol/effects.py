@@ -22,6 +22,7 @@ from dynamokv.ports import Range, Staged
 from dynamokv.ring.record import RingRecord
 from dynamokv.wire.blocks import Block, BlockSummary
 from dynamokv.wire.messages import ManageRequest, Message, Refused, RefusedReason
+from dynamokv.wire.read_leases import LeaseGranted
 from dynamokv.wire.votes import Prepare, VoteAnswer
 
 _new: Final = tuple.__new__
@@ -214,6 +215,20 @@ class ClaimStored(NamedTuple):
     answer: Message
 
 
+class Confirm(NamedTuple):
+    """What a coordinator has requested is durable. The answer may have to wait for copies."""
+
+    request: Any
+    answer: Send | ClaimStored
+
+
+class GrantDue(NamedTuple):
+    """All writes that this node had accepted when it granted this lease have ended."""
+
+    holder: bytes
+    grant: LeaseGranted
+
+
 class OwnRowsStored(NamedTuple):
     """This node's own rows in these quarantined ranges are durable again."""
 
@@ -276,6 +291,8 @@ Completion: TypeAlias = (
     | ChangesStored
     | HintsRefused
     | ClaimStored
+    | Confirm
+    | GrantDue
     | HorizonsGone
     | OwnRowsStored
     | WriteBarrier

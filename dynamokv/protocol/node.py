@@ -54,6 +54,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
+from dynamokv.protocol.read_leases import confirmations
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.stored.doubt import Cause
@@ -144,7 +145,8 @@ class MemberNode:
         self.catching_up = CatchingUp(state, collector.resync.is_open)
         self.witnesses = Witnesses(state, mark_table, self._on_loss, anti_entropy.wake)
         self.read_leases = read_leases = ReadLeases(state, self._reschedule)
-        self.fast_path.messages |= read_leases.handlers
+        self.fast_path.messages |= read_leases.fast_handlers
+        self._guarded = confirmations.guarded(state, self.fast_path.messages)
         self._reads = read_leases.reads
         repair = (anti_entropy, hint_delivery, collector)
         transfer = (self.stream_source, streams, streams.catch_up)
@@ -161,15 +163,9 @@ class MemberNode:
         self.forwards = False
         self._background_due: float | None = None
         self._handlers = self._event_handlers()
-        self._messages = self._message_handlers()
-        self.handover = Handover(
-            state,
-            pending,
-            shutdown.refuse,
-            read_leases.close,
-            self.fast_path.messages,
-            self._messages,
-        )
+        self._messages = confirmations.guarded(state, self._message_handlers())
+        handlers = self.fast_path.messages, self._guarded, self._messages
+        self.handover = Handover(state, pending, shutdown.refuse, read_leases.close, *handlers)
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
         state, pending, life = self.state, self.pending, self.life
@@ -204,6 +200,8 @@ class MemberNode:
             e.HintsRefused: self.hint_delivery.on_refused,
             e.HorizonsGone: state.horizons.on_gone,
             e.ClaimStored: lambda event: on_claim_stored(state, event, self._on_reply),
+            e.Confirm: partial(confirmations.on_confirm, state),
+            e.GrantDue: state.grants.on_due,
             e.WriteBarrier: self.collector.on_write_barrier,
             e.SeedResolved: lambda event: on_seed_resolved(state, life.seeker, event),
             e.Tick: self._on_tick,
@@ -393,7 +391,8 @@ class MemberNode:
         abstains = state.doubt.partitions or self.witnesses.is_waiting or life.yielding.seal
         settled = life.ready and life.identified and not (doubts or state.closing or life.replaced)
         self._steady = settled and not abstains and state.settings.fast_path
-        self._served = self.fast_path.messages if self._steady else {}
+        served = self._guarded if confirmations.is_needed(state) else self.fast_path.messages
+        self._served = served if self._steady else {}
         return effects
 
     def next_deadline(self) -> float:

@@ -15,6 +15,7 @@ from enum import IntEnum
 from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.types import NodeId
 
 
 class LeaseRequest(NamedTuple):
@@ -26,6 +27,18 @@ class LeaseRequest(NamedTuple):
     epoch: int
     stamp: int
     term_ms: int
+
+
+class PartialLeaseRequest(NamedTuple):
+    """A ``LeaseRequest`` of a holder that goes ``without`` the leases of these owners. It needs
+    ``Feature.PARTIAL_LEASES``."""
+
+    run: int
+    number: int
+    epoch: int
+    stamp: int
+    term_ms: int
+    without: list[NodeId]
 
 
 class LeaseGranted(NamedTuple):
@@ -99,6 +112,7 @@ class WritesSettled(NamedTuple):
 
 LeaseMessage: TypeAlias = (
     LeaseRequest
+    | PartialLeaseRequest
     | LeaseGranted
     | LeaseRefused
     | LeaseReturned

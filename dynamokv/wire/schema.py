@@ -333,6 +333,7 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (115, clears.AskVersion, (NUMBER, NUMBER)),
     (116, clears.StoredVersion, (NUMBER, NUMBER)),
     (117, clears.Swept, (NUMBER, FLAG)),
+    (118, read_leases.PartialLeaseRequest, (NUMBER, NUMBER, NUMBER, NUMBER, DURATION, NODE_IDS)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}

@@ -166,6 +166,7 @@ MESSAGES: tuple[Message, ...] = (
     clears.AskVersion(207, 208),
     clears.StoredVersion(209, 210),
     clears.Swept(211, True),
+    read_leases.PartialLeaseRequest(212, 213, 214, 0, 215, [b"d" * 16]),
 )
 
 MODEST: tuple[Message, ...] = (

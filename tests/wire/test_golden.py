@@ -162,6 +162,7 @@ TAGS = [
     (115, "AskVersion", "id epoch"),
     (116, "StoredVersion", "id version"),
     (117, "Swept", "epoch is_clean"),
+    (118, "PartialLeaseRequest", "run number epoch stamp term_ms without"),
 ]
 
 

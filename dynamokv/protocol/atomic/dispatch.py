@@ -24,6 +24,7 @@ from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases import confirmations
 from dynamokv.protocol.read_leases.replies import only_reads
 from dynamokv.wire.atomic import (
     AtomicBatch,
@@ -94,7 +95,7 @@ class AtomicCoordinator:
             kind = AtomicReadsOp
         else:
             leads = not is_own or _leads(state, request.names[0])
-            if not leads and kind is AtomicBatchOp:
+            if not leads and kind is AtomicBatchOp and not confirmations.is_needed(state):
                 request = request._replace(confirmed=marks(state, request.names))
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:
                 return effects

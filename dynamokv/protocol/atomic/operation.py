@@ -115,7 +115,8 @@ class AtomicSteps(QuorumOperation):
             unasked = [*quorum.failed, *[claim.peer for claim in self.spare]]
             asked = [owner for owner in asked if owner not in unasked]
         yes, asked = (quorum.yes, asked) if is_covered else ((state.node_id,), ())
-        found, reads = [*map(shown.__getitem__, keys)], not is_write(self.request)
+        found = [*map(shown.__getitem__, keys)]
+        reads = not is_write(self.request) and (is_covered or not state.copies.without)
         return acknowledge(state, self, done, Shown(keys, found, yes, asked, reads, self.proposed))
 
 

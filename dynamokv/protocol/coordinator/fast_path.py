@@ -79,7 +79,7 @@ class FastGet(FastOperation):
         if self.origin.peer and len(found) > 1:
             found = records.fitting(found)
         if state.copies.partitions:
-            state.copies.after_read(self.began, self.keys, found)
+            state.copies.after_read(self.began, self.keys, found, self.yes)
         if self.request.sealed:
             seals = seals_of(state, self.keys, found)
         fields = (self.origin.id, self.epoch, MAJORITY, self.yes, found, seals)

@@ -49,7 +49,7 @@ TIME_IS_OVER: Final = (
     "timeout of at least twice read_lease"
 )
 
-_CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.Same})
+CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.Same})
 
 
 class Shown(NamedTuple):
@@ -71,6 +71,10 @@ class Shown(NamedTuple):
 
 
 NOTHING: Final = Shown((), (), (), ())
+
+
+class _Confirmation(Coordinated):
+    """A coordinator's request to this member as a replica."""
 
 
 class _Held(NamedTuple):
@@ -135,6 +139,14 @@ class HeldAnswers:
         shown = Shown(request.keys, request.records, (), ())
         return self.answer(operation, m.Replicated(request.id), shown)
 
+    def confirm(self, request: Any, peer: bytes, message: m.Message) -> list[Effect]:
+        """Answer as a replica, and wait for the holders that go without this coordinator."""
+        state, origin = self._state, Origin(peer, request.id)
+        operation = _Confirmation(state.new_id(), origin, request, state.clock.monotonic())
+        known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
+        shown = Shown(request.keys, getattr(request, "records", ()), known, ())
+        return self.answer(operation, message, shown)
+
     def _owners(self, keys: Sequence[bytes]) -> Iterable[NodeId]:
         owners = self._state.owners
         return dict.fromkeys([owner for key in keys for owner in owners[partition_of(key)]])
@@ -145,6 +157,8 @@ class HeldAnswers:
             return []
         held.asked.append(holder)
         keys, digests = [*held.shown.keys], [*map(records.digest, held.shown.records)]
+        if keys and not digests:
+            digests = held.operation.request.digests  # of a claim
         return [Send(holder, DropCopies(held.operation.id, keys, digests))]
 
     def on_reply(self, holder: NodeId, message: Any) -> list[Effect]:
@@ -152,7 +166,7 @@ class HeldAnswers:
         held, kind = self.held[message.id], type(message)
         if holder not in held.leases:
             return []
-        if kind is CopiesDropped or (kind in _CONFIRMING and holder in held.shown.awaited):
+        if kind is CopiesDropped or (kind in CONFIRMING and holder in held.shown.awaited):
             return self._without(holder, held, self._state.clock.monotonic())
         return self._ask(holder, held)
 
@@ -180,7 +194,7 @@ class HeldAnswers:
     def _release(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
         copies, began, origin = self._copies, operation.began, operation.origin
         if shown.is_read:
-            copies.after_read(began, shown.keys, shown.records)
+            copies.after_read(began, shown.keys, shown.records, shown.confirmed)
         if shown.is_new:
             # The holders may restore their copies of a write, this one at once.
             digests = [*map(records.digest, shown.records)]
@@ -243,5 +257,7 @@ class HeldAnswers:
             if not lease.is_assumed and now - held.since >= self._late:
                 # Or answers that give up early would let it keep its lease, and fail forever.
                 self._grants.pause(holder, now)
+        if type(held.operation) is _Confirmation:
+            return []  # The time of its coordinator is over too.
         origin, code = held.operation.origin, code_without_answer(held.operation.request)
         return [answer(origin, m.Failed.because(origin.id, code, TIME_IS_OVER))]

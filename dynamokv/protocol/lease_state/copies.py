@@ -5,6 +5,8 @@ Rules:
       or acknowledges that write.
     - A read that began before ``since`` makes no copy. It may have missed a write that this holder
       lacks, and that has been answered meanwhile.
+    - Nor does a read in which an absent owner has counted. That owner may be about to store a write
+      for which the grantors have waited already.
     - A write that all holders have confirmed counts as a read of its record. It restores a copy
       that it has dropped, and makes no other, so that keys which are only written take no room.
 """
@@ -20,6 +22,7 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.ports import CopyTable, Reader, Row
 from dynamokv.protocol.process_state import ProcessState
+from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import AtomicDone, encode_outcome
 from dynamokv.wire.context import seal_of
@@ -35,7 +38,8 @@ class LeasedCopies:
     """The table of one member; without a table, it has no copies.
 
     Attributes:
-        partitions: those whose other owners have all granted a lease, though it may have run out.
+        partitions: those that have all the leases they need, though these may have run out.
+        without: the owners whose leases it goes without.
         since: when earlier reads lost their worth, in the clock's monotonic seconds.
         stamp: how often they did.
         writes: rows that were staged while it followed them.
@@ -46,6 +50,7 @@ class LeasedCopies:
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
         self.table = table
         self.partitions: frozenset[int] = frozenset()
+        self.without: frozenset[NodeId] = frozenset()
         self.since = inf
         self.stamp = self.writes = self.allowance = 0
         self._state = state
@@ -96,11 +101,14 @@ class LeasedCopies:
             except StorageError:
                 pass
             self._drop(key)
+            self.dropped.pop(key, None)
             self._distrust_reads()
 
-    def after_read(self, began: float, keys: Iterable[bytes], found: Iterable[bytes]) -> None:
+    def after_read(
+        self, began: float, keys: Iterable[bytes], found: Iterable[bytes], quorum: Iterable[bytes]
+    ) -> None:
         """Copy the records that a quorum read has found."""
-        if began > self.since:
+        if began > self.since and self.without.isdisjoint(quorum):
             for key, record in islice(zip(keys, found, strict=False), self.allowance):
                 self.allowance -= 1
                 self._make(key, records.digest(record))

@@ -5,6 +5,8 @@ Rules:
       message of an earlier run can return it.
     - A lease is granted only under a topology that is on the disk. After a restart, this member
       then knows whom it may have granted one, and all writes of earlier topologies are visible.
+    - A lease without an owner is granted through the log. Writes of that owner which were accepted
+      before will not wait for the holder, so the holder has to find them.
     - A holder for which answers wait long, or whose lease they have had to outwait, is refused for
       a while. The pause doubles each time, and shrinks again while nothing happens.
 """
@@ -18,7 +20,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.effects import NO_ROWS, Effect, GrantDue, Send, Write
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.keys import partition_of
@@ -27,6 +29,7 @@ from dynamokv.wire.read_leases import (
     LeaseRefused,
     LeaseRequest,
     LeaseReturned,
+    PartialLeaseRequest,
     RefusalReason,
     WritesSettled,
 )
@@ -60,13 +63,16 @@ class GrantedLease:
     Attributes:
         run, number, stamp: of the last request that was granted.
         stamp_since: when the holder first named this stamp.
+        without: the owners whose leases the holder goes without.
+        barrier: the request that has last added to them, until its grant is sent; then 0.
         waits: the seconds that each answer has waited for the holder since ``judged``.
         stalled: by how many seconds its stalls exceeded their share at ``judged``.
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
         self.run, self.generation, self.until = run, generation, until
-        self.number = self.strikes = 0
+        self.number = self.strikes = self.barrier = 0
+        self.without: frozenset[bytes] = frozenset()
         self.stamp, self.stamp_since = -1, inf
         self.stalled = self.judged = 0.0
         self.waits: list[float] = []
@@ -81,6 +87,7 @@ class Grants:
 
     Attributes:
         leases: by holder. One that has run out stays until an answer misses its holder.
+        left_out: the owners that some lease goes without.
         outdated: holders of a lease of an earlier topology, during moves and under clear marks.
         former: holders that are no members any more. A forced recovery does not move their
             partitions, so they count as holders of every key.
@@ -91,6 +98,7 @@ class Grants:
 
     def __init__(self, state: ProcessState) -> None:
         self.leases: dict[NodeId, GrantedLease] = {}
+        self.left_out: frozenset[bytes] = frozenset()
         self.outdated: set[NodeId] = set()
         self.former: set[NodeId] = set()
         self.pauses: dict[NodeId, tuple[float, float]] = {}
@@ -102,11 +110,15 @@ class Grants:
         self._generation = 0
 
     def assume(self, holders: Iterable[NodeId]) -> None:
-        """These members may hold leases of the earlier run, also if that had the default term."""
+        """These members may hold leases of the earlier run, also if that had the default term,
+        and without any other owner."""
         state = self._state
         term = max(state.settings.read_lease, limits.READ_LEASE_SECONDS)
         until = state.clock.monotonic() + term * MARGIN
         self.leases = {holder: GrantedLease(_ASSUMED, 0, until) for holder in holders}
+        for holder, lease in self.leases.items():
+            lease.without = frozenset(self.leases) - {holder}
+        self._find_left_out()
         self.on_topology_changed()
 
     def on_topology_changed(self) -> None:
@@ -121,7 +133,9 @@ class Grants:
         """When the first outdated lease ends."""
         return min([self.leases[holder].until for holder in self.outdated], default=inf)
 
-    def on_request(self, holder: NodeId, request: LeaseRequest, now: float) -> list[Effect]:
+    def on_request(
+        self, holder: NodeId, request: LeaseRequest | PartialLeaseRequest, now: float
+    ) -> list[Effect]:
         """Grant or refuse a lease. The request is of the stored topology, and of the run of the
         holder's lease, if it has one."""
         lease = self.leases.get(holder)
@@ -144,7 +158,25 @@ class Grants:
         self.outdated.discard(holder)
         run = self._state.load.queue_delay.life
         granted = LeaseGranted(request.run, request.number, term_ms, run, lease.generation)
+        without = frozenset(getattr(request, "without", ()))
+        if without != lease.without:
+            if without - lease.without:
+                lease.barrier = request.number
+            lease.without = without
+            self._find_left_out()
+        if lease.barrier:
+            return [Write(NO_ROWS, GrantDue(holder, granted), GrantDue(holder, granted))]
         return [Send(holder, granted), *self.notices((holder,))]
+
+    def on_due(self, event: GrantDue) -> list[Effect]:
+        """Send a grant that has passed the log."""
+        lease, grant = self.leases.get(NodeId(event.holder)), event.grant
+        if lease and lease.generation == grant.generation and lease.barrier <= grant.number:
+            lease.barrier = 0
+        return [Send(*event)]
+
+    def _find_left_out(self) -> None:
+        self.left_out = frozenset().union(*[lease.without for lease in self.leases.values()])
 
     def make_notices(self) -> None:
         """Sort the settled writes by their holders."""
@@ -210,6 +242,7 @@ class Grants:
     def end(self, holder: NodeId) -> None:
         """Forget a lease that was returned or has run out. The next one is a new generation."""
         del self.leases[holder]
+        self._find_left_out()
         self.untold.pop(holder, None)
         self.outdated.discard(holder)
         self.former.discard(holder)

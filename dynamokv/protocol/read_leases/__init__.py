@@ -8,6 +8,8 @@ Rules:
     - A holder uses a copy only while it has a lease from every other owner of the key. Only owners
       coordinate writes, so every coordinator knows of it. The holder counts a lease from when it
       asked, and the grantor counts longer, from when it granted (``holder.py``, ``grants.py``).
+    - It can go without owners that are away, if its grantors are a majority together with it. They
+      wait for it in the place of those owners (``confirmations.py``).
     - A coordinator answers a write only when each holder has confirmed it, or its lease has ended.
       So does every answer about an atomic key. Otherwise one member could show a new value, and a
       holder the old one afterwards (``answers.py``).

@@ -26,6 +26,7 @@ class ReadLeases:
         holder: ``None`` if this member has no table, or leases are switched off.
         reads: the types of requests to pass to ``read``.
         handlers: of the messages, by their types.
+        fast_handlers: those that leave the choice of the node's handlers as it is.
     """
 
     def __init__(self, state: NodeState, on_due: Callable[[], None]) -> None:
@@ -47,6 +48,8 @@ class ReadLeases:
         if holder is not None:
             self.handlers[wire.LeaseGranted] = holder.on_granted
             self.handlers[wire.LeaseRefused] = holder.on_refused
+        self.fast_handlers = self.handlers.copy()
+        self.handlers[wire.PartialLeaseRequest] = self._on_request
 
     def start(self) -> None:
         """Honour what the earlier run may have granted. A member without files had none."""
@@ -129,7 +132,9 @@ class ReadLeases:
 
     # --- as a grantor -----------------------------------------------------------------------------
 
-    def _on_request(self, peer: bytes, request: wire.LeaseRequest) -> list[Effect]:
+    def _on_request(
+        self, peer: bytes, request: wire.LeaseRequest | wire.PartialLeaseRequest
+    ) -> list[Effect]:
         state, holder = self._state, NodeId(peer)
         now = state.clock.monotonic()
         if not request.epoch == state.epoch == state.stored_epoch or not state.is_member(holder):

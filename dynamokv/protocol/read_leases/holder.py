@@ -6,8 +6,10 @@ Rules:
       term, since workers go on reading the table of a member that was killed.
     - A holder asks only owners whose leases complete those of some partition. Any other lease would
       delay writes for nothing.
-    - A grant counts only if it was asked for under the present topology, and after the holder has
-      heard of the grantor's present run.
+    - It goes without an owner that is down, or has granted nothing for a term, where the others are
+      a majority together with it. It never goes without one that refuses.
+    - A grant counts only if it was asked for under the present topology, without the owners that
+      are left out now, and after the holder has heard of the grantor's present run.
     - No lease is asked for while a member runs an earlier release. It may coordinate a write of
       keys that it does not own.
     - A member that is not read has no timer.
@@ -32,11 +34,15 @@ from dynamokv.wire.read_leases import (
     LeaseRefused,
     LeaseRequest,
     LeaseReturned,
+    PartialLeaseRequest,
     RefusalReason,
 )
 
 RENEWALS: Final = 4
 """Requests to each grantor in a term."""
+
+PROBATION_TERMS: Final = 2
+"""A late grantor is left out until it has been in time for this long."""
 
 NOT_READ: Final = "this member's keys are not being read"
 
@@ -57,12 +63,13 @@ class _Grantor:
         generation: the grantor's run and generation; ``None`` before a grant.
         until, until_ms: the end of the lease, by the monotonic and the wall clock.
         term: of its last grant, in seconds.
+        late_until: it is asked, but left out until then.
     """
 
-    __slots__ = ("after", "generation", "term", "until", "until_ms")
+    __slots__ = ("after", "generation", "late_until", "term", "until", "until_ms")
 
-    def __init__(self, after: int) -> None:
-        self.after = after
+    def __init__(self, after: int, late_until: float = -inf) -> None:
+        self.after, self.late_until = after, late_until
         self.generation: tuple[int, int] | None = None
         self.until, self.until_ms = -inf, 0
         self.term = inf
@@ -136,13 +143,25 @@ class LeaseHolder:
         if self._outdated:
             self.why_not = f"{state.address_of(min(self._outdated))} runs an earlier release"
             return effects + self._ask((), now)
-        obstacles = {peer: text for peer in others if (text := self._obstacle(peer, now))}
-        shares = [owners for owners in self._shares if owners.isdisjoint(obstacles)]
-        if missing := sorted(obstacles.keys() & frozenset().union(*self._shares)):
-            self.why_not = f"{state.address_of(missing[0])} {obstacles[missing[0]]}"
-        elif not shares:
+        return effects + self._choose(now)
+
+    def _choose(self, now: float) -> list[Effect]:
+        """Decide whose leases to ask for, and whom to go without."""
+        state, peers = self._state, sorted(frozenset[NodeId]().union(*self._shares))
+        away = {peer: text for peer in peers if (text := self._why_away(peer))}
+        refusing = {peer: text for peer, (until, text) in self._refusals.items() if now < until}
+        late = {peer: "grants late" for peer in peers if self._is_late(peer, now)}
+        without, reasons = frozenset(away | late), late | away | refusing
+        shares = []
+        for owners in self._shares:
+            if owners.isdisjoint(refusing) and self._can_spare(owners, away):
+                shares.append(owners.difference(away))
+            if not (owners.isdisjoint(refusing) and self._can_spare(owners, without)):
+                peer = min(owners.intersection(refusing) or owners & without)
+                self.why_not = f"{state.address_of(peer)} {reasons[peer]}"
+        if not self._shares:
             self.why_not = "this member owns no partition that is not moving"
-        return effects + self._ask(shares, now)
+        return self._ask(shares, now, without if shares else frozenset())
 
     def _account(self, now: float) -> None:
         copies = self._state.copies
@@ -167,24 +186,46 @@ class LeaseHolder:
             return unfit.text
         return "" if self._balance.pays else "leases would cost more than they save: too few reads"
 
-    def _obstacle(self, peer: NodeId, now: float) -> str:
+    def _why_away(self, peer: NodeId) -> str:
         """Why this member cannot be asked for a lease."""
         state = self._state
         if peer not in state.up:
             return "is down"
-        if peer in state.unheard or peer not in state.features.levels:
-            return "has not answered yet"
-        until, text = self._refusals.get(peer, (now, ""))
-        return text if now < until else ""
+        is_silent = peer in state.unheard or peer not in state.features.levels
+        return "has not answered yet" if is_silent else ""
 
-    def _ask(self, shares: Iterable[frozenset[NodeId]], now: float) -> list[Effect]:
+    def _is_late(self, peer: NodeId, now: float) -> bool:
+        """Requests count, and not seconds, so a stall of the holder itself makes nobody late."""
+        grantor = self._grantors.get(peer) or _Grantor(self._number)
+        if self._number - grantor.after >= RENEWALS:
+            grantor.late_until = now + PROBATION_TERMS * self._term
+        is_returning = peer in self._state.copies.without and not grantor.generation
+        return is_returning or now < grantor.late_until
+
+    def _can_spare(self, owners: frozenset[NodeId], absent: Iterable[NodeId]) -> bool:
+        """Whether the rest of these other owners are enough."""
+        rest, supports = owners.difference(absent), self._state.features.supports
+        is_majority = 2 * len(rest) >= len(owners)
+        return rest == owners or (
+            is_majority and all(supports(peer, Feature.PARTIAL_LEASES) for peer in rest)
+        )
+
+    def _ask(
+        self,
+        shares: Iterable[frozenset[NodeId]],
+        now: float,
+        without: frozenset[NodeId] = frozenset(),
+    ) -> list[Effect]:
         """Ask these sets of owners for their leases, and return all others."""
         state, shares = self._state, [*shares]
         wanted = sorted(frozenset().union(*shares))
         returned = [peer for peer in self._grantors if peer not in wanted]
         had_granted = [self._grantors.pop(peer).generation for peer in returned]
         was_asking, self._is_asking = self._is_asking, bool(shares)
-        if any(had_granted) or was_asking != self._is_asking:
+        before, state.copies.without = state.copies.without, without
+        if without - before:
+            self._forget(self._grantors)
+        if any(had_granted) or was_asking != self._is_asking or without != before:
             self._reset()
         self._open(now)
         effects: list[Effect] = [
@@ -197,18 +238,30 @@ class LeaseHolder:
         self._sent.pop(self._number - RENEWALS, None)
         term_ms = round(self._term * 1000)
         request = LeaseRequest(self._run, self._number, state.epoch, state.copies.stamp, term_ms)
-        return effects + [Send(peer, request) for peer in wanted]
+        partial = PartialLeaseRequest(*request, sorted(without))
+        for peer in wanted:
+            is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
+            effects.append(Send(peer, partial if is_partial else request))
+        return effects
+
+    def _granted(self) -> dict[NodeId, _Grantor]:
+        """The grantors whose leases count."""
+        without, grantors = self._state.copies.without, self._grantors.items()
+        return {peer: it for peer, it in grantors if it.generation and peer not in without}
 
     def _reset(self) -> None:
-        """Drop all copies, and make new ones where all other owners have granted."""
-        granted = {peer for peer, grantor in self._grantors.items() if grantor.generation}
-        shares = self._shares.items() if self._is_asking else ()
-        complete = [partitions for owners, partitions in shares if owners <= granted]
+        """Drop all copies, and make new ones where enough owners have granted."""
+        granted, without = self._granted().keys(), self._state.copies.without
+        complete = [
+            partitions
+            for owners, partitions in (self._shares.items() if self._is_asking else ())
+            if owners - without <= granted and self._can_spare(owners, without)
+        ]
         self._state.copies.reset(frozenset().union(*complete))
 
     def _open(self, now: float) -> None:
         """Let the table be read until the first lease ends."""
-        granted = [grantor for grantor in self._grantors.values() if grantor.generation]
+        granted = self._granted().values()
         term = self._term if self._state.copies.partitions else 0
         wall_ms = self._state.clock.wall_ms()
         self._table.open_until(
@@ -226,7 +279,8 @@ class LeaseHolder:
         grantor.after = message.number
         if generation != grantor.generation:
             grantor.generation = generation
-            self._reset()
+            if peer not in self._state.copies.without:
+                self._reset()
         grantor.term = message.term_ms / 1000
         grantor.until = sent[0] + grantor.term
         grantor.until_ms = sent[1] + message.term_ms
@@ -276,7 +330,11 @@ class LeaseHolder:
 
     def _forget(self, peers: Iterable[NodeId]) -> None:
         """Stop using the leases of these members, also those that are under way."""
-        known = {peer: _Grantor(self._number) for peer in peers if peer in self._grantors}
+        known = {
+            peer: _Grantor(self._number, it.late_until)
+            for peer in peers
+            if (it := self._grantors.get(peer))
+        }
         if known:
             self._grantors |= known
             self._reset()

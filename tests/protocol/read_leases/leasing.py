@@ -6,7 +6,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.features import FEATURE_LEVEL
-from dynamokv.wire.read_leases import LeaseGranted, LeaseRequest
+from dynamokv.wire.read_leases import LeaseGranted, LeaseRequest, PartialLeaseRequest
 from tests.protocol.atomic.coordinating import Coordinator
 from tests.protocol.single_node import ELSE, NAME, NOW, SingleNode, of, record, reply, sent
 
@@ -58,7 +58,8 @@ class Leasing(Coordinator):
         self.wait(1e-6)
 
     def renew(self, **grant):
-        requests = sent(LeaseRequest, self.after(TERM / 4))
+        effects = self.after(TERM / 4)
+        requests = sent(LeaseRequest, effects) | sent(PartialLeaseRequest, effects)
         self.grant(requests, **grant)
         return requests
 

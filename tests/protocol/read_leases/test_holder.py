@@ -139,8 +139,23 @@ def test_a_partition_with_a_lost_owner_has_no_leases():
     assert lone.ask_for_leases() == {}
 
 
-def test_with_an_owner_down_the_other_lease_is_returned():
+def test_a_holder_goes_without_an_owner_that_is_down():
     lone = holding()
+    down, other = lone.peers
+    late = sent(LeaseRequest, lone.after(TERM / 4))
+    lone.step(e.PeerDown(down))
+    lone.after(TERM / 4)
+    lone.grant(late)
+    lone.read()
+    assert not lone.has_copy()
+    assert {peer: it.without for peer, it in lone.renew().items()} == {other: [down]}
+    lone.read()
+    assert (lone.has_copy(), lone.holder.why_not) == (True, "")
+
+
+def test_beside_a_release_that_needs_all_owners_the_other_lease_is_returned():
+    lone = Leasing()
+    lone.grant(lone.ask_for_leases(Feature.PARTIAL_LEASES - 1))
     lone.step(e.PeerDown(lone.peers[0]))
     effects = lone.after(TERM / 4)
     assert (set(sent(LeaseReturned, effects)), sent(LeaseRequest, effects)) == (set(lone.peers), {})
@@ -150,7 +165,7 @@ def test_with_an_owner_down_the_other_lease_is_returned():
 
 def test_with_a_member_down_other_partitions_keep_their_leases():
     lone = Leasing(count=5)
-    lone.grant(lone.ask_for_leases())
+    lone.grant(lone.ask_for_leases(Feature.PARTIAL_LEASES - 1))
     down = lone.state.other_owners(min(lone.state.copies.partitions))[0]
     lone.step(e.PeerDown(down))
     assert down not in lone.renew()

@@ -100,7 +100,7 @@ _ANSWERS: Final = (
     Mutant(
         "any answer of a holder confirms",
         "a holder confirms by having the very record, or by dropping its copy",
-        (Edit(HeldAnswers.on_reply, "kind in _CONFIRMING and ", ""),),
+        (Edit(HeldAnswers.on_reply, "kind in CONFIRMING and ", ""),),
         trial=when(scenarios.a_write_that_waits_is_read),
     ),
     Mutant(
@@ -137,7 +137,7 @@ _LEASES: Final = (
     Mutant(
         "the lease of one other owner is enough",
         "a holder needs a lease from every other owner",
-        (Edit(LeaseHolder._reset, "owners <= granted", "owners & granted"),),
+        (Edit(LeaseHolder._reset, "owners - without <= granted", "owners & granted"),),
         trial=when(scenarios.one_owner_grants_nothing),
     ),
     Mutant(
@@ -146,9 +146,8 @@ _LEASES: Final = (
         (
             Edit(
                 LeaseHolder._open,
-                "if grantor.generation]",
-                "if grantor.generation]\n"
-                "    granted = sorted(granted, key=lambda it: it.until)[-1:]",
+                "self._granted().values()",
+                "sorted(self._granted().values(), key=lambda it: it.until)[-1:]",
             ),
         ),
         trial=when(scenarios.a_holder_is_cut_off_from_the_writer),

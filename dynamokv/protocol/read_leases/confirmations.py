@@ -1,0 +1,66 @@
+"""A replica's confirmations wait for the copies that their coordinator does not know of.
+
+A holder may go without the lease of an owner that is away. Each quorum of that owner includes the
+holder or one of its grantors, so the grantors wait for the holder in its place. The owner itself
+needs no rule, and may be slow, cut off from the holder, or of an earlier release.
+
+Rules:
+    - The holder is asked when the record is durable here. So its next read finds that record.
+    - Repair promises nothing, and locks have no copies. Neither waits.
+    - A member without such copies does not come here on the fast path (``is_needed``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from dynamokv.protocol.effects import ClaimStored, Confirm, Effect, Send, Write
+from dynamokv.protocol.lease_state.answers import CONFIRMING
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.atomic import Claim, ClaimAll, Propose, ProposeAll
+from dynamokv.wire.keys import is_lease_row
+from dynamokv.wire.messages import CALL, Replicate
+
+_QUESTIONS: Final = (Replicate, Propose, ProposeAll, Claim, ClaimAll)
+
+
+def is_needed(state: NodeState) -> bool:
+    """Whether a confirmation of this member may have to wait."""
+    return bool(state.grants.left_out)
+
+
+def guarded(state: NodeState, handlers: dict[type[Any], Any]) -> dict[type[Any], Any]:
+    """These handlers of messages, with confirmations that wait."""
+    return handlers | {kind: partial(_serve, state, handlers[kind]) for kind in _QUESTIONS}
+
+
+def _serve(
+    state: NodeState, handler: Callable[[bytes, Any], Any], peer: bytes, request: Any
+) -> list[Effect] | None:
+    effects: list[Effect] | None = handler(peer, request)
+    if not effects or peer not in state.grants.left_out:
+        return effects
+    if getattr(request, "purpose", CALL) is not CALL or all(map(is_lease_row, request.keys)):
+        return effects
+    diverted: list[Effect] = []
+    for effect in effects:
+        if type(effect) is Send:
+            diverted += on_confirm(state, Confirm(request, effect))
+        elif type(effect) is Write and isinstance(effect.then, (Send, ClaimStored)):
+            diverted.append(effect._replace(then=Confirm(request, effect.then)))
+        else:
+            diverted.append(effect)
+    return diverted
+
+
+def on_confirm(state: NodeState, event: Confirm) -> list[Effect]:
+    """Send a replica's answer, now or when no copy can be older."""
+    request, answer = event
+    if isinstance(answer, ClaimStored):
+        state.terms.stored[answer.partition] = answer.term
+        answer = Send(answer.peer, answer.answer)
+    if type(answer.message) not in CONFIRMING:
+        return [answer]
+    return state.answers.confirm(request, *answer)
