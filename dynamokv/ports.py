@@ -68,6 +68,11 @@ class Reader(Protocol):
     on_stage: Callable[[Staged], None] | None
 
     @property
+    def staged(self) -> Mapping[bytes, bytes | None]:
+        """The rows whose write is queued or under way."""
+        ...
+
+    @property
     def queued_bytes(self) -> int:
         """The size of the rows whose write is queued or under way."""
         ...

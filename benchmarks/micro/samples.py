@@ -105,6 +105,7 @@ class Rows:
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
         self.visible = self.newest = self.rows.get
+        self.staged: dict[bytes, bytes | None] = {}
         self.stage: Callable[..., Any] = list
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -187,6 +187,11 @@ def decode(data: bytes, seed: int) -> Tree:
     return tree
 
 
+def branch_of(key: bytes, seed: int) -> int:
+    """The branch that has a key, in a tree with this seed."""
+    return xxh3_64_intdigest(key, seed) % LEAVES // FAN_OUT
+
+
 def root_after(root: bytes, seed: int, changes: Iterable[tuple[bytes, int, int]]) -> bytes:
     """The root that a tree with this root and seed would have after these changes. Each has the
     arguments of ``Tree.replace``."""

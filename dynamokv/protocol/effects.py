@@ -215,6 +215,12 @@ class ClaimStored(NamedTuple):
     answer: Message
 
 
+class TermsStored(NamedTuple):
+    """The promises of these terms, by partition, are durable."""
+
+    terms: dict[int, bytes]
+
+
 class Confirm(NamedTuple):
     """What a coordinator has requested is durable. The answer may have to wait for copies."""
 
@@ -291,6 +297,7 @@ Completion: TypeAlias = (
     | ChangesStored
     | HintsRefused
     | ClaimStored
+    | TermsStored
     | Confirm
     | GrantDue
     | HorizonsGone

@@ -54,7 +54,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
-from dynamokv.protocol.read_leases import confirmations
+from dynamokv.protocol.read_leases import confirmations, summaries
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.stored.doubt import Cause
@@ -200,6 +200,7 @@ class MemberNode:
             e.HintsRefused: self.hint_delivery.on_refused,
             e.HorizonsGone: state.horizons.on_gone,
             e.ClaimStored: lambda event: on_claim_stored(state, event, self._on_reply),
+            e.TermsStored: partial(summaries.on_terms_stored, state),
             e.Confirm: partial(confirmations.on_confirm, state),
             e.GrantDue: state.grants.on_due,
             e.WriteBarrier: self.collector.on_write_barrier,
@@ -533,6 +534,7 @@ class MemberNode:
         state.take_new_actor(regained=True)
         state.terms.doubt(state.hybrid.last)
         state.copies.clear()
+        state.copies.settled.forget(range(len(state.owners)))
         self.anti_entropy.schedule_doubted()
         return self.pending.restart_coordinated()
 

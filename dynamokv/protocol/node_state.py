@@ -33,7 +33,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import AtomicDone
+from dynamokv.wire.atomic import READ, AtomicDone
 
 Answered: TypeAlias = Callable[[bytes, Any], list[Effect]]
 """Handles a peer's answer or refusal."""
@@ -212,8 +212,13 @@ class NodeState(ProcessState):
             return None
 
     def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
-        if self.copies.dropped:
-            self.copies.after_forward(began, self.locate(request.names[0])[0], done)
+        if not self.copies.partitions:
+            return
+        key = self.locate(request.names[0])[0]
+        if request.action == READ:
+            self.copies.after_forwarded_read(began, key, done)
+        else:
+            self.copies.after_forward(key, done)
 
     def readable(self, key: bytes) -> bytes | None:
         """As ``held``, for a write that may still be refused: damage has no consequences yet."""
@@ -245,9 +250,12 @@ class NodeState(ProcessState):
         """Mark partitions for repair after a failed read: other owners must restore what cannot be
         read."""
         self.counters["damaged_reads"] += 1
-        if [partition for partition in set(partitions) if self.trees.cannot_read(partition)]:
+        damaged = set(partitions)
+        if news := [partition for partition in damaged if self.trees.cannot_read(partition)]:
             # The other owners may restore an older record than this node has accepted.
             self.terms.doubt(self.hybrid.last)
+        if news or any(map(self.copies.settled.knows, damaged)):
+            self.copies.settled.forget(damaged)
         self.idle_until = -inf  # their trees are built again
 
     def under_way(self, key: bytes) -> bytes | None:

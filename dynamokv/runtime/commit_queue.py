@@ -111,7 +111,7 @@ class CommitQueue:
         self.failures = self._refusals = 0
         self.last_error = ""
         # Rows of staged and queued writes; None for a deleted one.
-        self._newest: dict[bytes, bytes | None] = {}
+        self.staged: dict[bytes, bytes | None] = {}
         self._stored = _StoredRows(engine)
         # The next batch: its rows in the order of staging, and the writes that wait for it.
         self._rows: list[Row] = []
@@ -147,8 +147,8 @@ class CommitQueue:
 
     def newest(self, key: bytes) -> bytes | None:
         """The record that writes build on."""
-        if key in self._newest:
-            return self._newest[key]
+        if key in self.staged:
+            return self.staged[key]
         stored = self._stored[key] = self.engine.get(key)
         return stored
 
@@ -156,14 +156,14 @@ class CommitQueue:
         """Add rows to the next batch, and let the rest of this step build on them."""
         staged = Staged(rows)
         self._rows += staged
-        self._newest.update(staged)
+        self.staged.update(staged)
         if self.on_stage is not None:
             self.on_stage(staged)
         return staged
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The newest rows of a range, in key order."""
-        pending = sorted((key, row) for key, row in self._newest.items() if start <= key < end)
+        pending = sorted((key, row) for key, row in self.staged.items() if start <= key < end)
         merged = heapq.merge(pending, self.engine.scan(start, end), key=itemgetter(0))
         last = None
         for key, row in merged:
@@ -193,12 +193,12 @@ class CommitQueue:
         ranges = chain(self._ingesting, self._dropping)
         if any(start < following and first < end for first, following in ranges):
             return True
-        return any(start <= key < end for key in self._newest)
+        return any(start <= key < end for key in self.staged)
 
     @property
     def queued_bytes(self) -> int:
         """The size of the rows whose write is queued or under way."""
-        return sum(map(len, filter(None, self._newest.values())))
+        return sum(map(len, filter(None, self.staged.values())))
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key of a range."""
@@ -245,7 +245,7 @@ class CommitQueue:
             self._start((apply, partial(self._committed, batch)))
             return
         error = _failure(self.engine.apply, rows, sync=False)
-        self._newest.clear()
+        self.staged.clear()
         self.release(self._done(batch, error))
         if self._queue:
             # A released effect has queued further writes.
@@ -306,7 +306,7 @@ class CommitQueue:
 
         def report(error: str) -> None:
             self._ingesting = ()
-            staged = [key for key in self._newest if any(a <= key < b for a, b in ranges)]
+            staged = [key for key in self.staged if any(a <= key < b for a, b in ranges)]
             self.release([result(error, staged)])
 
         def finish(error: str) -> None:
@@ -353,7 +353,7 @@ class CommitQueue:
         """A job has finished. Rebuild the view of queued writes, release effects, and start the
         next job."""
         self._busy = False
-        self._newest = dict(self._rows)
+        self.staged = dict(self._rows)
         if not batch:
             # A task may have deleted rows.
             self._stored.clear()

@@ -143,7 +143,7 @@ def read_counters(core: MemberNode) -> dict[str, int]:
     that they had to ask other owners for."""
     holder, table = core.read_leases.holder, core.state.copies.table
     return {
-        "local_reads": 0 if table is None else table.hits,
+        "local_reads": 0 if table is None else table.hits + core.state.copies.store_reads,
         "local_read_misses": 0 if holder is None else holder.misses,
     }
 

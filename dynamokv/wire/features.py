@@ -22,7 +22,7 @@ class Feature(IntEnum):
     USE_TIMES = 5
     HAND_OVER = YIELDING = VITALS = INVALIDATION = 6
     CACHE_ROOM = READ_COUNTS = CLEARS = 7
-    PARTIAL_LEASES = 8
+    PARTIAL_LEASES = SUMMARIES = 8
 
 
 FEATURE_LEVEL: Final = max(Feature).value

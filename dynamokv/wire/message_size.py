@@ -15,7 +15,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
 from dynamokv.wire.blocks import BlockFetched, ChangesFetched
 from dynamokv.wire.messages import Message
-from dynamokv.wire.read_leases import DropCopies, Invalidate, WritesSettled
+from dynamokv.wire.read_leases import DropCopies, Invalidate, Summary, WritesSettled
 from dynamokv.wire.rounds import BusyRound, Horizons, Round
 from dynamokv.wire.uses import AskUses
 from dynamokv.wire.votes import Accept, Promise
@@ -49,6 +49,7 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     DropCopies: ("keys", "keys"),
     Invalidate: ("keys", "records"),
     WritesSettled: ("keys", "keys"),
+    Summary: ("branches", "terms"),
     BusyRound: ("roots", "keys"),
     AskUses: ("keys", "keys"),
 }

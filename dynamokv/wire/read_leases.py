@@ -20,7 +20,7 @@ from dynamokv.types import NodeId
 
 class LeaseRequest(NamedTuple):
     """Grant or renew a lease, under the topology of this epoch. ``number`` rises with each request
-    of a run, and ``stamp`` whenever the holder stops trusting earlier reads."""
+    of a run. ``stamp`` is 0; an earlier release names another, and gets no notices."""
 
     run: int
     number: int
@@ -101,13 +101,62 @@ class Invalidate(NamedTuple):
 
 
 class WritesSettled(NamedTuple):
-    """These records were acknowledged to their writers, and their writes began after the sender had
-    learned of this ``stamp``."""
+    """These records were acknowledged to their writers. ``stamp`` is that of the lease."""
 
     run: int
     stamp: int
     keys: list[bytes]
     record_digests: list[int]
+
+
+class AskSummary(NamedTuple):
+    """Answered by a ``Summary``. This and the following messages need ``Feature.SUMMARIES``."""
+
+    id: int
+    epoch: int
+    partitions: list[int]
+
+
+class Promised(IntEnum):
+    """How an owner has promised a term. Append only."""
+
+    IN_MEMORY = 0
+    DURABLE = 1
+    IN_USE = 2
+    """Durable, and the owner coordinates under it."""
+
+
+class Summary(NamedTuple):
+    """An owner's partitions, in the order of the question.
+
+    Attributes:
+        branches: their hashes, from the Merkle tree; empty without one.
+        busy, decided: a bit for each branch that proves nothing, and for each settled one.
+        terms, promised: the term that it has promised, if any, and a ``Promised``.
+    """
+
+    id: int
+    branches: list[bytes]
+    busy: list[int]
+    decided: list[int]
+    terms: list[bytes]
+    promised: list[int]
+
+
+class TakeTerms(NamedTuple):
+    """To the coordinator of these partitions: some owner has promised each of these terms."""
+
+    epoch: int
+    partitions: list[int]
+    terms: list[bytes]
+
+
+class PromiseTerms(NamedTuple):
+    """From that coordinator: a claim without a key, which is not answered."""
+
+    epoch: int
+    partitions: list[int]
+    terms: list[bytes]
 
 
 LeaseMessage: TypeAlias = (
@@ -120,4 +169,8 @@ LeaseMessage: TypeAlias = (
     | CopiesDropped
     | Invalidate
     | WritesSettled
+    | AskSummary
+    | Summary
+    | TakeTerms
+    | PromiseTerms
 )

@@ -334,6 +334,10 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (116, clears.StoredVersion, (NUMBER, NUMBER)),
     (117, clears.Swept, (NUMBER, FLAG)),
     (118, read_leases.PartialLeaseRequest, (NUMBER, NUMBER, NUMBER, NUMBER, DURATION, NODE_IDS)),
+    (119, read_leases.AskSummary, (NUMBER, NUMBER, NUMBERS)),
+    (120, read_leases.Summary, (NUMBER, BLOBS, NUMBERS, NUMBERS, BLOBS, NUMBERS)),
+    (121, read_leases.TakeTerms, (NUMBER, NUMBERS, TERMS)),
+    (122, read_leases.PromiseTerms, (NUMBER, NUMBERS, TERMS)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -369,6 +373,9 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     read_leases.DropCopies: ("keys", "record_digests"),
     read_leases.Invalidate: ("keys", "records"),
     read_leases.WritesSettled: ("keys", "record_digests"),
+    read_leases.Summary: ("branches", "busy", "decided", "terms", "promised"),
+    read_leases.TakeTerms: ("partitions", "terms"),
+    read_leases.PromiseTerms: ("partitions", "terms"),
 }
 """Lists of a message that must have the same length as its first one. Those in ``_MAY_BE_EMPTY``
 may also be empty."""
@@ -561,6 +568,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     ProbeFor: Trait.NONE,
     # Read leases. Without an answer, the lease runs out.
     read_leases.DropCopies: Trait.NONE,
+    read_leases.AskSummary: Trait.NONE,
     # Eviction. It goes on without an answer.
     AskUses: Trait.NONE,
 }

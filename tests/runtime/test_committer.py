@@ -180,7 +180,7 @@ async def test_what_is_not_durable_yet_is_built_on_but_not_shown() -> None:
         b.committer.commit()
         await b.done(3)
         assert b.committer.visible(b"b") == b.committer.newest(b"b") == b"value 3"
-        assert not b.committer._newest, "what is applied is held only once"
+        assert not b.committer.staged, "what is applied is held only once"
 
 
 @pytest.mark.asyncio

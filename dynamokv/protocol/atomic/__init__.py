@@ -19,7 +19,8 @@ Rules:
     - *An owner with a damaged partition shows nothing of it* until all others have restored it. The
       first may bring an older value, and the two would be a majority without the decided one.
     - *What was found is proposed again* before it is shown or built upon. It may be on a minority
-      only. A later coordinator could miss it then, though a caller has seen it.
+      only. A later coordinator could miss it then, though a caller has seen it. A read need not do
+      that if all owners promise its term, and hold the same record.
     - *The value with the highest term counts*, and among those the latest. Others are leftovers of
       attempts that were not decided. A record may hold some as siblings.
     - *A coordinator that wrote a key under its present term knows it.* No other can have changed it

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol.atomic.decision import Uncertain
-from dynamokv.protocol.atomic.operation import AtomicSteps, is_suspect, own_term, settle
+from dynamokv.protocol.atomic.operation import AtomicSteps, is_suspect, may_stand, own_term, settle
 from dynamokv.protocol.atomic.replica import agrees, awaits_repair
 from dynamokv.protocol.coordinator.quorum import Verdict, why_not_here
 from dynamokv.protocol.coordinator.write_path import replicate
@@ -187,7 +187,8 @@ class AtomicBatchOp(AtomicSteps):
             register = self.registers[key] if record == self.records[key] else latest(record)
             if register is not None and register.term > term:
                 return self._repeat("another coordinator took over the keys")
-            if is_suspect(self._atomic, key, register, call, term):
+            needs_all = call.action == Action.READ and may_stand(state, key, register, term)
+            if is_suspect(self._atomic, key, register, call, term) or needs_all:
                 outcomes.append(ALONE)
                 continue
             try:

@@ -40,7 +40,7 @@ class FastForward(FastOperation):
 
     def finish(self, state: NodeState, message: Any) -> list[Effect]:
         if state.copies.dropped:
-            state.copies.after_forward(self.began, self.keys[0], message)
+            state.copies.after_forward(self.keys[0], message)
         _, ticket = self.origin
         return [_new(Reply, (ticket, _new(AtomicDone, (ticket, *message[1:]))))]
 

@@ -37,6 +37,7 @@ from dynamokv.wire.atomic import (
     Propose,
     Register,
 )
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.registers import latest
@@ -124,6 +125,10 @@ RIVAL_SECONDS: Final = 0.02
 """Two coordinators that outbid each other wait for a random part of this time."""
 
 
+ALL_OWNERS_SECONDS: Final = 0.05
+"""How long a read waits for all owners, before it proposes the value to a majority instead."""
+
+
 def first_up(state: NodeState, name: bytes) -> NodeId | None:
     """The owner that coordinates the requests for an atomic key. A full disk comes last."""
     owners = state.owners[partition_of(state.locate(name)[0])]
@@ -205,6 +210,16 @@ def is_suspect(
     return may_be_forgotten(register, request, until_ms, atomic.clock.wall_ms())
 
 
+def may_stand(state: NodeState, key: bytes, register: Register | None, term: bytes) -> bool:
+    """Whether a read leaves a value of an earlier term as it is, if all owners hold it. Without
+    read leases it is better written again, because each later read would need all owners too."""
+    if register is None or register.term >= term or not state.settings.read_lease:
+        return False
+    owners, lacks = state.owners[partition_of(key)], state.features.lacks
+    are_fit = state.up.issuperset(owners) and not any(lacks(it, Feature.SUMMARIES) for it in owners)
+    return are_fit and not (state.clears or is_lease_row(key))
+
+
 def _is_sole_writer(state: NodeState, key: bytes, register: Register, term: bytes) -> bool:
     """Whether this node is the only owner of a key, and was so when the register was written."""
     return len(state.owners[partition_of(key)]) == 1 and register.term[:8] == term[:8]
@@ -220,13 +235,14 @@ class AtomicOp(AtomicSteps):
         found: the records of owners that hold something else.
         outcome: what the caller is told when the proposal is accepted; None during a claim.
         waits: another coordinator was faster; the request begins again at ``turn``.
+        awaits_all: until ``turn``, the claim of a read waits for all owners (``may_stand``).
     """
 
     request: AtomicRequest
     key = term = record = b""
     found: tuple[bytes, ...] = ()
     outcome: Outcome | None = None
-    waits = False
+    waits = awaits_all = False
 
     def start(self, state: NodeState) -> list[Effect]:
         """Begin, or begin again under another topology or a higher term. What was proposed before
@@ -245,8 +261,10 @@ class AtomicOp(AtomicSteps):
                 FailedCode.UNAVAILABLE, "the coordinator cannot read its copy of the key"
             )
         register = latest(record)
+        is_read = self.request.action == READ
+        self.awaits_all = is_read and may_stand(state, self.key, register, self.term)
         known = self._atomic.surveys.knows(self.key, self.term, record, register)
-        if known and self.request.action != READ:
+        if known and not is_read:
             return self._decide(state, record, register, sure=False)
         return self._claim(state, record)
 
@@ -280,7 +298,10 @@ class AtomicOp(AtomicSteps):
         deadline: fail."""
         if now < self.deadline:
             self.turn = self.deadline
-            return self.start(state) if self.waits else self._ask_others()
+            if self.waits:
+                return self.start(state)
+            has_waited, self.awaits_all = self.awaits_all, False
+            return self._settle(state) if has_waited else self._ask_others()
         for owner in self.quorum.owners:
             self.quorum.fail(owner, "no answer in time")
         return self._fail("")
@@ -299,6 +320,12 @@ class AtomicOp(AtomicSteps):
         record = self._read(state)
         if record is None:
             return self._fail("the coordinator cannot read its copy of the key")
+        if self.awaits_all and record == self.record and not (self.found or self.quorum.failed):
+            if len(self.quorum.yes) < len(self.quorum.owners):
+                return []
+            outcome, change = decide(latest(record), self.request, 0, state.clock.wall_ms())
+            if change is None:
+                return self._finish(state, outcome, is_covered=True)
         survey: list[Effect] = []
         if not record and self.request.action != READ:
             survey = self._atomic.surveys.begin(self.key, self.term, self.quorum.yes)
@@ -321,11 +348,12 @@ class AtomicOp(AtomicSteps):
         if state.terms.stored.get(partition_of(self.key)) != self.term:
             # An owner can read the partition only if it has promised the term.
             missing = len(others)
-        elif state.grants.leases and self.request.action == READ:
+        elif self.awaits_all or (state.grants.leases and self.request.action == READ):
             # The answer needs the holders of read leases.
             missing = len(others)
         self.spare = [Send(owner, message) for owner in others[missing:]]
-        self.turn = state.clock.monotonic() + state.load.hedging.delay
+        patience = ALL_OWNERS_SECONDS if self.awaits_all else state.load.hedging.delay
+        self.turn = state.clock.monotonic() + patience
         effects: list[Effect] = [Send(owner, message) for owner in others[:missing]]
         for effect in serve_claim(state, state.node_id, message):
             if type(effect) is Send:

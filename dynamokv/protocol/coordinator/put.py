@@ -96,7 +96,6 @@ class PutOp(QuorumOperation):
         missed: by position in ``records``, the contexts that owners showed and the record does not
             cover.
         made_again: the put was reissued.
-        has_siblings: an owner has shown versions beside the records.
         stored: the local write is durable.
         abstains: this node is in doubt, so it stores the records, but does not count.
         fallback_replicas: by fallback replica, the owner that it stores the records for.
@@ -109,7 +108,7 @@ class PutOp(QuorumOperation):
     """
 
     request: PutRequest
-    abstains = has_siblings = is_paused = has_waited = must_invalidate = False
+    abstains = is_paused = has_waited = must_invalidate = False
     owner_sets: tuple[tuple[NodeId, ...], ...]
 
     def __init__(self, id: int, origin: Origin, request: PutRequest, now: float) -> None:
@@ -273,7 +272,6 @@ class PutOp(QuorumOperation):
             return self.on_failure(state, peer, message.detail, untouched=False)
         owner = self.fallback_replicas.get(NodeId(peer))
         if owner is None:
-            self.has_siblings |= type(message) is Siblings
             if type(message) is Siblings and not self.made_again:
                 try:
                     self._note(self.parts.get(NodeId(peer)), message.contexts)
@@ -455,11 +453,4 @@ class PutOp(QuorumOperation):
         quorum = self.quorum
         stored = [owner for owner in quorum.yes if owner not in quorum.fallbacks]
         asked = [o for o in quorum.owners if o not in quorum.failed and o not in self.unreachable]
-        # An owner reports siblings only beside a single version, and only a new one.
-        is_new = (
-            self.starts == 1
-            and quorum.is_majority
-            and not self.has_siblings
-            and records.are_single(self.records)
-        )
-        return Shown(self.keys, self.records, stored, asked, is_new=is_new)
+        return Shown(self.keys, self.records, stored, asked, is_new=True)

@@ -11,8 +11,6 @@ Rules:
       horizon, for which all owners must have it.
     - That time is not after the value's expiry. Owners that have collected the value refuse its
       tombstone, so they would never agree on a later horizon.
-    - No copy under a read lease is made of the tombstone. Owners do not show a write that has
-      replaced the value, so the copy could hide one.
     - The own store says what came of the requests, and nobody reads their answers.
 """
 
@@ -31,7 +29,6 @@ from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.eviction.candidates import Candidate
 from dynamokv.protocol.eviction.sampling import is_unchanged
-from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import Consistency
 from dynamokv.wire import atomic
@@ -166,9 +163,6 @@ class FreeOp(PutOp):
                 self.records.append(records.encode(KeyState(tombstones, context)))
                 self.indexes.append(at)
         return list(zip(self.keys, self.records, strict=True))
-
-    def _shown(self) -> Shown:
-        return PutOp._shown(self)._replace(is_new=False)
 
 
 def _tombstone(version: Version, *, is_marked: bool) -> Version:

@@ -59,7 +59,7 @@ class Shown(NamedTuple):
         confirmed: the owners that have stored the records, or hold them.
         awaited: owners that have yet to answer a request which asks for that.
         is_read: the records were read.
-        is_new: they were written, and a majority holds nothing beside them.
+        is_new: they were written.
     """
 
     keys: Sequence[bytes]
@@ -192,17 +192,14 @@ class HeldAnswers:
         return self._release(operation, message, shown)
 
     def _release(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
-        copies, began, origin = self._copies, operation.began, operation.origin
-        if shown.is_read:
-            copies.after_read(began, shown.keys, shown.records, shown.confirmed)
+        copies, origin = self._copies, operation.origin
+        if shown.is_read and copies.partitions:
+            copies.after_read(operation.began, shown.keys, shown.records, shown.confirmed)
         if shown.is_new:
-            # The holders may restore their copies of a write, this one at once.
+            # The holders may settle the keys of a write, this one at once.
             digests = [*map(records.digest, shown.records)]
-            self._grants.settled.append((began, shown.keys, digests))
-            is_in_use = (
-                copies.dropped and began > copies.since and copies.after_write(shown.keys, digests)
-            )
-            if is_in_use or len(digests) > 1:
+            self._grants.settled.append((shown.keys, digests))
+            if (copies.partitions and copies.after_write(shown.keys, digests)) or len(digests) > 1:
                 self._grants.make_notices()
                 return [*self._grants.notices((origin.peer,)), answer(origin, message)]
         return [answer(origin, message)]

@@ -1,26 +1,28 @@
-"""The copies of one holder: when one is made, and when it is dropped.
+"""The copies of one holder: the settled records of its store, and a table that caches them.
 
 Rules:
-    - A copy is dropped when a write of its row is staged. So it is gone before any message shows
-      or acknowledges that write.
-    - A read that began before ``since`` makes no copy. It may have missed a write that this holder
-      lacks, and that has been answered meanwhile.
+    - A key is unsettled, and leaves the table, when a write of it is staged. That is before any
+      message shows or acknowledges the write.
+    - A quorum read settles a key if its result is the holder's own record. Where the rest of the
+      branch is not settled, only the table remembers that.
+    - A read that began before ``since`` settles nothing. It may have missed a write that this
+      holder lacks, and that has been answered meanwhile.
     - Nor does a read in which an absent owner has counted. That owner may be about to store a write
       for which the grantors have waited already.
-    - A write that all holders have confirmed counts as a read of its record. It restores a copy
-      that it has dropped, and makes no other, so that keys which are only written take no room.
+    - The notice of a write settles its record, unless the holder has missed a write of the key. The
+      key returns to the table only if it was there, so keys that are only written take no room.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
-from itertools import islice
 from math import inf
 from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import CopyTable, Reader, Row
+from dynamokv.protocol.cleared import has_cleared_value
+from dynamokv.protocol.lease_state.settled import SettledKeys
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
@@ -35,27 +37,62 @@ _NO_VALUE: Final = encode_outcome(False, 0, b"", 0)
 
 
 class LeasedCopies:
-    """The table of one member; without a table, it has no copies.
+    """The copies of one member; without a table, it has none.
 
     Attributes:
         partitions: those that have all the leases they need, though these may have run out.
+        until: when the first of these leases ends, by the monotonic and by the wall clock.
         without: the owners whose leases it goes without.
         since: when earlier reads lost their worth, in the clock's monotonic seconds.
-        stamp: how often they did.
         writes: rows that were staged while it followed them.
-        dropped: keys whose copy is restored if their write is confirmed.
-        allowance: how many copies reads may still make (``balance.py``).
+        store_reads: copies that were read from the store.
+        dropped: keys that return to the table when their write has ended.
+        allowance: how many keys reads may still add to the table (``balance.py``).
     """
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
         self.table = table
+        self.settled = SettledKeys()
         self.partitions: frozenset[int] = frozenset()
+        self.until = -inf, 0
         self.without: frozenset[NodeId] = frozenset()
         self.since = inf
-        self.stamp = self.writes = self.allowance = 0
-        self._state = state
+        self.writes = self.store_reads = self.allowance = 0
+        self.dropped: set[bytes] = set()
+        self._state, self._clock = state, state.clock
         self._reader = reader
-        self.dropped: dict[bytes, None] = {}
+
+    def seconds_left(self) -> float:
+        """Of the leases. The monotonic clock stands still while a machine is suspended."""
+        until, until_ms = self.until
+        return min(until - self._clock.monotonic(), (until_ms - self._clock.wall_ms()) / 1000)
+
+    def get(self, name: bytes) -> bytes | None:
+        """``ports.CopyReader``, for the member's own thread."""
+        assert self.table is not None
+        if (copy := self.table.get(name)) is not None:
+            return copy
+        key = self._state.locate(name)[0]
+        if key not in self.settled or self.seconds_left() <= 0:
+            return None
+        record, clears = self.durable(key), self._state.clears
+        if record is None or (clears and has_cleared_value(clears, key, record)):
+            return None
+        self.store_reads += 1
+        copy = self._copy_of(key, record)
+        if self.allowance:
+            self.allowance -= 1
+            self.table.put(name, copy)
+        return copy
+
+    def durable(self, key: bytes) -> bytes | None:
+        """The own record; ``None`` if it is being written, or cannot be read."""
+        try:
+            return None if key in self._reader.staged else self._reader.visible(key) or b""
+        except StorageError:
+            return None
+
+    # --- what unsettles ---------------------------------------------------------------------------
 
     def reset(self, partitions: frozenset[int]) -> None:
         """Drop all copies. New ones are made in these partitions."""
@@ -63,87 +100,94 @@ class LeasedCopies:
             self.table.clear()
         self.partitions = partitions
         self.dropped.clear()
-        self._distrust_reads()
+        self.settled.distrust()
+        self.since = self._clock.monotonic()
 
     def clear(self) -> None:
         """Drop all copies."""
         self.reset(self.partitions)
 
-    def _distrust_reads(self) -> None:
-        self.since = self._state.clock.monotonic()
-        self.stamp += 1
-
     def follow_writes(self, *, follows: bool) -> None:
         """Begin or end listening to the store. There are no copies without that."""
         self._reader.on_stage = self._on_stage if follows else None
+        self.settled.forget(range(len(self._state.owners)))
 
     def _on_stage(self, rows: Sequence[Row]) -> None:
         self.writes += len(rows)
-        if self.partitions:
-            for key, _ in rows:
-                self._drop(key)
-
-    def _drop(self, key: bytes) -> None:
-        assert self.table is not None
-        if self.table.drop(key[ROW_PREFIX_BYTES:]):
-            self.dropped[key] = None
-            if len(self.dropped) > DROPPED_MAX:
-                self.dropped.clear()
+        now = self._clock.monotonic()
+        for key, _ in rows:
+            self.settled.unsettled[key] = now
+            if self.partitions and self.table.drop(key[ROW_PREFIX_BYTES:]):  # type: ignore[union-attr]
+                self.dropped.add(key)
+                if len(self.dropped) > DROPPED_MAX:
+                    self.dropped.clear()
 
     def drop_others(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
         """Drop the copies of those keys of which this holder lacks the record with this digest."""
         if not self.partitions:
             return
+        assert self.table is not None
         for key, digest in zip(keys, digests, strict=True):
-            try:
-                if records.digest(self._reader.visible(key)) == digest:
-                    continue
-            except StorageError:
-                pass
-            self._drop(key)
-            self.dropped.pop(key, None)
-            self._distrust_reads()
+            if self._record_with(key, digest) is None:
+                self.table.drop(key[ROW_PREFIX_BYTES:])
+                self.dropped.discard(key)
+                self.settled.missed.add(key)
+                self.settled.unsettled[key] = self.since = self._clock.monotonic()
+
+    # --- what settles -----------------------------------------------------------------------------
 
     def after_read(
         self, began: float, keys: Iterable[bytes], found: Iterable[bytes], quorum: Iterable[bytes]
     ) -> None:
-        """Copy the records that a quorum read has found."""
+        """Settle the records that a quorum read has found."""
         if began > self.since and self.without.isdisjoint(quorum):
-            for key, record in islice(zip(keys, found, strict=False), self.allowance):
-                self.allowance -= 1
-                self._make(key, records.digest(record))
+            for key, shown in zip(keys, found, strict=False):
+                if not self.allowance and key not in self.settled.unsettled:
+                    continue
+                if (record := self._record_with(key, records.digest(shown))) is not None:
+                    self.settled.settle(key)
+                    self.allowance = max(0, self.allowance - 1)
+                    self._cache(key, record)
 
     def after_write(self, keys: Iterable[bytes], digests: Iterable[int]) -> bool:
-        """Restore the copies that a confirmed write has dropped. It began after ``since``. Returns
-        whether there were any."""
-        before = len(self.dropped)
+        """Settle the records of writes that have ended. Returns whether the table has had any."""
+        settled, is_in_use = self.settled, False
         for key, digest in zip(keys, digests, strict=True):
-            if key in self.dropped and self._make(key, digest):
-                del self.dropped[key]
-        return len(self.dropped) < before
+            if key not in settled.missed and (record := self._record_with(key, digest)):
+                settled.unsettled.pop(key, None)
+                if key in self.dropped:
+                    self._cache(key, record)
+                    is_in_use = True
+        return is_in_use
 
-    def after_forward(self, began: float, key: bytes, done: AtomicDone) -> None:
+    def after_forward(self, key: bytes, done: AtomicDone) -> None:
         """Take the answer to a forwarded write as its notice, if that write made the own record."""
-        if key in self.dropped and began > self.since:
-            with suppress(StorageError):
-                record = self._reader.newest(key) or records.ABSENT
-                is_same = record and [dot.time for dot in records.dots_of(record)] == [done.version]
-                if is_same and self._copy_of(key, record) == encode_outcome(*done[1:]):
-                    self.after_write([key], [records.digest(record)])
+        if key in self.dropped and (record := self._record_showing(key, done)):
+            is_same = [dot.time for dot in records.dots_of(record)] == [done.version]
+            if is_same:
+                self.after_write([key], [records.digest(record)])
 
-    def _make(self, key: bytes, digest: int) -> bool:
-        """Copy this holder's own record, if it has this digest."""
-        if partition_of(key) not in self.partitions or is_lease_row(key):
-            return False
-        try:
-            record = self._reader.newest(key) or records.ABSENT
-        except StorageError:
-            return False
-        if records.digest(record) != digest:
-            return False
+    def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
+        """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
+        is_unchanged = self.settled.unsettled.get(key, -inf) < began
+        if is_unchanged and (record := self._record_showing(key, done)):
+            self.after_read(began, [key], [record], self._state.owners[partition_of(key)])
+
+    def _record_with(self, key: bytes, digest: int) -> bytes | None:
+        record = self.durable(key)
+        return record if records.digest(record) == digest else None
+
+    def _record_showing(self, key: bytes, done: AtomicDone) -> bytes | None:
+        record = self.durable(key)
+        return (
+            record if record and self._copy_of(key, record) == encode_outcome(*done[1:]) else None
+        )
+
+    def _cache(self, key: bytes, record: bytes) -> None:
         assert self.table is not None
-        self.table.put(key[ROW_PREFIX_BYTES:], self._copy_of(key, record))
-        return True
+        self.dropped.discard(key)
+        if partition_of(key) in self.partitions and not is_lease_row(key):
+            self.table.put(key[ROW_PREFIX_BYTES:], self._copy_of(key, record))
 
     def _copy_of(self, key: bytes, record: bytes) -> bytes:
         if not is_atomic_row(key):

@@ -51,7 +51,7 @@ PAUSE_SECONDS: Final = 2.0
 PAUSE_HALF_LIFE_SECONDS: Final = 45.0
 """The first pause of a slow holder, and the time after which half of a pause is forgotten."""
 
-NOTICE_KEYS_MAX: Final = 256
+NOTICE_KEYS_MAX: Final = 1024
 
 _ASSUMED: Final = 0
 """The run of a holder that may have a lease from the earlier run of this member."""
@@ -61,8 +61,8 @@ class GrantedLease:
     """One generation of a holder's leases. Times are the clock's monotonic seconds.
 
     Attributes:
-        run, number, stamp: of the last request that was granted.
-        stamp_since: when the holder first named this stamp.
+        run, number: of the last request that was granted.
+        takes_notices: its holder is of a release that knows what it has missed.
         without: the owners whose leases the holder goes without.
         barrier: the request that has last added to them, until its grant is sent; then 0.
         waits: the seconds that each answer has waited for the holder since ``judged``.
@@ -73,7 +73,7 @@ class GrantedLease:
         self.run, self.generation, self.until = run, generation, until
         self.number = self.strikes = self.barrier = 0
         self.without: frozenset[bytes] = frozenset()
-        self.stamp, self.stamp_since = -1, inf
+        self.takes_notices = False
         self.stalled = self.judged = 0.0
         self.waits: list[float] = []
 
@@ -92,7 +92,7 @@ class Grants:
         former: holders that are no members any more. A forced recovery does not move their
             partitions, so they count as holders of every key.
         pauses: by holder, until when it is refused, and for how many seconds.
-        settled: the latest answered writes: when each began, its keys, and its records' digests.
+        settled: the latest answered writes: their keys, and their records' digests.
         untold: by holder, those digests of which it is yet to be told.
     """
 
@@ -102,9 +102,7 @@ class Grants:
         self.outdated: set[NodeId] = set()
         self.former: set[NodeId] = set()
         self.pauses: dict[NodeId, tuple[float, float]] = {}
-        self.settled: deque[tuple[float, Sequence[bytes], list[int]]] = deque(
-            maxlen=NOTICE_KEYS_MAX
-        )
+        self.settled: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=NOTICE_KEYS_MAX)
         self.untold: dict[NodeId, dict[bytes, int]] = {}
         self._state = state
         self._generation = 0
@@ -151,9 +149,7 @@ class Grants:
         term_ms = min(request.term_ms, round(self._state.settings.read_lease * 1000))
         lease.number = request.number
         lease.until = max(lease.until, now + term_ms / 1000 * MARGIN)
-        if lease.stamp != request.stamp:
-            lease.stamp, lease.stamp_since = request.stamp, now
-            self.untold.pop(holder, None)
+        lease.takes_notices = not request.stamp
         self.make_notices()
         self.outdated.discard(holder)
         run = self._state.load.queue_delay.life
@@ -184,8 +180,8 @@ class Grants:
         for holder, lease in self.leases.items() if owners else ():
             news = (
                 (key, digest)
-                for began, keys, digests in self.settled
-                if began > lease.stamp_since
+                for keys, digests in self.settled
+                if lease.takes_notices
                 for key, digest in zip(keys, digests, strict=True)
                 if holder in owners[partition_of(key)]
             )
@@ -198,7 +194,7 @@ class Grants:
         effects: list[Effect] = []
         for peer in filter(self.untold.__contains__, peers):
             lease, settled = self.leases[peer], self.untold.pop(peer)
-            notice = WritesSettled(lease.run, lease.stamp, [*settled], [*settled.values()])
+            notice = WritesSettled(lease.run, 0, [*settled], [*settled.values()])
             effects.append(Send(peer, notice))
         return effects
 

@@ -1,8 +1,8 @@
-"""Read leases: an owner answers reads from memory, for as long as no write can end without it.
+"""Read leases: an owner answers reads by itself, for as long as no write can end without it.
 
-An owner is a *holder* of leases from the other owners, its *grantors*. A *copy* is the result of a
-read, which the holder may give again. Copies are in a table that other threads and processes read.
-``grants.py``, ``copies.py`` and ``answers.py`` are in ``lease_state/``.
+An owner is a *holder* of leases from the other owners, its *grantors*. A *copy* is a record of its
+store that it may show without asking. A table caches copies for other threads and processes.
+``grants.py``, ``copies.py``, ``settled.py`` and ``answers.py`` are in ``lease_state/``.
 
 Rules:
     - A holder uses a copy only while it has a lease from every other owner of the key. Only owners
@@ -15,8 +15,9 @@ Rules:
       holder the old one afterwards (``answers.py``).
     - A lease that has missed an answer is not renewed. The next one has a new *generation*, at
       which the holder drops all copies. A gap in which nothing was missed costs nothing.
-    - A copy is made from a quorum read that began under the present generations, and whose result
-      is the holder's own record. Whatever changes the record drops the copy first (``copies.py``).
+    - A record is a copy once it has equalled those of the grantors (``comparison.py``), or the
+      result of a quorum read, under the present generations. Whatever changes the record drops the
+      copy first (``copies.py``, ``settled.py``).
     - A member that starts assumes that all other owners hold a lease from it, until they have
       heard of its new run. Its runtime has closed the table of its earlier run by then.
     - A member that closes first closes its table, and then returns its leases.

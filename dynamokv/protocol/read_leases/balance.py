@@ -12,8 +12,8 @@ COST: Final = 0.25
 """Of a write, and of a renewal."""
 
 TRIAL_COST: Final = 1.0
-"""Of a write, until leases begin. They begin only where reads outnumber writes, because the first
-read of each key saves nothing."""
+"""Of a write, until leases begin. They begin only where reads outnumber writes, because a read
+soon after a write saves nothing."""
 
 ADVANCE: Final = 500.0
 """What leases may cost before the first copies are hit."""
@@ -27,8 +27,8 @@ PAUSE_SECONDS: Final = (1.0, 16.0)
 
 COPIES_PER_SECOND: Final = 1000
 COPIES_AT_ONCE: Final = 4096
-"""The token bucket of new copies. A copy costs half as much as a read in a batch, so reads of keys
-that are never read again must not each make one. Each hit earns another copy."""
+"""The token bucket of new keys in the table. Reads of keys that are never read again must not each
+pay for one, and displace the others. Each hit in the table earns another."""
 
 
 class Balance:

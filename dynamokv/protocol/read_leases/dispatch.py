@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import Any
 
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.read_leases import summaries
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.replies import READS, only_reads, reply_from
 from dynamokv.types import Consistency, NodeId
@@ -33,7 +35,7 @@ class ReadLeases:
         self._state = state
         self._on_due = on_due
         self._run = state.load.queue_delay.life
-        self._table = table = state.copies.table if state.settings.read_lease else None
+        table = state.copies.table if state.settings.read_lease else None
         self.holder = holder = (
             None if table is None else LeaseHolder(state, table, self._run, on_due)
         )
@@ -44,10 +46,14 @@ class ReadLeases:
             wire.DropCopies: self._on_drop,
             wire.CopiesDropped: self.on_reply,
             wire.WritesSettled: self._on_settled,
+            wire.AskSummary: partial(summaries.serve_summary, state),
+            wire.TakeTerms: partial(summaries.take_terms, state),
+            wire.PromiseTerms: partial(summaries.promise_terms, state),
         }
         if holder is not None:
             self.handlers[wire.LeaseGranted] = holder.on_granted
             self.handlers[wire.LeaseRefused] = holder.on_refused
+            self.handlers[wire.Summary] = holder.comparisons.on_summary
         self.fast_handlers = self.handlers.copy()
         self.handlers[wire.PartialLeaseRequest] = self._on_request
 
@@ -73,7 +79,8 @@ class ReadLeases:
                 effects += state.answers.on_lease_ended(holder, now)
         return effects if self.holder is None else effects + self.holder.tick(now)
 
-    def on_topology_changed(self, _: frozenset[int]) -> None:
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        self._state.copies.settled.forget(changed)
         self._state.grants.on_topology_changed()
         if self.holder is not None:
             self.holder.on_topology_changed()
@@ -100,12 +107,11 @@ class ReadLeases:
     # --- as a holder ------------------------------------------------------------------------------
 
     def read(self, origin: Origin, request: Any) -> list[Effect] | None:
-        """Answer a request from the table; ``None`` if that is not possible."""
+        """Answer a request from the copies; ``None`` if that is not possible."""
         state, names = self._state, request.names
         assert self.holder is not None
-        assert self._table is not None
         if state.copies.partitions:
-            reply = reply_from(self._table, state, origin.id, request)
+            reply = reply_from(state.copies, state, origin.id, request)
             if reply is not None:
                 return [answer(origin, reply)]
         if type(request) is GetRequest:
@@ -125,9 +131,8 @@ class ReadLeases:
         return [Send(peer, wire.CopiesDropped(message.id))]
 
     def _on_settled(self, _: bytes, message: wire.WritesSettled) -> list[Effect]:
-        copies = self._state.copies
-        if (message.run, message.stamp) == (self._run, copies.stamp):
-            copies.after_write(message.keys, message.record_digests)
+        if message.run == self._run:
+            self._state.copies.after_write(message.keys, message.record_digests)
         return []
 
     # --- as a grantor -----------------------------------------------------------------------------

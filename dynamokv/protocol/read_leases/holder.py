@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from math import ceil, inf
+from operator import sub
 from typing import Final
 
 from dynamokv import limits
@@ -27,6 +28,7 @@ from dynamokv.protocol import standing
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.balance import COPIES_AT_ONCE, COPIES_PER_SECOND, Balance
+from dynamokv.protocol.read_leases.comparison import Comparisons
 from dynamokv.types import NodeId
 from dynamokv.wire.features import Feature
 from dynamokv.wire.read_leases import (
@@ -80,7 +82,7 @@ class LeaseHolder:
 
     Attributes:
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
-        misses: reads of its own keys that the table could not answer.
+        misses: reads of its own keys that no copy could answer.
         why_not: why some or all of its partitions have no leases; empty if all have.
     """
 
@@ -90,6 +92,7 @@ class LeaseHolder:
         self.due = inf
         self.misses = 0
         self.why_not = NOT_READ
+        self.comparisons = Comparisons(state)
         self._state = state
         self._table = table
         self._run = run
@@ -105,7 +108,7 @@ class LeaseHolder:
         self._shares: dict[frozenset[NodeId], list[int]] = {}
         self._number = 0
         self._sent: dict[int, tuple[float, int]] = {}
-        self._counted = (0, 0, 0)
+        self._counted = (0, 0, 0, 0)
         self._last_read = 0.0
         self._is_asking = self._is_closed = False
 
@@ -134,7 +137,10 @@ class LeaseHolder:
         idle_seconds = limits.READ_LEASE_IDLE_SECONDS * state.settings.lease_time_scale
         if now - self._last_read >= idle_seconds:
             return self._rest()
-        self.why_not = self._why_none()
+        return self._renew(now) + self.comparisons.tick(now)
+
+    def _renew(self, now: float) -> list[Effect]:
+        state, self.why_not = self._state, self._why_none()
         if self.why_not:
             return self._ask((), now)
         others = [peer for peer in state.member_ids if peer != state.node_id]
@@ -165,13 +171,13 @@ class LeaseHolder:
 
     def _account(self, now: float) -> None:
         copies = self._state.copies
-        counted = self.misses, self._table.hits, copies.writes
-        misses, hits, writes = (new - old for new, old in zip(counted, self._counted, strict=True))
+        counted = self.misses, self._table.hits, copies.store_reads, copies.writes
+        misses, hits, others, writes = map(sub, counted, self._counted)
         self._counted = counted
-        if misses or hits:
+        if misses or hits or others:
             self._last_read = now
         if copies.partitions:
-            self._balance.count(hits, writes, len(self._grantors), now)
+            self._balance.count(hits + others, writes, len(self._grantors), now)
             earned = copies.allowance + hits
         else:
             self._balance.estimate(misses, writes, now)
@@ -237,7 +243,7 @@ class LeaseHolder:
         self._sent[self._number] = now, state.clock.wall_ms()
         self._sent.pop(self._number - RENEWALS, None)
         term_ms = round(self._term * 1000)
-        request = LeaseRequest(self._run, self._number, state.epoch, state.copies.stamp, term_ms)
+        request = LeaseRequest(self._run, self._number, state.epoch, 0, term_ms)
         partial = PartialLeaseRequest(*request, sorted(without))
         for peer in wanted:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
@@ -264,10 +270,11 @@ class LeaseHolder:
         granted = self._granted().values()
         term = self._term if self._state.copies.partitions else 0
         wall_ms = self._state.clock.wall_ms()
-        self._table.open_until(
+        self._state.copies.until = until = (
             min([now + term, *(grantor.until for grantor in granted)]),
             min([wall_ms + round(term * 1000), *(grantor.until_ms for grantor in granted)]),
         )
+        self._table.open_until(*until)
 
     def on_granted(self, peer: bytes, message: LeaseGranted) -> list[Effect]:
         grantor, sent = self._grantors.get(NodeId(peer)), self._sent.get(message.number)

@@ -90,6 +90,10 @@ class NodeTerms:
             own = self._own[partition] = atomic.next_term(version, promised, actor)
         return own
 
+    def is_own(self, partition: int, term: bytes) -> bool:
+        """Whether this node still coordinates under a term."""
+        return self._own.get(partition) == term
+
     def end_own(self) -> None:
         """End all own terms. The next ones are above them."""
         self._own.clear()

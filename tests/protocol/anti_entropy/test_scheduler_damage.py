@@ -46,7 +46,7 @@ class Rotten(Store):
         return self.disk.get(key)
 
     def newest(self, key: bytes) -> bytes | None:
-        return super().newest(key) if key in self._newest else self.visible(key)
+        return super().newest(key) if key in self.staged else self.visible(key)
 
     def scan_visible(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         if any(start <= key < end for key in self.rot):

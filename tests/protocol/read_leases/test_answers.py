@@ -8,7 +8,6 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.lease_state.grants import MARGIN
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Claim, ClaimAll, Outbid, Propose, ProposeAll, encode_call
 from dynamokv.wire.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of, partition_of
 from dynamokv.wire.read_leases import (
@@ -154,8 +153,7 @@ def test_a_barrier_makes_all_holders_drop_all_copies():
 
 def notices(lone):
     """Those that go with the holder's next grant."""
-    stamp = lone.state.grants.leases[lone.holder_id].stamp
-    return sent(WritesSettled, lone.lease_to(lone.holder_id, stamp=stamp))
+    return sent(WritesSettled, lone.lease_to(lone.holder_id))
 
 
 @pytest.mark.parametrize("name", [NAME, name_of(b"", b"not read here")])
@@ -194,18 +192,10 @@ def test_holders_are_told_of_writes_in_one_notice(lone):
     assert (notice.run, len(notice.keys), notices(lone)) == (RUN, 2, {})
 
 
-def test_a_write_from_before_the_holders_stamp_has_no_notice(lone):
-    lone.write(lone.holder_id)
-    id, _ = lone.write()
+def test_a_holder_of_an_earlier_release_gets_no_notice(lone):
     lone.lease_to(lone.holder_id, stamp=1)
-    lone.receive(lone.holder_id, m.Replicated(id))
-    assert notices(lone) == {}
-
-
-def test_a_write_beside_which_an_owner_has_more_has_no_notice(lone):
-    id, _ = lone.write(contexts=[lone.token(b"")])
-    assert replies(lone.receive(lone.holder_id, m.Siblings(id, [records.context_bytes(NEW)])))
-    assert notices(lone) == {}
+    lone.write(lone.holder_id)
+    assert sent(WritesSettled, lone.lease_to(lone.holder_id, stamp=1)) == {}
 
 
 # --- atomic keys

@@ -24,7 +24,6 @@ from tests.protocol.single_node import (
     NOW,
     get_request,
     only,
-    record,
     reply,
     sent,
 )
@@ -179,17 +178,15 @@ def test_reads_make_few_copies_until_hits_have_earned_more():
 
 
 def notice(lone, found=NEW, key=None, **changes):
-    message = WritesSettled(
-        lone.state.load.queue_delay.life, lone.state.copies.stamp, [key or lone.row], digests(found)
-    )
+    message = WritesSettled(lone.state.load.queue_delay.life, 0, [key or lone.row], digests(found))
     lone.receive(lone.peers[0], message._replace(**changes))
 
 
 @pytest.mark.parametrize(
     ("change", "restores"),
-    [({}, True), ({"stamp": 0}, False), ({"run": 1}, False), ({"found": OLD}, False)],
+    [({}, True), ({"run": 1}, False), ({"found": OLD}, False)],
 )
-def test_a_notice_restores_the_copy_of_a_write_that_began_under_the_present_stamp(change, restores):
+def test_a_notice_restores_the_copy_of_a_write(change, restores):
     lone = holding()
     lone.replicate(NEW)
     lone.durable()
@@ -219,13 +216,6 @@ def test_a_coordinator_restores_its_own_copy_when_it_answers():
     assert not lone.has_copy()
     lone.receive(lone.peers[0], m.Replicated(id))
     assert reply(lone.get()).records == [lone.store.rows[lone.row]]
-
-
-def test_a_write_beside_siblings_restores_no_copy():
-    """Owners report other versions only beside a single one."""
-    lone = holding()
-    lone.write(lone.peers[0], contexts=[lone.token(record((ELSE, NOW - 9, b"older")))])
-    assert (lone.store.rows[lone.row].count(b"old"), lone.has_copy()) == (1, False)
 
 
 # --- atomic keys

@@ -31,12 +31,12 @@ class Noted:
 
     Attributes:
         notes: what ``newest`` said last; ``None`` also where it is damaged.
-        staged: the rows of each write, and the records that they replace.
+        stagings: the rows of each write, and the records that they replace.
     """
 
     def __init__(self, process: Process) -> None:
         self.notes: dict[bytes, bytes | None] = {}
-        self.staged: list[tuple[Staged, dict[bytes, bytes | None]]] = []
+        self.stagings: list[tuple[Staged, dict[bytes, bytes | None]]] = []
         self._process = process
         self._reader = reader = process.state.reader
         self.visible = reader.visible
@@ -47,6 +47,10 @@ class Noted:
         self.quarantined = reader.quarantined
         self.at_rest = reader.at_rest
         self.can_stream, self.last_key = reader.can_stream, reader.last_key
+
+    @property
+    def staged(self):
+        return self._reader.staged
 
     @property
     def queued_bytes(self) -> int:
@@ -66,21 +70,21 @@ class Noted:
             for key, record in rows
             if row_keys.is_data_row(key)
         }
-        self.staged.append((self._reader.stage(rows), replaced))
-        return self.staged[-1][0]
+        self.stagings.append((self._reader.stage(rows), replaced))
+        return self.stagings[-1][0]
 
     def replaced_by(self, rows: Sequence[Row]) -> dict[bytes, bytes | None]:
         """The records of keys that were there before the rows of this write."""
-        found = next((replaced for staged, replaced in self.staged if staged is rows), {})
+        found = next((replaced for staged, replaced in self.stagings if staged is rows), {})
         assert all(key in found for key, _ in rows if row_keys.is_data_row(key)), "not staged"
         return found
 
     def end_step(self, writes: list[Write]) -> None:
         """Forget the notes. The step must have returned a write for all rows that it staged."""
         written = {key for write in writes for key, _ in write.rows}
-        assert all(key in written for rows, _ in self.staged for key, _ in rows), "only staged"
+        assert all(key in written for rows, _ in self.stagings for key, _ in rows), "only staged"
         self.notes.clear()
-        self.staged.clear()
+        self.stagings.clear()
 
 
 NEW_PLACE: Final = "newplace"

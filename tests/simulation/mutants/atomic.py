@@ -49,7 +49,7 @@ def histories(seed: int) -> tuple[str, list[str]]:
 UNSTAGED: Final = Mutant(
     "a step does not see its own writes",
     "operations that continue in one step build on each other",
-    (Edit(CommitQueue.stage, "self._newest.update(staged)", "pass"),),
+    (Edit(CommitQueue.stage, "self.staged.update(staged)", "pass"),),
 )
 """Hunted in the seeds of ``make sim``, since it concerns all keys."""
 

@@ -152,12 +152,6 @@ EVICTION: Final = (
         ),
     ),
     Mutant(
-        "an eviction restores a copy",
-        "no table hides a write that its member has missed",
-        (Edit(FreeOp._shown, "._replace(is_new=False)", ""),),
-        trial=shown_by(test_removal.test_an_eviction_makes_no_copy_that_hides_a_missed_write),
-    ),
-    Mutant(
         "an eviction ends a busy round",
         "tombstones are collected while evictions go on",
         (Edit(gains_below, "it.tombstone and it.dot in dots", "False"),),

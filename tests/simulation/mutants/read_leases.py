@@ -217,13 +217,13 @@ _COPIES: Final = (
     Mutant(
         "a write keeps the copy",
         "whatever changes a record drops its copy first",
-        (Edit(LeasedCopies._on_stage, "self._drop(key)", "pass"),),
+        (Edit(LeasedCopies._on_stage, "if self.partitions and", "if False and"),),
         trial=when(scenarios.nothing_goes_wrong),
     ),
     Mutant(
         "any read makes a copy",
         "a copy is made only if the result of the read is the holder's own record",
-        (Edit(LeasedCopies._make, "records.digest(record) != digest", "False"),),
+        (Edit(LeasedCopies._record_with, "records.digest(record) == digest", "True"),),
         trial=when(scenarios.a_proposal_overtakes_a_read),
     ),
     Mutant(
@@ -241,13 +241,13 @@ _COPIES: Final = (
     Mutant(
         "a holder keeps the copy that it is asked to drop",
         "a holder that lacks a record confirms it by dropping its copy",
-        (Edit(LeasedCopies.drop_others, "self._drop(key)", "pass"),),
+        (Edit(LeasedCopies.drop_others, "self.table.drop(key[ROW_PREFIX_BYTES:])", "pass"),),
         trial=when(scenarios.a_holder_misses_a_write),
     ),
     Mutant(
         "a read from before a drop makes a copy",
         "a holder that has dropped a copy makes no older one",
-        (Edit(LeasedCopies.drop_others, "self._distrust_reads()", "pass"),),
+        (Edit(LeasedCopies.drop_others, " = self.since", ""),),
         trial=when(scenarios.a_write_overtakes_a_read, has_leases=True),
     ),
     Mutant(
@@ -263,48 +263,18 @@ _COPIES: Final = (
         trial=when(scenarios.a_value_expires),
     ),
     Mutant(
-        "a notice counts under any stamp",
+        "a notice settles a missed write",
         "a notice restores no copy once the holder may have missed a later write",
-        (Edit(ReadLeases._on_settled, "copies.stamp)", "message.stamp)"),),
+        (Edit(LeasedCopies.after_write, "key not in settled.missed and ", ""),),
         trial=when(scenarios.a_notice_is_late),
     ),
     Mutant(
-        "a notice gets a stamp from after its write began",
-        "a write counts as a read that began when the write did",
-        (Edit(Grants.make_notices, "began > lease.stamp_since", "True"),),
-        trial=when(scenarios.a_write_overtakes_another, of_the_holder=False),
-    ),
-    Mutant(
-        "an overtaken write restores its coordinator's copy",
-        "a write counts as a read that began when the write did",
-        (Edit(HeldAnswers._release, "began > copies.since", "True"),),
-        trial=when(scenarios.a_write_overtakes_another, of_the_holder=True),
-    ),
-    *(
-        Mutant(
-            f"the answer to a forwarded write restores a copy despite a {surprise}",
-            "a write counts as a read of its own record, which began when the write did",
-            (Edit(LeasedCopies.after_forward, condition, ""),),
-            trial=shown_by(
-                test_copies.test_the_answer_to_a_forwarded_write_is_its_notice, surprise, True
-            ),
-        )
-        for surprise, condition in (
-            ("missed write", " and began > self.since"),
-            ("later touch", "is_same and "),
-        )
-    ),
-    Mutant(
-        "a write restores a copy although owners report siblings",
-        "a write counts as a read only if a majority holds nothing beside it",
-        (Edit(PutOp._shown, "and not self.has_siblings", ""),),
-        trial=when(scenarios.a_holder_writes_beside_a_write_that_it_has_missed, has_sibling=False),
-    ),
-    Mutant(
-        "a write of a record with siblings restores a copy",
-        "owners report what else they hold only beside a single version",
-        (Edit(PutOp._shown, "and records.are_single(self.records)", ""),),
-        trial=when(scenarios.a_holder_writes_beside_a_write_that_it_has_missed, has_sibling=True),
+        "the answer to a forwarded write restores a copy despite a later touch",
+        "a write settles only its own record",
+        (Edit(LeasedCopies.after_forward, "if is_same:", "if True:"),),
+        trial=shown_by(
+            test_copies.test_the_answer_to_a_forwarded_write_is_its_notice, "later touch", True
+        ),
     ),
     Mutant(
         "a member that finds a loss keeps its copies",
@@ -378,7 +348,7 @@ _RESTARTS: Final = (
     Mutant(
         "leases are held beside an earlier release",
         "such a member may coordinate a write of keys that it does not own",
-        (Edit(LeaseHolder.tick, "if self._outdated:", "if False:"),),
+        (Edit(LeaseHolder._renew, "if self._outdated:", "if False:"),),
         trial=when(scenarios.an_earlier_release_touches_a_key_that_it_does_not_own),
     ),
     Mutant(

@@ -52,7 +52,7 @@ COMMITS: Final = (
         (
             Edit(
                 CommitQueue.newest,
-                "if key in self._newest:",
+                "if key in self.staged:",
                 "if False:",
             ),
         ),
