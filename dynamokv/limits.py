@@ -133,6 +133,12 @@ READ_LEASE_SECONDS: Final = 0.5
 READ_LEASE_IDLE_SECONDS: Final = 60
 """A member keeps its read leases for so long after its last read."""
 
+LOAN_KEYS_MAX: Final = 16_384
+"""Keys that one process borrows from one member."""
+
+CLIENT_TABLE_BYTES: Final = 16 * MiB
+"""Memory for the copies that a client has borrowed."""
+
 READ_TABLE_BYTES: Final = 64 * MiB
 """The default size of the table that holds a member's copies under read leases."""
 

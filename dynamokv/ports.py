@@ -158,7 +158,7 @@ class CopyTable(CopyReader, Protocol):
         ...
 
     def note_uses(self, slots: int) -> None:
-        """Let readers note when they get each copy, in at most this many slots."""
+        """Let readers note when they get each copy, in this many slots if they fit, or more."""
         ...
 
     def last_use(self, name: bytes) -> int:

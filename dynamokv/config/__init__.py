@@ -119,6 +119,10 @@ class CommonConfig(ByFields):
     """Maximum total bytes of the local copies, as they are stored. The decoded values take extra
     memory: as much again for text and bytes, several times as much for lists and dicts."""
 
+    read_loans: bool = True
+    """Whether this process borrows often-read keys that it does not own, to read them from its own
+    memory, and whether a member lends them. A write of a lent key waits for its borrowers."""
+
     switch_interval: float | None = SWITCH_SECONDS
     """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
     this many seconds, so that calls wait less for threads that compute. It is never raised, and is
@@ -463,6 +467,7 @@ _SHARED_PARSERS: Final[dict[str, Parser]] = {
     "in_flight_bytes_max": within(number_of_bytes, limits.MiB, 1 << 40),
     "local_copies_max": within(integer, 0, 50_000),
     "local_copies_bytes_max": _ANY_BYTES,
+    "read_loans": flag,
     "switch_interval": or_off(within(seconds, 0.00001, 1.0)),
     "serializer": optional(serializer),
     "secret": secrets,

@@ -33,6 +33,7 @@ class _Common(TypedDict, total=False):
     in_flight_bytes_max: _Bytes
     local_copies_max: int
     local_copies_bytes_max: _Bytes
+    read_loans: bool
     switch_interval: _Seconds | None
     serializer: Serializer | None
 

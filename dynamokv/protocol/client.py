@@ -24,6 +24,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.ports import CopyTable
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels.publisher import ChannelPublisher
 from dynamokv.protocol.clearing.forward import ClearForward
@@ -33,9 +34,12 @@ from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.page_forward import PAGE_REQUESTS, PageForward
 from dynamokv.protocol.feeds.relay import PollRelay
+from dynamokv.protocol.lease_state.gate import TableGate
 from dynamokv.protocol.membership import seeds
 from dynamokv.protocol.membership.former_members import FormerMembers
 from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.read_leases.borrower import Borrower
+from dynamokv.protocol.read_leases.replies import READS, may_be_local
 from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
@@ -105,11 +109,13 @@ class Attempt:
 
 
 class ClientNode:
-    """The core of one client. Pass it events, and carry out the effects that it returns."""
+    """The core of one client. Pass it events, and carry out the effects that it returns. With a
+    table, it borrows copies, which its callers read from there."""
 
-    def __init__(self, state: ProcessState) -> None:
+    def __init__(self, state: ProcessState, table: CopyTable | None = None) -> None:
         self.state = state
         self.pending = PendingRequests(state)
+        self.borrower = None if table is None else Borrower(state, TableGate(table))
         relay = PollRelay(state, self._members_for, self.why_not_ready)
         self.feeds = FeedClient(state, relay, ChannelPublisher(state))
         self.ready = False
@@ -137,6 +143,7 @@ class ClientNode:
             e.Undelivered: self._on_undelivered,
             e.SeedResolved: self._on_seed_resolved,
             e.Tick: self._on_tick,
+            e.Stop: lambda _: self.borrower.close() if self.borrower else [],
         }
 
     def start(self) -> list[Effect]:
@@ -161,12 +168,17 @@ class ClientNode:
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
-        return min(self._next_topology_request, self.pending.next_deadline(), self.feeds.due)
+        renewal = self.borrower.due if self.borrower else inf
+        return min(
+            self._next_topology_request, self.pending.next_deadline(), self.feeds.due, renewal
+        )
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
         if type(message) in _SPECIAL:
             return self._special_request(ticket, message)
+        if self.borrower and type(message) in READS and may_be_local(message):
+            self.borrower.demand.note(message.names)
         return self.pending.forward(_new(Origin, (e.LOCAL, ticket)), message)
 
     def _special_request(self, ticket: int, message: Any) -> list[Effect]:
@@ -193,6 +205,8 @@ class ClientNode:
         is_stopping = state.stopping.get(owner, 0) > attempt.began
         if owner not in state.up or is_stopping or state.load.credit.outstanding(owner)[0]:
             return None
+        if self.borrower and type(request) in READS and may_be_local(request):
+            self.borrower.demand.note(request.names)
         return attempt
 
     def take_over(self, ticket: int, attempt: Attempt) -> None:
@@ -211,6 +225,8 @@ class ClientNode:
             return effects
         if type(message) in CALL_ANSWERS:
             return self.pending.reply(message.id, peer, message)
+        if self.borrower and type(message) in self.borrower.handlers:
+            return self.borrower.handlers[type(message)](peer, message)
         if type(message) is m.Refused:
             return self.pending.fail(message.id, peer, message.detail, untouched=True)
         if type(message) is m.Refresh:
@@ -302,6 +318,8 @@ class ClientNode:
         state.set_topology(topology)
         self._snapshot = copy(state)
         self._adopted = fields
+        if self.borrower:
+            self.borrower.on_topology_changed()
         self._former.add(peer for peer in old if peer not in new)
         changed = {peer: address for peer, address in new.items() if old.get(peer) != address}
         until = state.clock.monotonic() + LINK_SECONDS
@@ -364,6 +382,8 @@ class ClientNode:
     def _on_tick(self, _: e.Tick) -> list[Effect]:
         now = self.state.clock.monotonic()
         effects = self.pending.expire(now) + self.feeds.flush()
+        if self.borrower:
+            effects += self.borrower.tick(now)
         if now < self._next_topology_request:
             return effects
         effects += self._former.tick(now)

@@ -421,7 +421,9 @@ class MemberNode:
                 self.eviction.due,
                 self.clearing.due,
             )
-        due = min(self._background_due, self.pending.next_deadline(), state.answers.due)
+        due = min(
+            self._background_due, self.pending.next_deadline(), state.answers.due, state.loans.due
+        )
         state.idle_until = -inf if state.trees.unknown else due
         return due
 
@@ -447,6 +449,7 @@ class MemberNode:
             return effects
         self._next_upkeep = now + (limits.UPKEEP_SECONDS if self.ready else limits.SEEK_SECONDS)
         self.gate.expire(now)
+        effects += self.read_leases.lender.upkeep(now)
         if self.ready:
             effects += self.reach.vitals.tick(now) + self.health_log.tick(now)
             effects += self.reach.set_passed_over(self.eviction.is_passed_over)
@@ -566,6 +569,9 @@ class MemberNode:
 
     def _on_mark(self, peer: bytes, message: marks.Mark) -> list[Effect]:
         self.read_leases.on_run(NodeId(peer), message.run)
+        # The answer ends the lease that a new run assumes, and with it the wait for its loans.
+        if recalls := self.state.loans.total():
+            return self.state.loans.after(recalls, lambda: [e.Requeue(e.Received(peer, message))])
         return self.witnesses.on_mark(peer, message)
 
     # --- messages ---------------------------------------------------------------------------------

@@ -76,6 +76,7 @@ class NodeState(ProcessState):
         closing: a clean shutdown is in progress, and nothing new is accepted.
         grants, copies, answers: the read leases that it has granted, what it may show under those
             that it holds, and the answers that wait for holders (``lease_state/``).
+        loans: the copies that it has lent.
         calls: handlers of answers, by message id; requests have their own table.
         subscriptions: to channels, of the processes that this member serves.
         watched: the rows whose changes the runtime reports, each with those who watch it.
@@ -122,6 +123,7 @@ class NodeState(ProcessState):
         self.terms = NodeTerms(reader)
         self.grants = Grants(self)
         self.copies = LeasedCopies(self, reader, table)
+        self.loans = self.copies.loans
         self.answers = HeldAnswers(self, self.grants, self.copies)
         self.calls: dict[int, Answered] = {}
         self.subscriptions = 0
@@ -161,6 +163,11 @@ class NodeState(ProcessState):
         self.clears = self.owners = ()
         for on_change in self.topology_listeners:
             on_change(frozenset())
+
+    @property
+    def has_outdated_copies(self) -> bool:
+        """Whether a holder or a borrower may still read under an earlier topology."""
+        return bool(self.grants.outdated or self.loans.total())
 
     def leader(self) -> NodeId | None:
         """The member that proposes changes of the topology: the first voter that answers, and

@@ -51,6 +51,7 @@ class Settings(NamedTuple):
     request_timeout: float = 10.0
     restart_seconds: float = 10.0  # a longer absence is an outage, for which calls do not wait
     read_lease: float = 0.0
+    read_loans: bool = False
     lease_reads_min: int = 16  # the surplus of reads over writes at which a member asks for leases
     lease_time_scale: float = 1.0  # shortens the pauses and the idle time of leases, in simulations
     sibling_cap: int = limits.SIBLINGS_MAX
@@ -104,6 +105,7 @@ class ProcessState(Ownership):
         idle_until: no ``Tick`` is due before this, so a runtime whose timer comes earlier need not
             ask. A member's ``next_deadline`` sets it, and whatever adds a deadline lowers it.
         writable: no disk of this process refuses writes, as far as is known.
+        has_rate_limits: the runtime counts the calls that reach this member.
         memory_full: set while this member's store has reached its bound (``overload/memory.py``).
             The store changes it on any thread, so read it once and use that.
     """
@@ -129,7 +131,7 @@ class ProcessState(Ownership):
         self.features = PeerFeatures(settings.cluster)
         self.last_id = self.read_turn = 0
         self.idle_until = -inf
-        self.writable = True
+        self.writable, self.has_rate_limits = True, False
         self.memory_full: Refusal | None = None
         self.counters: Counter[str] = Counter()
         self.load = LoadControl(

@@ -22,6 +22,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.protocol.client import Attempt, ClientNode
+from dynamokv.protocol.effects import Stop
 from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.thread import ThreadFuture
@@ -71,6 +72,12 @@ class ClientRuntime(DirectRuntime):
     def on_new_ring(self) -> None:
         self._learn_tag()
         super().on_new_ring()
+
+    async def close(self) -> None:
+        if not self.closed:
+            self.executor.step(Stop())
+            self.executor.flush()
+        await super().close()
 
     def _learn_tag(self) -> None:
         assert self.state.topology is not None

@@ -31,6 +31,7 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.fast_codec import encode_stamp
 from dynamokv.wire.frame import HEAD, HEAD_BYTES, NO_TAG, encode_single, encode_timed
+from dynamokv.wire.loans import LoanReturned, Recalled
 from dynamokv.wire.message_size import chunks
 from dynamokv.wire.messages import Message, Stamp
 from dynamokv.wire.schema import Trait, having, is_write
@@ -127,7 +128,7 @@ _ON_ITS_CONNECTION = frozenset({m.JoinRequest, m.Identify})
 and the address of a member may have another process."""
 
 _CALLS: Final = having(Trait.CALL)
-_OF_CLIENTS: Final = having(Trait.OPEN_TO_CLIENTS) | {m.Stamp}
+_OF_CLIENTS: Final = having(Trait.OPEN_TO_CLIENTS) | {m.Stamp, LoanReturned, Recalled}
 """What the key of a client may send. Changes of the ring need the key of a member."""
 
 _NEEDS_MEMBER_KEY: Final = "a client key may not change the members of the ring: use a member key"

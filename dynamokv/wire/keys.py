@@ -14,7 +14,7 @@ The last of these prefixes hold the node's own rows, which are never sent under 
     horizon  = 0xFFFC | partition u16                       0xFFFF: the write watermark
     tree     = 0xFFFD | partition u16
     hint     = 0xFFFE | node id of the target, 16 bytes | row
-    the node = 0xFFFF | 0 u8 | "identity", "topology", "votes", "doubt" or "successor"
+    the node = 0xFFFF | 0 u8 | "identity", "topology", "votes", "doubt", "lending" or "successor"
     marks    = 0xFFFF | 0 u8 | "marks" | node id of the other member, 16 bytes
 """
 
@@ -58,6 +58,7 @@ IDENTITY_ROW: Final = b"\xff\xff\x00identity"
 TOPOLOGY_ROW: Final = b"\xff\xff\x00topology"
 VOTES_ROW: Final = b"\xff\xff\x00votes"
 DOUBT_ROW: Final = b"\xff\xff\x00doubt"
+LENDING_ROW: Final = b"\xff\xff\x00lending"
 SUCCESSOR_ROW: Final = b"\xff\xff\x00successor"
 
 END_OF_DATA: Final = b"\x80\x00\x00"

@@ -14,6 +14,7 @@ from dynamokv.merkle.messages import Branches, Compared, CompareKeys, CompareLea
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
 from dynamokv.wire.blocks import BlockFetched, ChangesFetched
+from dynamokv.wire.loans import LoanGranted, LoanRequest, Recall
 from dynamokv.wire.messages import Message
 from dynamokv.wire.read_leases import DropCopies, Invalidate, Summary, WritesSettled
 from dynamokv.wire.rounds import BusyRound, Horizons, Round
@@ -50,6 +51,9 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     Invalidate: ("keys", "records"),
     WritesSettled: ("keys", "keys"),
     Summary: ("branches", "terms"),
+    LoanRequest: ("wanted", "used"),
+    LoanGranted: ("names", "copies"),
+    Recall: ("names", "names"),
     BusyRound: ("roots", "keys"),
     AskUses: ("keys", "keys"),
 }

@@ -39,6 +39,7 @@ from dynamokv.wire.channels import Published as Published
 from dynamokv.wire.clears import ClearMessage, ClearRequest
 from dynamokv.wire.features import Features as Features
 from dynamokv.wire.keys import partition_of
+from dynamokv.wire.loans import LoanMessage
 from dynamokv.wire.marks import MarkMessage
 from dynamokv.wire.pages import Page as Page
 from dynamokv.wire.pages import ReadPage as ReadPage
@@ -631,6 +632,7 @@ Message: TypeAlias = (
     | ChannelMessage
     | MarkMessage
     | LeaseMessage
+    | LoanMessage
     | ClearMessage
 )
 

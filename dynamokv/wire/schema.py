@@ -28,7 +28,18 @@ from dynamokv.merkle import messages as trees
 from dynamokv.merkle.messages import CompareKeys, CompareLeaves, CompareRoot, CompareRoots
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.types import NODE_ID_BYTES, Consistency
-from dynamokv.wire import atomic, blocks, clears, marks, pages, probes, read_leases, rounds, votes
+from dynamokv.wire import (
+    atomic,
+    blocks,
+    clears,
+    loans,
+    marks,
+    pages,
+    probes,
+    read_leases,
+    rounds,
+    votes,
+)
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import (
@@ -157,7 +168,7 @@ NAMES = FieldKind(list, _names)
 ONE_NAME = FieldKind(list, lambda value: _is_one(value, row_keys.is_name))
 VALUE = FieldKind(bytes, _at_most(limits.VALUE_BYTES_MAX))
 TOPICS = FieldKind(list, lambda value: _blobs(value) and all(map(row_keys.is_any_name, value)))
-"""Names to subscribe to, ordinary or atomic. There may be none, and one may come twice."""
+"""Names to watch or to borrow, ordinary or atomic. There may be none, and one may come twice."""
 
 NUMBERS = FieldKind(list, _numbers)
 TEXTS = FieldKind(list, _texts)
@@ -338,6 +349,13 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (120, read_leases.Summary, (NUMBER, BLOBS, NUMBERS, NUMBERS, BLOBS, NUMBERS)),
     (121, read_leases.TakeTerms, (NUMBER, NUMBERS, TERMS)),
     (122, read_leases.PromiseTerms, (NUMBER, NUMBERS, TERMS)),
+    (123, loans.LoanRequest, (NUMBER, NUMBER, TOPICS, NUMBERS, TOPICS, NUMBER, TOPICS)),
+    (124, loans.LoanGranted, (NUMBER, NUMBER, NUMBER, DURATION, DURATION, TOPICS, BLOBS)),
+    (125, loans.LoanRefused, (NUMBER, DURATION)),
+    (126, loans.LoanReturned, (NUMBER, NUMBER)),
+    (127, loans.Recall, (NUMBER, TOPICS)),
+    (128, loans.Recalled, (NUMBER,)),
+    (129, loans.Recalling, (NUMBER,)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -374,6 +392,8 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     read_leases.Invalidate: ("keys", "records"),
     read_leases.WritesSettled: ("keys", "record_digests"),
     read_leases.Summary: ("branches", "busy", "decided", "terms", "promised"),
+    loans.LoanRequest: ("wanted", "spans_ms"),
+    loans.LoanGranted: ("names", "copies"),
     read_leases.TakeTerms: ("partitions", "terms"),
     read_leases.PromiseTerms: ("partitions", "terms"),
 }
@@ -569,6 +589,9 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     # Read leases. Without an answer, the lease runs out.
     read_leases.DropCopies: Trait.NONE,
     read_leases.AskSummary: Trait.NONE,
+    # Loans. Without an answer, the loan runs out.
+    loans.LoanRequest: Trait.OPEN_TO_CLIENTS,
+    loans.Recall: Trait.NONE,
     # Eviction. It goes on without an answer.
     AskUses: Trait.NONE,
 }

@@ -39,6 +39,7 @@ _KINDS = {
             e.Changed,
             *(e.BlockRead, e.TableBuilt, e.TableInstalled, e.ChangesStored),
             e.OwnRowsStored,
+            *(e.Confirm, e.GrantDue, e.TermsStored),
         ]
     )
 }

@@ -17,6 +17,7 @@ from dynamokv.wire import (
     clears,
     codec,
     frame,
+    loans,
     marks,
     probes,
     read_leases,
@@ -171,6 +172,13 @@ MESSAGES: tuple[Message, ...] = (
     read_leases.Summary(219, [b"sums"], [220], [221], [b"t" * 24], [2]),
     read_leases.TakeTerms(222, [223], [b"t" * 24]),
     read_leases.PromiseTerms(224, [225], [b"t" * 24]),
+    loans.LoanRequest(226, 227, [b"\0name"], [228], [b"\x80used"], 229, [b"\0unused"]),
+    loans.LoanGranted(230, 231, 232, 233, 234, [b"\0name"], [b"copy"]),
+    loans.LoanRefused(235, 236),
+    loans.LoanReturned(237, 238),
+    loans.Recall(239, [b"\0name"]),
+    loans.Recalled(240),
+    loans.Recalling(241),
 )
 
 MODEST: tuple[Message, ...] = (

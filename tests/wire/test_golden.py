@@ -167,6 +167,13 @@ TAGS = [
     (120, "Summary", "id branches busy decided terms promised"),
     (121, "TakeTerms", "epoch partitions terms"),
     (122, "PromiseTerms", "epoch partitions terms"),
+    (123, "LoanRequest", "run number wanted spans_ms used hits unused"),
+    (124, "LoanGranted", "run number generation term_ms period_ms names copies"),
+    (125, "LoanRefused", "reason pause_ms"),
+    (126, "LoanReturned", "run number"),
+    (127, "Recall", "id names"),
+    (128, "Recalled", "id"),
+    (129, "Recalling", "id"),
 ]
 
 

@@ -24,7 +24,6 @@ from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.read_leases import confirmations
 from dynamokv.protocol.read_leases.replies import only_reads
 from dynamokv.wire.atomic import (
     AtomicBatch,
@@ -95,7 +94,12 @@ class AtomicCoordinator:
             kind = AtomicReadsOp
         else:
             leads = not is_own or _leads(state, request.names[0])
-            if not leads and kind is AtomicBatchOp and not confirmations.is_needed(state):
+            if (
+                not leads
+                and kind is AtomicBatchOp
+                and not (state.grants.left_out or state.loans.recalls)
+            ):
+                # This confirms the records in advance, so nothing may have to wait for that.
                 request = request._replace(confirmed=marks(state, request.names))
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:
                 return effects

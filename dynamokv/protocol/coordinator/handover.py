@@ -66,6 +66,8 @@ class Handover:
         if self._polls_left:
             self._polls_left -= 1
             return False
+        if self._state.loans.recalls:
+            return False
         held = [it.operation for it in self._state.answers.held.values()]
         operations = [*self._pending.operations.values(), *held]
         return all(o.origin.peer == e.LOCAL or getattr(o, "replied", False) for o in operations)

@@ -58,6 +58,8 @@ def replicate(
         effects.append(_new(Write, (state.reader.stage(rows), written, failed, False)))
     for peer in peers:
         effects.append(_new(Send, (peer, message)))
+    if state.loans.unsent:
+        effects += state.loans.flush()
     return effects + state.grants.notices(peers) if state.grants.untold else effects
 
 
@@ -66,6 +68,6 @@ def acknowledge(
 ) -> list[Effect]:
     """Answer a request that has its quorum, once no holder of a read lease can show anything older
     than ``shown``. Without keys, it waits for none."""
-    if (state.grants.leases or state.copies.partitions) and shown.keys:
+    if (state.grants.leases or state.copies.partitions or state.loans.recalls) and shown.keys:
         return state.answers.answer(operation, done, shown)
     return [answer(operation.origin, done)]

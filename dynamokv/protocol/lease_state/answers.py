@@ -8,6 +8,7 @@ Rules:
     - The leases that count are those at the moment of the quorum, not those at the start. A lease
       of a later generation begins without copies.
     - A holder for which an answer has waited a tenth of the term gets no renewal, so the wait ends.
+    - An answer also waits for this member's own recalls of its keys, as if for one more holder.
     - If the request's time is over first, it fails as if the quorum had not answered.
     - A coordinator that has lost the key does not know its holders. The owners wait for them in its
       place (``Invalidate``).
@@ -20,18 +21,21 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from functools import partial
 from math import inf
 from typing import Any, Final
 
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import LOCAL, Coordinated, Effect, Origin, Send, answer, refuse
 from dynamokv.protocol.lease_state.copies import LeasedCopies
-from dynamokv.protocol.lease_state.grants import GrantedLease, Grants
+from dynamokv.protocol.lease_state.grants import ASSUMED, MARGIN, GrantedLease, Grants
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import is_barrier_row, partition_of
+from dynamokv.wire.loans import Recalling
 from dynamokv.wire.read_leases import CopiesDropped, DropCopies, Invalidate
 from dynamokv.wire.schema import code_without_answer
 
@@ -45,8 +49,8 @@ OVERDUE_SHARE: Final = 1 / 10
 _new: Final = tuple.__new__
 
 TIME_IS_OVER: Final = (
-    "a member that holds a read lease did not answer, and its lease outlasted the timeout: use a "
-    "timeout of at least twice read_lease"
+    "a process that holds a read lease or a loan did not answer, and that outlasted the timeout: "
+    "use a timeout of at least twice read_lease"
 )
 
 CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.Same})
@@ -101,7 +105,7 @@ class HeldAnswers:
         self.due = inf
         self._state = state
         self._grants = grants
-        self._copies = copies
+        self._copies, self._loans = copies, copies.loans
         self._late = state.settings.read_lease * LATE_SHARE or inf
 
     def answer(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
@@ -113,10 +117,15 @@ class HeldAnswers:
             self._copies.clear()
             shown = NOTHING
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
+        effects: list[Effect] = []
+        if self._loans.recalls and (recalls := self._loans.awaited(shown.keys)):
+            leases[state.node_id] = GrantedLease(ASSUMED, 0, inf)
+            effects = self._loans.after(recalls, partial(self._on_recalled, operation.id))
+            if type(operation) is _Confirmation:
+                effects += self.excuse(*operation.origin)
         if not leases:
             return self._release(operation, message, shown)
         held = self.held[operation.id] = _new(_Held, (operation, message, shown, leases, now, []))
-        effects: list[Effect] = []
         for holder, lease in leases.items():
             self.due = min(self.due, now + self._late, lease.until, operation.deadline)
             if holder not in shown.awaited:
@@ -146,6 +155,24 @@ class HeldAnswers:
         known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
         shown = Shown(request.keys, getattr(request, "records", ()), known, ())
         return self.answer(operation, message, shown)
+
+    def _on_recalled(self, id: int) -> list[Effect]:
+        state, held = self._state, self.held.get(id)
+        return [] if held is None else self._without(state.node_id, held, state.clock.monotonic())
+
+    def excuse(self, peer: bytes, id: int) -> list[Effect]:
+        """Tell a coordinator that its request waits for borrowers, and not for this member."""
+        return (
+            [Send(peer, Recalling(id))]
+            if self._state.features.supports(peer, Feature.LOANS)
+            else []
+        )
+
+    def on_recalling(self, holder: bytes, message: Recalling) -> list[Effect]:
+        if lease := self._grants.leases.get(NodeId(holder)):
+            until = self._state.clock.monotonic() + self._state.settings.read_lease * MARGIN
+            lease.excused.setdefault(message.id, until)
+        return []
 
     def _owners(self, keys: Sequence[bytes]) -> Iterable[NodeId]:
         owners = self._state.owners
@@ -180,7 +207,8 @@ class HeldAnswers:
 
     def _without(self, holder: NodeId, held: _Held, now: float) -> list[Effect]:
         operation, message, shown, leases, since, _ = held
-        leases.pop(holder).waits.append(now - since)
+        if operation.id not in (lease := leases.pop(holder)).excused:
+            lease.waits.append(now - since)
         if leases:
             return []
         del self.held[operation.id]
@@ -214,7 +242,12 @@ class HeldAnswers:
     def is_overdue(self, holder: NodeId, now: float) -> bool:
         """Whether an answer has waited so long for this holder that its lease must run out."""
         since = now - self._state.settings.read_lease * OVERDUE_SHARE
-        return any(it.since < since and holder in it.leases for it in self.held.values())
+        return any(
+            it.since < since
+            and holder in it.leases
+            and it.leases[holder].excused.get(id, now) <= now
+            for id, it in self.held.items()
+        )
 
     def tick(self, now: float) -> list[Effect]:
         """End the leases that have run out, and ask late holders."""
@@ -251,7 +284,8 @@ class HeldAnswers:
     def _fail(self, held: _Held, now: float) -> list[Effect]:
         del self.held[held.operation.id]
         for holder, lease in held.leases.items():
-            if not lease.is_assumed and now - held.since >= self._late:
+            is_excused = lease.is_assumed or held.operation.id in lease.excused
+            if not is_excused and now - held.since >= self._late:
                 # Or answers that give up early would let it keep its lease, and fail forever.
                 self._grants.pause(holder, now)
         if type(held.operation) is _Confirmation:

@@ -1,8 +1,8 @@
 """The copies of one holder: the settled records of its store, and a table that caches them.
 
 Rules:
-    - A key is unsettled, and leaves the table, when a write of it is staged. That is before any
-      message shows or acknowledges the write.
+    - A key is unsettled, leaves the table, and is recalled, when a write of it is staged. That is
+      before any message shows or acknowledges the write.
     - A quorum read settles a key if its result is the holder's own record. Where the rest of the
       branch is not settled, only the table remembers that.
     - A read that began before ``since`` settles nothing. It may have missed a write that this
@@ -15,13 +15,14 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from math import inf
 from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import CopyTable, Reader, Row
 from dynamokv.protocol.cleared import has_cleared_value
+from dynamokv.protocol.lease_state.loans import Loans
 from dynamokv.protocol.lease_state.settled import SettledKeys
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
@@ -40,6 +41,7 @@ class LeasedCopies:
     """The copies of one member; without a table, it has none.
 
     Attributes:
+        distrust_borrowed: drops the borrowed copy of a key, by its name.
         partitions: those that have all the leases they need, though these may have run out.
         until: when the first of these leases ends, by the monotonic and by the wall clock.
         without: the owners whose leases it goes without.
@@ -52,7 +54,8 @@ class LeasedCopies:
 
     def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
         self.table = table
-        self.settled = SettledKeys()
+        self.settled, self.loans = SettledKeys(), Loans(state)
+        self.distrust_borrowed: Callable[[bytes], None] = lambda _: None
         self.partitions: frozenset[int] = frozenset()
         self.until = -inf, 0
         self.without: frozenset[NodeId] = frozenset()
@@ -101,6 +104,7 @@ class LeasedCopies:
         self.partitions = partitions
         self.dropped.clear()
         self.settled.distrust()
+        self.loans.recall_all()
         self.since = self._clock.monotonic()
 
     def clear(self) -> None:
@@ -114,6 +118,8 @@ class LeasedCopies:
 
     def _on_stage(self, rows: Sequence[Row]) -> None:
         self.writes += len(rows)
+        if self.loans.lent:
+            self.loans.recall(dict(rows))
         now = self._clock.monotonic()
         for key, _ in rows:
             self.settled.unsettled[key] = now
@@ -131,6 +137,7 @@ class LeasedCopies:
             if self._record_with(key, digest) is None:
                 self.table.drop(key[ROW_PREFIX_BYTES:])
                 self.dropped.discard(key)
+                self.loans.recall([key])
                 self.settled.missed.add(key)
                 self.settled.unsettled[key] = self.since = self._clock.monotonic()
 

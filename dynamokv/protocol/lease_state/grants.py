@@ -8,7 +8,7 @@ Rules:
     - A lease without an owner is granted through the log. Writes of that owner which were accepted
       before will not wait for the holder, so the holder has to find them.
     - A holder for which answers wait long, or whose lease they have had to outwait, is refused for
-      a while. The pause doubles each time, and shrinks again while nothing happens.
+      a while. The time for which it waits for its borrowers does not count.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import NO_ROWS, Effect, GrantDue, Send, Write
+from dynamokv.protocol.lease_state.pauses import Pauses
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.keys import partition_of
@@ -48,13 +49,19 @@ STALLS_SHARE: Final = 1 / 20
 a term."""
 
 PAUSE_SECONDS: Final = 2.0
-PAUSE_HALF_LIFE_SECONDS: Final = 45.0
-"""The first pause of a slow holder, and the time after which half of a pause is forgotten."""
+"""The first pause of a slow holder."""
 
 NOTICE_KEYS_MAX: Final = 1024
 
-_ASSUMED: Final = 0
+ASSUMED: Final = 0
 """The run of a holder that may have a lease from the earlier run of this member."""
+
+
+def assumed_until(state: ProcessState) -> float:
+    """When all has ended that the earlier run has granted, also if that had the default term."""
+    return (
+        state.clock.monotonic() + max(state.settings.read_lease, limits.READ_LEASE_SECONDS) * MARGIN
+    )
 
 
 class GrantedLease:
@@ -66,6 +73,7 @@ class GrantedLease:
         without: the owners whose leases the holder goes without.
         barrier: the request that has last added to them, until its grant is sent; then 0.
         waits: the seconds that each answer has waited for the holder since ``judged``.
+        excused: by request id, until when the holder may wait for its borrowers.
         stalled: by how many seconds its stalls exceeded their share at ``judged``.
     """
 
@@ -76,10 +84,11 @@ class GrantedLease:
         self.takes_notices = False
         self.stalled = self.judged = 0.0
         self.waits: list[float] = []
+        self.excused: dict[int, float] = {}
 
     @property
     def is_assumed(self) -> bool:
-        return self.run == _ASSUMED
+        return self.run == ASSUMED
 
 
 class Grants:
@@ -101,19 +110,16 @@ class Grants:
         self.left_out: frozenset[bytes] = frozenset()
         self.outdated: set[NodeId] = set()
         self.former: set[NodeId] = set()
-        self.pauses: dict[NodeId, tuple[float, float]] = {}
+        self.pauses = Pauses[NodeId](PAUSE_SECONDS, state.settings.lease_time_scale)
         self.settled: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=NOTICE_KEYS_MAX)
         self.untold: dict[NodeId, dict[bytes, int]] = {}
         self._state = state
         self._generation = 0
 
     def assume(self, holders: Iterable[NodeId]) -> None:
-        """These members may hold leases of the earlier run, also if that had the default term,
-        and without any other owner."""
-        state = self._state
-        term = max(state.settings.read_lease, limits.READ_LEASE_SECONDS)
-        until = state.clock.monotonic() + term * MARGIN
-        self.leases = {holder: GrantedLease(_ASSUMED, 0, until) for holder in holders}
+        """These members may hold leases of the earlier run, also without any other owner."""
+        until = assumed_until(self._state)
+        self.leases = {holder: GrantedLease(ASSUMED, 0, until) for holder in holders}
         for holder, lease in self.leases.items():
             lease.without = frozenset(self.leases) - {holder}
         self._find_left_out()
@@ -124,7 +130,8 @@ class Grants:
         moves = state.topology is not None and any(state.topology.moves)
         self.outdated = set(self.leases) if moves or state.clears else set()
         self.former = set(self.leases).difference(state.member_ids)
-        self.pauses = {peer: it for peer, it in self.pauses.items() if state.is_member(peer)}
+        for peer in self.pauses.keys() - state.member_ids:
+            del self.pauses[peer]
 
     @property
     def due(self) -> float:
@@ -207,6 +214,7 @@ class Grants:
         if is_slow:
             lease.stalled += max(lease.waits)
         lease.waits, lease.judged = [], now
+        lease.excused = {id: until for id, until in lease.excused.items() if now < until}
         if lease.strikes >= STRIKES_MAX or lease.stalled > term:
             lease.strikes, lease.stalled = 0, 0.0
             self.pause(holder, now)
@@ -217,18 +225,12 @@ class Grants:
             return LeaseRefused(RefusalReason.SWITCHED_OFF, pause_ms)
         if settings.request_timeout < 2 * settings.read_lease:
             return LeaseRefused(RefusalReason.SHORT_TIMEOUT, pause_ms)
-        left = self.pauses.get(holder, (now, 0))[0] - now
-        return LeaseRefused(RefusalReason.SLOW_HOLDER, round(left * 1000) + 1) if left > 0 else None
+        left_ms = self.pauses.left_ms(holder, now)
+        return LeaseRefused(RefusalReason.SLOW_HOLDER, left_ms) if left_ms else None
 
     def pause(self, holder: NodeId, now: float) -> None:
         """Refuse a holder that has delayed answers."""
-        until, seconds = self.pauses.get(holder, (-inf, 0.0))
-        if now >= until:
-            scale = self._state.settings.lease_time_scale
-            half_lives = (now - until + seconds) / (PAUSE_HALF_LIFE_SECONDS * scale)
-            seconds = max(PAUSE_SECONDS * scale, 2 * seconds * 0.5**half_lives)
-            self.pauses[holder] = now + seconds, seconds
-            self._state.counters["lease_pauses"] += 1
+        self._state.counters["lease_pauses"] += self.pauses.begin(holder, now)
 
     def is_returned(self, holder: NodeId, message: LeaseReturned) -> bool:
         """Whether the message is about the holder's present lease."""

@@ -13,6 +13,7 @@ safe substitute:
     copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
     doubt      all partitions are in doubt (``stored/doubt.py``)
     marks      none; a witness that remembers one puts the member in doubt (``doubt/marks.py``)
+    lending    loans of all keys, for one term (``lease_state/loans.py``)
     trees      built from the data
     hints      given up; anti-entropy brings their targets what any owner has
 
@@ -119,6 +120,7 @@ class OwnRowRepair:
             *state.horizons.rows(topology.partitions),
             *state.doubt.rows(),
             *[self._marks.row(peer) for peer in state.member_ids if peer != state.node_id],
+            state.loans.row(),
             topology_row(topology),
             self._ballots.row(),
         ]

@@ -2,7 +2,8 @@
 
 An owner is a *holder* of leases from the other owners, its *grantors*. A *copy* is a record of its
 store that it may show without asking. A table caches copies for other threads and processes.
-``grants.py``, ``copies.py``, ``settled.py`` and ``answers.py`` are in ``lease_state/``.
+``grants.py``, ``copies.py``, ``settled.py``, ``loans.py`` and ``answers.py`` are in
+``lease_state/``.
 
 Rules:
     - A holder uses a copy only while it has a lease from every other owner of the key. Only owners
@@ -24,8 +25,11 @@ Rules:
     - A lease is valid under one topology, and a moving partition has no copies. A member is no
       source for a move while a lease of an earlier topology runs. So when new owners begin to
       coordinate, each former owner has learned of the move, or lacks a lease.
+    - A holder *lends* copies to clients, and to members that do not own the key (``lender.py``,
+      ``borrower.py``). It *recalls* them before it confirms or answers anything newer, so
+      coordinators need not know of borrowers (``loans.py``).
     - Locks have no copies, and never wait for a holder.
 
 Sources: Megastore (Baker and others, CIDR 2011), Paxos quorum leases (Moraru and others, SoCC
-2014).
+2014), the client cache of Chubby (Burrows, OSDI 2006).
 """

@@ -1,5 +1,7 @@
 """A replica's confirmations wait for the copies that their coordinator does not know of.
 
+Those of its borrowers are recalled while its disk writes.
+
 A holder may go without the lease of an owner that is away. Each quorum of that owner includes the
 holder or one of its grantors, so the grantors wait for the holder in its place. The owner itself
 needs no rule, and may be slow, cut off from the holder, or of an earlier release.
@@ -28,7 +30,7 @@ _QUESTIONS: Final = (Replicate, Propose, ProposeAll, Claim, ClaimAll)
 
 def is_needed(state: NodeState) -> bool:
     """Whether a confirmation of this member may have to wait."""
-    return bool(state.grants.left_out)
+    return bool(state.grants.left_out or state.loans.running)
 
 
 def guarded(state: NodeState, handlers: dict[type[Any], Any]) -> dict[type[Any], Any]:
@@ -40,11 +42,11 @@ def _serve(
     state: NodeState, handler: Callable[[bytes, Any], Any], peer: bytes, request: Any
 ) -> list[Effect] | None:
     effects: list[Effect] | None = handler(peer, request)
-    if not effects or peer not in state.grants.left_out:
+    if not effects or not (peer in state.grants.left_out or state.loans.recalls):
         return effects
     if getattr(request, "purpose", CALL) is not CALL or all(map(is_lease_row, request.keys)):
         return effects
-    diverted: list[Effect] = []
+    diverted = state.loans.flush()
     for effect in effects:
         if type(effect) is Send:
             diverted += on_confirm(state, Confirm(request, effect))

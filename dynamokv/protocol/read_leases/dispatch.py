@@ -1,4 +1,5 @@
-"""Dispatch of all events of read leases, to this member's part as a holder or as a grantor."""
+"""Dispatch of all events of read leases, to this member's part as a holder, a grantor, a lender
+or a borrower."""
 
 from __future__ import annotations
 
@@ -8,14 +9,16 @@ from math import inf
 from typing import Any
 
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.lease_state.gate import TableGate
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases import summaries
+from dynamokv.protocol.read_leases.borrower import Borrower
 from dynamokv.protocol.read_leases.holder import LeaseHolder
-from dynamokv.protocol.read_leases.replies import READS, only_reads, reply_from
-from dynamokv.types import Consistency, NodeId
+from dynamokv.protocol.read_leases.lender import Lender
+from dynamokv.protocol.read_leases.replies import READS, may_be_local, reply_from
+from dynamokv.types import NodeId
+from dynamokv.wire import loans
 from dynamokv.wire import read_leases as wire
-from dynamokv.wire.keys import is_lease_name
-from dynamokv.wire.messages import GetRequest
 
 
 class ReadLeases:
@@ -26,6 +29,7 @@ class ReadLeases:
 
     Attributes:
         holder: ``None`` if this member has no table, or leases are switched off.
+        borrower: ``None`` also if loans are.
         reads: the types of requests to pass to ``read``.
         handlers: of the messages, by their types.
         fast_handlers: those that leave the choice of the node's handlers as it is.
@@ -36,9 +40,10 @@ class ReadLeases:
         self._on_due = on_due
         self._run = state.load.queue_delay.life
         table = state.copies.table if state.settings.read_lease else None
-        self.holder = holder = (
-            None if table is None else LeaseHolder(state, table, self._run, on_due)
-        )
+        self._gate = gate = None if table is None else TableGate(table)
+        self.holder = holder = gate and LeaseHolder(state, gate, self._run, on_due)
+        self.borrower = Borrower(state, gate) if gate and state.settings.read_loans else None
+        self.lender = Lender(state, holder)
         self.reads = frozenset() if holder is None else READS
         self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
             wire.LeaseRequest: self._on_request,
@@ -49,17 +54,25 @@ class ReadLeases:
             wire.AskSummary: partial(summaries.serve_summary, state),
             wire.TakeTerms: partial(summaries.take_terms, state),
             wire.PromiseTerms: partial(summaries.promise_terms, state),
+            loans.LoanRequest: self.lender.on_request,
+            loans.LoanReturned: self.lender.on_returned,
+            loans.Recalled: state.loans.on_recalled,
+            loans.Recalling: state.answers.on_recalling,
         }
         if holder is not None:
             self.handlers[wire.LeaseGranted] = holder.on_granted
             self.handlers[wire.LeaseRefused] = holder.on_refused
             self.handlers[wire.Summary] = holder.comparisons.on_summary
-        self.fast_handlers = self.handlers.copy()
+        if self.borrower is not None:
+            self.handlers |= self.borrower.handlers
+            state.copies.distrust_borrowed = self.borrower.distrust
+        self.fast_handlers = self.handlers | {loans.LoanRequest: self.lender.on_renewal}
         self.handlers[wire.PartialLeaseRequest] = self._on_request
 
     def start(self) -> None:
         """Honour what the earlier run may have granted. A member without files had none."""
         state = self._state
+        self.lender.start()
         if state.settings.has_witnesses:
             shared = [owners for owners in set(state.owners) if state.node_id in owners]
             state.grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))
@@ -69,19 +82,23 @@ class ReadLeases:
         """When ``tick`` has something to do, besides what the held answers need."""
         grants = self._state.grants
         due = grants.due if grants.outdated else inf
-        return due if self.holder is None else min(due, self.holder.due)
+        return min([due, *[it.due for it in (self.holder, self.borrower) if it is not None]])
 
     def tick(self, now: float) -> list[Effect]:
         state = self._state
-        effects = state.answers.tick(now)
+        effects = state.loans.tick(now) + state.answers.tick(now)
         for holder in sorted(state.grants.outdated):
             if state.grants.leases[holder].until <= now:
                 effects += state.answers.on_lease_ended(holder, now)
+        if self.borrower is not None:
+            effects += self.borrower.tick(now)
         return effects if self.holder is None else effects + self.holder.tick(now)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         self._state.copies.settled.forget(changed)
         self._state.grants.on_topology_changed()
+        if self.borrower is not None:
+            self.borrower.on_topology_changed()
         if self.holder is not None:
             self.holder.on_topology_changed()
 
@@ -101,8 +118,9 @@ class ReadLeases:
             self.holder.on_peer_down(peer)
 
     def close(self) -> list[Effect]:
-        """Close the table, and return the leases."""
-        return [] if self.holder is None else self.holder.close()
+        """Close the table, and return the loans and the leases."""
+        parts = self.borrower, self.holder, self.lender
+        return [effect for part in parts if part is not None for effect in part.close()]
 
     # --- as a holder ------------------------------------------------------------------------------
 
@@ -110,25 +128,28 @@ class ReadLeases:
         """Answer a request from the copies; ``None`` if that is not possible."""
         state, names = self._state, request.names
         assert self.holder is not None
-        if state.copies.partitions:
+        assert self._gate is not None
+        if self._gate.ends:
             reply = reply_from(state.copies, state, origin.id, request)
             if reply is not None:
                 return [answer(origin, reply)]
-        if type(request) is GetRequest:
-            could_hit = request.level in (Consistency.QUORUM, Consistency.TWO)
-        else:
-            could_hit = only_reads(request) and not is_lease_name(names[0])
-        if could_hit and (state.owns_all or (state.owns_data and state.owns(names[0]))):
+        if not (state.owners and may_be_local(request)):
+            return None
+        if state.owns_all or state.owns(names[0]):
             self.holder.on_miss(len(names))
+        elif self.borrower is not None:
+            self.borrower.demand.note(names)
         return None
 
     def _on_drop(self, peer: bytes, message: wire.DropCopies) -> list[Effect]:
-        copies = self._state.copies
+        state, done = self._state, list[Effect]([Send(peer, wire.CopiesDropped(message.id))])
         if message.keys:
-            copies.drop_others(message.keys, message.record_digests)
+            state.copies.drop_others(message.keys, message.record_digests)
         else:
-            copies.clear()
-        return [Send(peer, wire.CopiesDropped(message.id))]
+            state.copies.clear()
+        if recalls := state.loans.awaited(message.keys):
+            return state.loans.after(recalls, done.copy) + state.answers.excuse(peer, message.id)
+        return done
 
     def _on_settled(self, _: bytes, message: wire.WritesSettled) -> list[Effect]:
         if message.run == self._run:

@@ -12,6 +12,8 @@ Rules:
       are left out now, and after the holder has heard of the grantor's present run.
     - No lease is asked for while a member runs an earlier release. It may coordinate a write of
       keys that it does not own.
+    - Requests and returns wait until the copies of earlier leases are recalled. With them, grantors
+      would stop waiting for those.
     - A member that is not read has no timer.
 """
 
@@ -23,9 +25,9 @@ from operator import sub
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.ports import CopyTable
 from dynamokv.protocol import standing
 from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.lease_state.gate import TableGate
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.balance import COPIES_AT_ONCE, COPIES_PER_SECOND, Balance
 from dynamokv.protocol.read_leases.comparison import Comparisons
@@ -87,14 +89,14 @@ class LeaseHolder:
     """
 
     def __init__(
-        self, state: NodeState, table: CopyTable, run: int, on_due: Callable[[], None]
+        self, state: NodeState, gate: TableGate, run: int, on_due: Callable[[], None]
     ) -> None:
         self.due = inf
         self.misses = 0
         self.why_not = NOT_READ
         self.comparisons = Comparisons(state)
         self._state = state
-        self._table = table
+        self._gate, self._table = gate, gate.table
         self._run = run
         self._on_due = on_due
         self._term = state.settings.read_lease
@@ -106,7 +108,7 @@ class LeaseHolder:
         self._outdated: set[NodeId] = set()
         # By other owners: the partitions that this member shares with them, and that do not move.
         self._shares: dict[frozenset[NodeId], list[int]] = {}
-        self._number = 0
+        self._number = self._borrowed = 0
         self._sent: dict[int, tuple[float, int]] = {}
         self._counted = (0, 0, 0, 0)
         self._last_read = 0.0
@@ -125,6 +127,11 @@ class LeaseHolder:
             self._last_read = self.due = self._state.clock.monotonic()
             self._state.copies.follow_writes(follows=True)
             self._on_due()
+
+    def on_borrowed(self, count: int) -> None:
+        """Count reads that its loans have saved, or might save."""
+        self._borrowed += count
+        self.on_miss(0)
 
     def tick(self, now: float) -> list[Effect]:
         """Renew the leases that pay, and return the others."""
@@ -171,7 +178,7 @@ class LeaseHolder:
 
     def _account(self, now: float) -> None:
         copies = self._state.copies
-        counted = self.misses, self._table.hits, copies.store_reads, copies.writes
+        counted = self.misses, self._table.hits, copies.store_reads + self._borrowed, copies.writes
         misses, hits, others, writes = map(sub, counted, self._counted)
         self._counted = counted
         if misses or hits or others:
@@ -180,7 +187,7 @@ class LeaseHolder:
             self._balance.count(hits + others, writes, len(self._grantors), now)
             earned = copies.allowance + hits
         else:
-            self._balance.estimate(misses, writes, now)
+            self._balance.estimate(misses + others, writes, now)
             earned = 0
         copies.allowance = min(earned + self._copies_per_renewal, COPIES_AT_ONCE)
 
@@ -248,7 +255,7 @@ class LeaseHolder:
         for peer in wanted:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
             effects.append(Send(peer, partial if is_partial else request))
-        return effects
+        return state.loans.after(state.loans.total(), effects.copy)
 
     def _granted(self) -> dict[NodeId, _Grantor]:
         """The grantors whose leases count."""
@@ -274,7 +281,7 @@ class LeaseHolder:
             min([now + term, *(grantor.until for grantor in granted)]),
             min([wall_ms + round(term * 1000), *(grantor.until_ms for grantor in granted)]),
         )
-        self._table.open_until(*until)
+        self._gate.set(self._state.node_id, until if self._state.copies.partitions else None)
 
     def on_granted(self, peer: bytes, message: LeaseGranted) -> list[Effect]:
         grantor, sent = self._grantors.get(NodeId(peer)), self._sent.get(message.number)

@@ -11,9 +11,12 @@ from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action, decode_outcome
 from dynamokv.wire.context import SEAL_BYTES
+from dynamokv.wire.keys import is_lease_name
 
 READS: Final = frozenset({m.GetRequest, m.AtomicRequest, m.AtomicBatch})
 """The requests that may be reads."""
+
+_MAJORITIES: Final = (int(Consistency.QUORUM), int(Consistency.TWO))
 
 
 def reply_from(table: CopyReader, state: ProcessState, id: int, request: Any) -> m.Message | None:
@@ -35,6 +38,13 @@ def only_reads(request: m.AtomicRequest | m.AtomicBatch) -> bool:
     if isinstance(request, m.AtomicRequest):
         return request.action == Action.READ and not request.again
     return all(call[0] == Action.READ for call in request.calls)
+
+
+def may_be_local(request: Any) -> bool:
+    """Whether a copy would save this request of ``READS`` its quorum."""
+    if type(request) is m.GetRequest:
+        return request.level in _MAJORITIES
+    return only_reads(request) and not is_lease_name(request.names[0])
 
 
 def _records(

@@ -6,7 +6,7 @@ proposal of a coordinator that has crashed is still on its way, under a higher t
 one has all its proposals in its own store.
 
 Rules:
-    - A branch with a write under way is *busy*, and equals no other.
+    - A branch with a write or a recall under way is *busy*, and equals no other.
     - So are all branches of a partition for which this owner would answer no claim.
     - Only the coordinator of a partition takes a term, so a comparison outbids nobody.
 """
@@ -14,6 +14,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 
 from dynamokv.protocol import standing
 from dynamokv.protocol.effects import Effect, Send, TermsStored, Write
@@ -26,11 +27,13 @@ from dynamokv.wire.read_leases import AskSummary, Promised, PromiseTerms, Summar
 def summary_of(state: NodeState, id: int, partitions: list[int]) -> Summary:
     settled, summary = state.copies.settled, Summary(id, [], [], [], [], [])
     settled.seed = state.trees.seed
-    busy = settled.branches_of(state.reader.staged, partitions)
+    is_unsure = state.in_grace or state.loans.total()
+    recalled = [] if is_unsure else [it.keys or () for it in state.loans.recalls.values()]
+    busy = settled.branches_of(chain(state.reader.staged, *recalled), partitions)
     unsettled = settled.branches_of(settled.unsettled, partitions)
     for partition in partitions:
         tree = state.trees.tree(partition)
-        if state.in_grace or standing.why_not(state, standing.PROMISE, (partition,)):
+        if is_unsure or standing.why_not(state, standing.PROMISE, (partition,)):
             tree = None
         term, promised = _promise(state, partition)
         summary.branches.append(b"" if tree is None else tree.branches())

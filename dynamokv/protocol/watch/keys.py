@@ -46,7 +46,7 @@ from dynamokv.protocol.watch.agreement import (
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.context import seal_of
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.keys import ROW_PREFIX_BYTES, partition_of
 from dynamokv.wire.polls import Feed, News, Poll
 from dynamokv.wire.record import digest
 
@@ -261,8 +261,10 @@ class KeySessions(FeedSessions[KeyWatch]):
             return
         self._bytes += len(record) - len(watch.record or b"")
         watch.record, watch.confirmed = record, confirmed
-        if self.state.copies.partitions:
-            # A get that follows must not show less, though the write may not have ended yet.
+        # A get that follows must not show less, though the write may not have ended yet.
+        if self.state.node_id not in self.state.owners_of(partition_of(watch.key)):
+            self.state.copies.distrust_borrowed(watch.key[ROW_PREFIX_BYTES:])
+        elif self.state.copies.partitions:
             self.state.copies.drop_others([watch.key], [digest(record)])
         if self._unsettled.pop(watch, None):
             self._unsettle(watch)  # a key that makes progress needs no repair yet

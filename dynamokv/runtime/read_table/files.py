@@ -19,7 +19,6 @@ from __future__ import annotations
 import asyncio
 import mmap
 import os
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 from weakref import WeakSet
@@ -27,7 +26,7 @@ from weakref import WeakSet
 from dynamokv import forks, limits
 from dynamokv.config import NodeConfig
 from dynamokv.logs import get_logger
-from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable
+from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable, private_table
 from dynamokv.storage.files import open_private, owner_of
 
 log = get_logger("dynamokv.runtime")
@@ -68,7 +67,7 @@ class MemberCopyTable:
                 self._close_files()
                 log.warning("workers will ask the member for each read: %s", error)
         try:
-            self.table = ReadTable(_private(config.read_table_bytes))
+            self.table = private_table(config.read_table_bytes)
         except OSError as error:
             log.warning("no read leases, because read_table_bytes cannot be mapped: %s", error)
 
@@ -110,11 +109,3 @@ def _write(path: Path, run: bytes, *, creates: bool) -> bool:
             os.close(descriptor)
     except OSError:
         return False
-
-
-def _private(size_bytes: int) -> mmap.mmap:
-    memory = mmap.mmap(-1, size_bytes, mmap.MAP_PRIVATE)
-    with suppress(AttributeError, OSError):  # only Linux has it
-        # With huge pages, the first copies would take megabytes each.
-        memory.madvise(mmap.MADV_NOHUGEPAGE)
-    return memory

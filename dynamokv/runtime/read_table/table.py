@@ -5,7 +5,7 @@
     table = gate | run | clock | counters of hits | uses | index | log
     gate  = end by the monotonic clock | end by the wall clock | seed | rate-limited
             | slots of uses | checksum
-    uses  = when copies were got (``wire.uses``), noted only for a member that may have to evict
+    uses  = when copies were got (``wire.uses``), noted only for eviction and for loans
     index = buckets of ``WAYS`` slots
     slot  = tag | checksum | start and end of the entry | serial number
     entry = name | copy
@@ -27,7 +27,9 @@ Rules:
 
 from __future__ import annotations
 
+import mmap as mapping
 import os
+from contextlib import suppress
 from math import inf
 from mmap import ACCESS_COPY, mmap
 from struct import Struct
@@ -209,7 +211,7 @@ class ReadTable(TableReader):
         self._write_gate()
 
     def note_uses(self, slots: int) -> None:
-        self._slots = min(slots, len(self._uses))
+        self._slots = max(self._slots, min(slots, len(self._uses)))
         self._write_gate()
 
     def last_use(self, name: bytes) -> int:
@@ -247,6 +249,15 @@ _readers: Final[WeakSet[TableReader]] = WeakSet()
 def _forget_parent() -> None:
     for reader in [*_readers]:
         reader.let_go()
+
+
+def private_table(size_bytes: int) -> ReadTable:
+    """A table for this process alone. Raises ``OSError`` without memory for it."""
+    memory = mmap(-1, size_bytes, mapping.MAP_PRIVATE)
+    with suppress(AttributeError, OSError):  # only Linux has it
+        # With huge pages, the first copies would take megabytes each.
+        memory.madvise(mapping.MADV_NOHUGEPAGE)
+    return ReadTable(memory)
 
 
 def shown_clock(memory: mmap) -> float:

@@ -9,9 +9,9 @@ import asyncio
 from dataclasses import fields
 from typing import Any
 
-from dynamokv import resources
+from dynamokv import limits, resources
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.ports import Clock, Rng
+from dynamokv.ports import Clock, CopyTable, Rng
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.runtime import forked
@@ -19,6 +19,7 @@ from dynamokv.runtime.client import ClientRuntime
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.read_table.table import private_table
 from dynamokv.runtime.startup.readiness import arrived
 from dynamokv.system import require_posix
 from dynamokv.transport.lines import ClientTransport
@@ -34,19 +35,23 @@ async def open_client(config: ClientConfig, timeout: float) -> Runtime:
     loop = asyncio.get_running_loop()
     keys = await open_keys(config)
     settings = core_settings(config, seeds=config.nodes)
-    core = client_core(settings, clock=SystemClock(), rng=SystemRng())
     with resources.explained():
+        table = private_table(limits.CLIENT_TABLE_BYTES) if config.read_loans else None
+        core = client_core(settings, clock=SystemClock(), rng=SystemRng(), table=table)
         resources.require(resources.START - resources.LOOP)
         transport = ClientTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)
         runtime = ClientRuntime(loop, core, transport)
+        runtime.table = table and table.reader()
         if keys is not None:
             keys.follow(runtime)
         return await arrived(runtime, timeout)
 
 
-def client_core(settings: Settings, *, clock: Clock, rng: Rng) -> ClientNode:
-    return ClientNode(ProcessState(settings, clock, rng))
+def client_core(
+    settings: Settings, *, clock: Clock, rng: Rng, table: CopyTable | None = None
+) -> ClientNode:
+    return ClientNode(ProcessState(settings, clock, rng), table)
 
 
 def client_state(config: ClientConfig | NodeConfig) -> ProcessState:

@@ -184,8 +184,12 @@ class Cluster:
         """Start a client with these addresses as its seeds."""
         machine = self.machines.get(name) or self.machine(name, disk=MemoryDisk())
         given = {"address": machine.address, "hedge_after": CLIENT_HEDGE_SECONDS, **settings}
+        machine.table = DictTable(machine.clock)
+        table = machine.table if settings.get("read_loans") else None
         process = Process(self, machine, next(self._numbers), None)
-        core = client_core(Settings(**given, seeds=seeds), clock=machine.clock, rng=machine.random)
+        core = client_core(
+            Settings(**given, seeds=seeds), clock=machine.clock, rng=machine.random, table=table
+        )
         self._live(process, core)
         return process
 

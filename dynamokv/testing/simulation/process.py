@@ -93,7 +93,7 @@ class Process:
         direct: if it is set, single requests try the way of blocking calls first.
         local_endpoint: where a shared member serves its workers.
         host: the machine of a worker's member.
-        table: the copies of a member. A worker has those of the run that it last connected to.
+        table: the copies of a member or a client. A worker has those of its member's known run.
         alive: False once the process has ended.
         paused: whether it is suspended.
         service_ns: duration of each of its actions.
@@ -188,8 +188,8 @@ class Process:
         return self._tickets
 
     def read_table(self, request: Message) -> Message | None:
-        """The reply that a worker finds in its member's table, past its own core."""
-        if self.host is None or self.paused or type(request) not in READS:
+        """The reply that a worker or a client finds in its table, past its own core."""
+        if self.committer is not None or self.paused or type(request) not in READS:
             return None
         return reply_from(self.table, self.state, 0, request)
 
@@ -229,9 +229,10 @@ class Process:
     def shut_down(self) -> None:
         """Shut down cleanly: write the clean-shutdown mark, and close the store."""
         committer = self.committer
+        if self.host is None:
+            self.executor.step(e.Stop())
         if committer is None:
             return
-        self.executor.step(e.Stop())
         committer.let_go()
         # The released effects may have queued further writes.
         self.executor.flush()

@@ -43,7 +43,7 @@ class DictTable:
         self._until = monotonic, wall_ms
 
     def note_uses(self, slots: int) -> None:
-        self._uses = {}
+        self._uses = self._uses or {}
 
     def last_use(self, name: bytes) -> int:
         uses = self._uses or {}

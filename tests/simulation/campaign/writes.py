@@ -73,6 +73,7 @@ class Writes:
         writes = [effect for effect in effects if type(effect) is e.Write]
         for effect in writes:
             after, replaced = effect.then, reader.replaced_by(effect.rows)
+            after = after.answer if type(after) is e.Confirm else after
             if type(event) is e.Received and type(event.message) in (Propose, ProposeAll):
                 continue
             # Atomic keys are looked at by themselves (``atomic_keys``).

@@ -381,13 +381,13 @@ _MOVES: Final = (
     Mutant(
         "a new owner does not wait for earlier leases",
         "a member is no source for a move while a lease of an earlier topology runs",
-        (Edit(request_gate.has_to_wait, "state.grants.outdated", "False"),),
+        (Edit(request_gate.has_to_wait, "state.has_outdated_copies", "False"),),
         trial=when(scenarios.a_holder_freezes_and_leaves),
     ),
     Mutant(
         "an owner is its own source while earlier leases run",
         "a member is no source for a move while a lease of an earlier topology runs",
-        (Edit(PartitionCopies._is_proved, " and not state.grants.outdated", ""),),
+        (Edit(PartitionCopies._is_proved, " and not state.has_outdated_copies", ""),),
     ),
     Mutant(
         "a lease is granted before its topology is stored",

@@ -96,6 +96,8 @@ class MembersAgree(Checker):
             if type(effect) is e.Write:
                 self._writes(process, effect)
                 effect = effect.then  # type: ignore[assignment]
+            if type(effect) is e.Confirm:
+                effect = effect.answer
             if type(effect) is e.Send:
                 self._sends(process, event, effect.message)
             elif type(effect) is e.Connect and record is not None:
@@ -206,7 +208,7 @@ class MembersAgree(Checker):
             return
         if kind not in SERVING and kind not in COMPARING:
             return
-        if type(event) is e.ClaimStored:
+        if type(event) in (e.ClaimStored, e.Confirm):
             return  # it was served when the claim came, and waited for the disk
         asked: Any = event.message if type(event) is e.Received else None
         answers = getattr(message, "id", 0)

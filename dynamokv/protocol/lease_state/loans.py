@@ -1,0 +1,222 @@
+"""The loans that one member has granted, their recalls, and what waits for those.
+
+::
+
+    lending row = version u8 = 1             there while the member may have a loan running
+
+Rules:
+    - A key is recalled when its lender drops its copy. A recall ends with its answer, or with the
+      loan. The next loan of that borrower is then a new generation, which voids its copies.
+    - A borrower is paused if it is late once by much, or often by a little. All its keys are
+      recalled then, so it delays no further write.
+    - If one borrower after the other is outwaited, new ones are paused: they may be one process
+      that is killed again and again.
+    - A member that starts with the lending row takes all keys for recalled, for one term.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from math import inf
+from typing import Final
+
+from dynamokv.classes import NamedTuple
+from dynamokv.ports import Row
+from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.lease_state.pauses import Pauses
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.wire.keys import LENDING_ROW, ROW_PREFIX_BYTES
+from dynamokv.wire.loans import Recall, Recalled
+
+LENDING: Final = b"\x01"
+
+QUICK_SHARE: Final = 1 / 25
+"""A recall that takes longer than this share of the term has stalled a write by the rest."""
+
+STALLS_SHARE: Final = 1 / 50
+STALLED_SHARE_MAX: Final = 1 / 5
+"""A borrower may stall writes for the first share of the time, plus the second share of a term."""
+
+PAUSE_SECONDS: Final = 5.0
+"""The first pause of a slow borrower."""
+
+SERIES_TERMS: Final = (2, 120)
+"""Loans that are outwaited this far apart are a series. Closer ones had one cause."""
+
+NEWCOMERS: Final = -1
+"""Stands for the runs of all borrowers without a loan."""
+
+
+class Loan:
+    """One generation of a borrower's loans. Times are the clock's monotonic seconds.
+
+    Attributes:
+        peer, number: of the last request that was granted.
+        keys: the rows that the borrower may have, and that are not being recalled.
+        stalled: by how many seconds its stalls exceeded their share at ``judged``.
+    """
+
+    def __init__(self, run: int, generation: int, until: float) -> None:
+        self.run, self.generation, self.until = run, generation, until
+        self.peer, self.number = b"", 0
+        self.keys: set[bytes] = set()
+        self.stalled = self.judged = 0.0
+
+
+class _Recall(NamedTuple):
+    """``keys`` is ``None`` if they are unknown. ``is_total``: the lender has dropped all copies."""
+
+    loan: Loan
+    peer: bytes
+    keys: set[bytes] | None
+    since: float
+    is_total: bool
+
+
+class Loans:
+    """The loans of one lender.
+
+    Attributes:
+        running: by the run of the borrower.
+        lent: the loans of each row.
+        recalls: those that have not ended, by id.
+        unsent: their messages, if no step has returned them yet (``flush``).
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: ProcessState) -> None:
+        self.running: dict[int, Loan] = {}
+        self.lent: dict[bytes, list[Loan]] = {}
+        self.recalls: dict[int, _Recall] = {}
+        self.unsent: list[Effect] = []
+        self.pauses = Pauses[int](PAUSE_SECONDS, state.settings.lease_time_scale)
+        self.due = inf
+        self._state, self._term = state, state.settings.read_lease
+        self._waiting: list[tuple[set[int], Callable[[], list[Effect]]]] = []
+        self._outwaited = -inf
+
+    def row(self) -> Row:
+        return LENDING_ROW, LENDING if self.running else None
+
+    def assume(self, until: float) -> None:
+        """The earlier run may have lent any key, until then."""
+        loan = self.running[NEWCOMERS] = Loan(NEWCOMERS, 0, until)
+        self.recalls[0], self.due = _Recall(loan, b"", None, until, True), until
+
+    def lend(self, loan: Loan, key: bytes) -> None:
+        if key not in loan.keys:
+            loan.keys.add(key)
+            self.lent.setdefault(key, []).append(loan)
+
+    def take_back(self, loan: Loan, keys: Iterable[bytes]) -> set[bytes]:
+        """Forget that these keys are lent. Returns those that were."""
+        taken = loan.keys.intersection(keys)
+        loan.keys -= taken
+        for key in taken:
+            self.lent[key].remove(loan)
+            if not self.lent[key]:
+                del self.lent[key]
+        return taken
+
+    # --- recalls ----------------------------------------------------------------------------------
+
+    def recall(self, keys: Collection[bytes]) -> None:
+        """Begin to recall those of these rows that are lent."""
+        for loan in dict.fromkeys([loan for key in keys for loan in self.lent.get(key, ())]):
+            taken = self.take_back(loan, keys)
+            self._ask(loan, taken, [key[ROW_PREFIX_BYTES:] for key in sorted(taken)])
+
+    def recall_all(self) -> None:
+        self.recalls = {id: it._replace(is_total=True) for id, it in self.recalls.items()}
+        self.lent.clear()
+        for loan in self.running.values():
+            if loan.keys:
+                keys, loan.keys = loan.keys, set()
+                self._ask(loan, keys, [], is_total=True)
+
+    def _ask(
+        self, loan: Loan, keys: set[bytes], names: list[bytes], *, is_total: bool = False
+    ) -> None:
+        state = self._state
+        id, now = state.new_id(), state.clock.monotonic()
+        self.recalls[id] = _Recall(loan, loan.peer, keys, now, is_total)
+        self.unsent.append(Send(loan.peer, Recall(id, names)))
+        self.due, state.idle_until = now, -inf
+
+    def flush(self) -> list[Effect]:
+        """The recalls to send. If no step asks for them, the next tick does."""
+        effects, self.unsent = self.unsent, []
+        self.due = min([recall.loan.until for recall in self.recalls.values()], default=inf)
+        return effects
+
+    def awaited(self, keys: Collection[bytes]) -> set[int]:
+        """The recalls of these rows; without rows, all."""
+        recalls = self.recalls.items()
+        return {id for id, it in recalls if not (keys and it.keys and it.keys.isdisjoint(keys))}
+
+    def total(self) -> set[int]:
+        """The recalls of copies that were made under earlier leases."""
+        return {id for id, recall in self.recalls.items() if recall.is_total}
+
+    def after(self, recalls: set[int], then: Callable[[], list[Effect]]) -> list[Effect]:
+        """Go on when these recalls have ended; at once if there are none."""
+        if not recalls:
+            return then()
+        self._waiting.append((recalls, then))
+        return self.flush()
+
+    def is_overdue(self, loan: Loan, since: float) -> bool:
+        """Whether a borrower has left a recall from before this time unanswered."""
+        return any(it.loan is loan and it.since < since for it in self.recalls.values())
+
+    def on_recalled(self, peer: bytes, message: Recalled) -> list[Effect]:
+        recall = self.recalls.get(message.id)
+        if recall is None or recall.peer != peer:
+            return []
+        self._judge(recall, self._state.clock.monotonic())
+        return self._finish([message.id])
+
+    def _judge(self, recall: _Recall, now: float) -> None:
+        """Account for the time that a recall has taken. Those that wait together count once."""
+        loan = recall.loan
+        stall = max(0, now - max(recall.since + self._term * QUICK_SHARE, loan.judged))
+        loan.stalled = max(0, loan.stalled - (now - loan.judged) * STALLS_SHARE) + stall
+        loan.judged = now
+        if loan.stalled > self._term * STALLED_SHARE_MAX:
+            self._state.counters["loan_pauses"] += self.pauses.begin(loan.run, now)
+            if loan.keys:
+                self._ask(loan, self.take_back(loan, loan.keys), [])
+
+    def _finish(self, ids: Iterable[int]) -> list[Effect]:
+        for id in ids:
+            del self.recalls[id]
+        effects, is_over = self.flush(), self.recalls.keys().isdisjoint
+        ready = [then for recalls, then in self._waiting if is_over(recalls)]
+        self._waiting = [it for it in self._waiting if not is_over(it[0])]
+        return effects + [effect for then in ready for effect in then()]
+
+    def end(self, loan: Loan) -> list[Effect]:
+        """Forget a loan that was returned or has run out."""
+        del self.running[loan.run]
+        self.take_back(loan, loan.keys)
+        return self._finish([id for id, it in self.recalls.items() if it.loan is loan])
+
+    def tick(self, now: float) -> list[Effect]:
+        """End the loans that have run out during a recall."""
+        if now < self.due:
+            return []
+        effects = self.flush()
+        for loan in dict.fromkeys([it.loan for it in self.recalls.values()]):
+            if loan.until <= now:
+                if self.is_overdue(loan, loan.until - self._term * QUICK_SHARE):
+                    self._on_outwaited(loan, now)
+                effects += self.end(loan)
+        return effects
+
+    def _on_outwaited(self, loan: Loan, now: float) -> None:
+        counters, (least, most) = self._state.counters, SERIES_TERMS
+        counters["loan_waits"] += 1
+        counters["loan_pauses"] += self.pauses.begin(loan.run, now)
+        if least < (now - self._outwaited) / self._term < most:
+            self.pauses.begin(NEWCOMERS, now)
+        self._outwaited = now
