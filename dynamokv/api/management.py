@@ -23,6 +23,7 @@ from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime import owners
+from dynamokv.runtime.local_reads import with_own_reads
 from dynamokv.runtime.management import manage
 from dynamokv.types import RateLimit
 from dynamokv.wire.messages import Management
@@ -273,12 +274,14 @@ class AsyncClientRole(AsyncManagement):
     async def status(self) -> dict[str, Any]:
         """Ask any reachable member for its status: a dict with its health, its storage, and which
         members are up or down. Raises ``QuorumError`` if no member answers."""
-        return await self._run(calls.ask_status(self._scope))
+        found = await self._run(calls.ask_status(self._scope))
+        return with_own_reads(found, self._session.running())
 
     async def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
         lag and event counters. Raises ``QuorumError`` if no member answers."""
         found = await self._run(calls.ask_metrics(self._scope))
+        found = with_own_reads(found, self._session.running())
         return with_own_metrics(found, self._session, self._scope)
 
     async def ring(self) -> dict[str, Any]:
@@ -307,12 +310,14 @@ class BlockingClientRole(BlockingManagement):
     def status(self) -> dict[str, Any]:
         """Ask any reachable member for its status: a dict with its health, its storage, and which
         members are up or down. Raises ``QuorumError`` if no member answers."""
-        return self._run(calls.ask_status(self._scope))
+        found = self._run(calls.ask_status(self._scope))
+        return with_own_reads(found, self._session.running())
 
     def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
         lag and event counters. Raises ``QuorumError`` if no member answers."""
         found = self._run(calls.ask_metrics(self._scope))
+        found = with_own_reads(found, self._session.running())
         return with_own_metrics(found, self._session, self._scope)
 
     def ring(self) -> dict[str, Any]:

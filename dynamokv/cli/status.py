@@ -31,6 +31,10 @@ HEALING = (
     "rows to forget",
 )  # fmt: skip
 LEASES = ("member", "local reads", "leases held", "mean wait", "waits for a lease", "why not")
+COPIES = (
+    "member", "goes without", "settled", "unsettled keys", "borrowers", "paused", "keys lent",
+    "keys borrowed", "why no loans",
+)  # fmt: skip
 
 FIRST_VERSION = "0.1.0"
 """The version of a member that names none."""
@@ -58,7 +62,7 @@ def status_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--all",
         action="store_true",
-        help="also show latency, storage, read leases and repair for each member",
+        help="also show latency, storage, local reads and repair for each member",
     )
     parser.add_argument(
         "--check",
@@ -134,6 +138,8 @@ def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> l
         *table(rows),
         "",
         *table([LEASES, *(_leases(*each) for each in metrics.items())]),
+        "",
+        *table([COPIES, *(_copies(*each) for each in metrics.items())]),
         "",
         *table([HEALING, *(_healing(*each) for each in metrics.items())]),
     ]
@@ -244,6 +250,20 @@ def _leases(node_id: str, metrics: dict[str, Any]) -> tuple[str, ...]:
         _latency(leases["mean_wait"]),
         str(metrics["counters"]["lease_waits"]),
         leases["why_not"] or "-",
+    )
+
+
+def _copies(node_id: str, metrics: dict[str, Any]) -> tuple[str, ...]:
+    """How much of its store a member reads locally, and what it lends and borrows."""
+    if "without" not in (leases := metrics.get("read_leases", {})):
+        return (node_id[:8], *["-"] * (len(COPIES) - 2), "this member runs an earlier release")
+    counts = ("unsettled_keys", "borrowers", "paused_borrowers", "lent_keys", "borrowed_keys")
+    return (
+        node_id[:8],
+        ",".join(absent[:8] for absent in leases["without"]) or "-",
+        f"{leases['settled_share']:.0%}",
+        *(str(leases[name]) for name in counts),
+        leases["why_no_loans"] or "-",
     )
 
 

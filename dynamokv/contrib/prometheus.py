@@ -8,8 +8,8 @@
     REGISTRY.register(Collector(kv))  # beside the application's own metrics
 
 Rules:
-    - Names have their unit, and labels have few values: states and the names of counters, never
-      keys, addresses or ids.
+    - Names have their unit, and labels have few values: states, causes and the names of counters,
+      never keys, addresses or ids.
     - Nothing is measured for this. A member is asked when it is scraped.
 """
 
@@ -71,6 +71,15 @@ COUNTERS: Final = {
     "cache_misses": "Keys that the cache adapters and cached functions of this process missed.",
 }
 """Figures of ``metrics()`` that only grow, with their help texts."""
+
+LEASE_GAUGES: Final = {
+    "settled_share": ("settled_ratio", "Share of this member's store that answers reads locally."),
+    "unsettled_keys": ("unsettled_keys", "Keys that are read by a quorum until a write has ended."),
+    "borrowers": ("borrowers", "Clients and members that have a loan from this member."),
+    "lent_keys": ("lent_keys", "Keys that this member has lent, counted for each borrower."),
+    "paused_borrowers": ("paused_borrowers", "Borrowers that are refused for delaying writes."),
+}
+"""The same for figures of ``status()["read_leases"]``."""
 
 STATES: Final = ("up", "slow", "down")
 
@@ -139,11 +148,9 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
             status["write_copies"],
         )
     if leases := status.get("read_leases"):  # members of earlier releases do not report it
-        yield GaugeMetricFamily(
-            f"{PREFIX}read_lease_holders",
-            "Members that hold read leases, as far as this member knows.",
-            len(leases["granted_to"]) + bool(leases["held_from"]),
-        )
+        yield from _leases(leases)
+    if reads := metrics.get("local_reads"):
+        yield from _local_reads(reads)
     for key, (name, text) in GAUGES.items():
         if metrics.get(key) is not None:
             yield GaugeMetricFamily(PREFIX + name, text, metrics[key])
@@ -157,6 +164,32 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
     for name, count in sorted(metrics["counters"].items()):
         events.add_metric([name], count)
     yield events
+
+
+def _leases(leases: Mapping[str, Any]) -> Iterator[Metric]:
+    yield GaugeMetricFamily(
+        f"{PREFIX}read_lease_holders",
+        "Members that hold read leases, as far as this member knows.",
+        len(leases["granted_to"]) + bool(leases["held_from"]),
+    )
+    if "without" in leases:
+        text = "Owners that are away, and that this member's read leases go without."
+        yield GaugeMetricFamily(f"{PREFIX}read_lease_absent_owners", text, len(leases["without"]))
+        for key, (name, text) in LEASE_GAUGES.items():
+            yield GaugeMetricFamily(PREFIX + name, text, leases[key])
+
+
+def _local_reads(reads: Mapping[str, Any]) -> Iterator[Metric]:
+    keys = "Keys that this client, or this member with its workers,"
+    yield CounterMetricFamily(f"{PREFIX}local_reads", f"{keys} has read locally.", reads["hits"])
+    misses = CounterMetricFamily(
+        f"{PREFIX}local_read_misses", f"{keys} has asked other hosts for.", labels=["cause"]
+    )
+    for cause, count in reads["misses"].items():
+        misses.add_metric([cause], count)
+    yield misses
+    borrowed = sum(reads["borrowed"].values())
+    yield GaugeMetricFamily(f"{PREFIX}borrowed_keys", f"{keys} has on loan.", borrowed)
 
 
 def exposition(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> tuple[str, bytes]:

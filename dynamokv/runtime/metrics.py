@@ -18,15 +18,9 @@ from dynamokv.ports import Bounded, Stat, StorageEngine
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.latency import Window, percentile
+from dynamokv.runtime.local_reads import local_reads, read_counters, read_leases
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.status import (
-    horizons,
-    members,
-    read_counters,
-    read_leases,
-    status_and_levels,
-    tree_status,
-)
+from dynamokv.runtime.status import horizons, members, status_and_levels, tree_status
 from dynamokv.version import VERSION
 from dynamokv.wire import codec
 
@@ -50,8 +44,8 @@ WATCHED = (
     "evicted", "expired_freed", "waited_for_room",
     "puts_made_again",
     "atomic_outbid",
-    "local_reads", "local_read_misses",
-    "held_answers", "held_answers_us", "lease_waits", "lease_pauses",
+    "local_reads", "local_read_misses", "reads_for_others",
+    "held_answers", "held_answers_us", "lease_waits", "lease_pauses", "loan_waits", "loan_pauses",
     "messages_published", "messages_delivered", "messages_dropped",
     "sibling_cap_refused", "refused_to_clients", "frames_rejected",
 )  # fmt: skip
@@ -108,6 +102,7 @@ def metrics_of(
         "hinted_bytes": state.hints.size,
         "subscriptions": state.subscriptions,
         "counters": counters | read_counters(core),
+        "local_reads": local_reads(core),
         "read_leases": read_leases(core),
         "trees": tree_status(state),
         "horizons": horizons(state),

@@ -15,6 +15,11 @@ class RunningProcess(Protocol):
         """What it knows of its ring."""
         ...
 
+    @property
+    def core(self) -> object:
+        """Its protocol core: that of a member, a worker or a client."""
+        ...
+
 
 def ring(process: RunningProcess) -> dict[str, Any]:
     """The owners of each partition, the primary first, and the number of partitions that each

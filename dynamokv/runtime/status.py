@@ -31,6 +31,7 @@ from dynamokv.protocol.standing import standing_status
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.runtime.commit_queue import EngineFailure, lacks_space
+from dynamokv.runtime.local_reads import local_reads, read_leases
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.types import NodeId
@@ -138,36 +139,6 @@ def horizons(state: NodeState) -> dict[str, Any]:
     }
 
 
-def read_counters(core: MemberNode) -> dict[str, int]:
-    """The keys that this member and its workers have read from its copies, and those of its own
-    that they had to ask other owners for."""
-    holder, table = core.read_leases.holder, core.state.copies.table
-    return {
-        "local_reads": 0 if table is None else table.hits + core.state.copies.store_reads,
-        "local_read_misses": 0 if holder is None else holder.misses,
-    }
-
-
-def read_leases(core: MemberNode) -> dict[str, Any]:
-    """The leases that this member holds and grants, and what they have saved and cost since its
-    start. ``paused`` has the seconds for which each slow holder is still refused."""
-    state, holder = core.state, core.read_leases.holder
-    now, grants = state.clock.monotonic(), state.grants
-    hits, misses = read_counters(core).values()
-    waits, waited_us = (state.counters.get(name, 0) for name in ("held_answers", "held_answers_us"))
-    lack = "could not map read_table_bytes" if state.settings.read_lease else "has read_lease=0"
-    return {
-        "held_from": sorted(peer.hex() for peer in holder.grantors) if holder else [],
-        "why_not": holder.why_not if holder else f"this member {lack}",
-        "granted_to": sorted(
-            peer.hex() for peer, it in grants.leases.items() if it.until > now and not it.is_assumed
-        ),
-        "paused": {peer.hex(): end - now for peer, (end, _) in grants.pauses.items() if end > now},
-        "local_share": hits / (hits + misses) if hits or misses else None,
-        "mean_wait": waited_us / waits / 1_000_000 if waits else 0.0,
-    }
-
-
 def node_status(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
     """What ``Node.status()`` returns."""
     return status_and_levels(runtime, config)[0]
@@ -266,6 +237,7 @@ def status_of(
         "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
         "horizons": horizons(state),
         "hints": state.hints.status(),
+        "local_reads": local_reads(core),
         "read_leases": read_leases(core),
         "filling": filling(core.life),
         "cannot_give": core.state.trees.unreadable.text(),

@@ -47,7 +47,7 @@ class LeasedCopies:
         without: the owners whose leases it goes without.
         since: when earlier reads lost their worth, in the clock's monotonic seconds.
         writes: rows that were staged while it followed them.
-        store_reads: copies that were read from the store.
+        table_reads, store_reads: copies that ``get`` has found in the table, and in the store.
         dropped: keys that return to the table when their write has ended.
         allowance: how many keys reads may still add to the table (``balance.py``).
     """
@@ -60,7 +60,7 @@ class LeasedCopies:
         self.until = -inf, 0
         self.without: frozenset[NodeId] = frozenset()
         self.since = inf
-        self.writes = self.store_reads = self.allowance = 0
+        self.writes = self.table_reads = self.store_reads = self.allowance = 0
         self.dropped: set[bytes] = set()
         self._state, self._clock = state, state.clock
         self._reader = reader
@@ -74,6 +74,7 @@ class LeasedCopies:
         """``ports.CopyReader``, for the member's own thread."""
         assert self.table is not None
         if (copy := self.table.get(name)) is not None:
+            self.table_reads += 1
             return copy
         key = self._state.locate(name)[0]
         if key not in self.settled or self.seconds_left() <= 0:

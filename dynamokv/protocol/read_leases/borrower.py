@@ -114,8 +114,13 @@ class Borrower:
         self._estimates: dict[bytes, tuple[float, float]] = {}
 
     @property
+    def table_hits(self) -> int:
+        return self._table.hits
+
+    @property
     def why_not(self) -> str:
-        """Why a member lends nothing to this process; empty if it has the loans that it wants."""
+        """Why a member lends nothing to this process; empty if it has the loans that it wants.
+        Any thread may ask."""
         state, now = self._state, self._state.clock.monotonic()
         for peer in state.member_ids:
             until, reason = self._refusals.get(peer, (-inf, 0))
@@ -123,7 +128,7 @@ class Borrower:
                 return f"{state.address_of(peer)} {_REFUSALS.get(reason, 'refuses')}"
             if state.features.lacks(peer, Feature.LOANS):
                 return f"{state.address_of(peer)} runs an earlier release"
-        return "" if any(loan.names for loan in self.loans.values()) else TOO_FEW_READS
+        return "" if any(loan.names for loan in self.loans.copy().values()) else TOO_FEW_READS
 
     def tick(self, now: float) -> list[Effect]:
         """Begin and renew the loans that pay, and return the others."""

@@ -8,17 +8,18 @@ from functools import partial
 from math import inf
 from typing import Any
 
-from dynamokv.protocol.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.lease_state.gate import TableGate
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases import summaries
 from dynamokv.protocol.read_leases.borrower import Borrower
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.lender import Lender
-from dynamokv.protocol.read_leases.replies import READS, may_be_local, reply_from
+from dynamokv.protocol.read_leases.replies import MISS_CAUSES, READS, may_be_local, reply_from
 from dynamokv.types import NodeId
 from dynamokv.wire import loans
 from dynamokv.wire import read_leases as wire
+from dynamokv.wire.keys import partition_of
 
 
 class ReadLeases:
@@ -31,6 +32,9 @@ class ReadLeases:
         holder: ``None`` if this member has no table, or leases are switched off.
         borrower: ``None`` also if loans are.
         reads: the types of requests to pass to ``read``.
+        own_reads, reads_for_others: keys that ``read`` has answered for this host, and for others.
+        misses: keys that this host has asked others for, by cause. The first key of a batch
+            stands for all.
         handlers: of the messages, by their types.
         fast_handlers: those that leave the choice of the node's handlers as it is.
     """
@@ -45,6 +49,8 @@ class ReadLeases:
         self.borrower = Borrower(state, gate) if gate and state.settings.read_loans else None
         self.lender = Lender(state, holder)
         self.reads = frozenset() if holder is None else READS
+        self.own_reads = self.reads_for_others = 0
+        self.misses = dict.fromkeys(MISS_CAUSES, 0)
         self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
             wire.LeaseRequest: self._on_request,
             wire.LeaseReturned: self._on_returned,
@@ -132,14 +138,27 @@ class ReadLeases:
         if self._gate.ends:
             reply = reply_from(state.copies, state, origin.id, request)
             if reply is not None:
+                if origin.peer == LOCAL:
+                    self.own_reads += len(names)
+                else:
+                    self.reads_for_others += len(names)
                 return [answer(origin, reply)]
         if not (state.owners and may_be_local(request)):
             return None
         if state.owns_all or state.owns(names[0]):
             self.holder.on_miss(len(names))
-        elif self.borrower is not None:
-            self.borrower.demand.note(names)
+            cause = "unsettled" if self._gate.ends and self._is_leased(names[0]) else "no_lease"
+        else:
+            cause = "not_borrowed"
+            if self.borrower is not None:
+                self.borrower.demand.note(names)
+        if origin.peer == LOCAL:
+            self.misses[cause] += len(names)
         return None
+
+    def _is_leased(self, name: bytes) -> bool:
+        copies, key = self._state.copies, self._state.locate(name)[0]
+        return partition_of(key) in copies.partitions and copies.seconds_left() > 0
 
     def _on_drop(self, peer: bytes, message: wire.DropCopies) -> list[Effect]:
         state, done = self._state, list[Effect]([Send(peer, wire.CopiesDropped(message.id))])

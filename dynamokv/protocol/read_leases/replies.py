@@ -16,6 +16,9 @@ from dynamokv.wire.keys import is_lease_name
 READS: Final = frozenset({m.GetRequest, m.AtomicRequest, m.AtomicBatch})
 """The requests that may be reads."""
 
+MISS_CAUSES: Final = ("no_lease", "unsettled", "not_borrowed")
+"""Why a read has asked other hosts: the first two for a key that its member owns."""
+
 _MAJORITIES: Final = (int(Consistency.QUORUM), int(Consistency.TWO))
 
 

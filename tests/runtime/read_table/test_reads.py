@@ -20,7 +20,6 @@ from dynamokv.runtime.read_table import files
 from dynamokv.runtime.read_table.table import shown_clock
 from dynamokv.runtime.shared import table_link
 from dynamokv.runtime.shared.unix_stream import UnixStream
-from dynamokv.runtime.status import read_counters
 from tests.api.shared_workers import sharing
 from tests.support.lines import held, runtime_of
 from tests.support.small_rings import small_environment
@@ -137,12 +136,12 @@ def test_a_batch_asks_only_for_what_the_table_lacks(kv, member, kind):
     bucket = getattr(kv, kind)(f"batch-{id(kv)}")
     bucket.batch_put({"a": 1, "b": 2, "c": 3})
     warm(kv, bucket, "b")
-    before = read_counters(running(member).core)
+    leases = running(member).core.read_leases
+    before = leases.own_reads + sum(leases.misses.values())
     found = bucket.batch_get(["a", "b", "", "c"])
     assert [*found.items()] == [("a", 1), ("b", 2), ("c", 3)]
     assert isinstance(found.errors[""], dynamokv.InvalidKey)
-    after = read_counters(running(member).core)
-    assert [after[name] - before[name] for name in ("local_reads", "local_read_misses")] == [1, 2]
+    assert leases.own_reads + sum(leases.misses.values()) == before + 2
 
 
 def test_a_read_at_all_does_not_use_the_table(kv, member):
@@ -257,7 +256,7 @@ def test_without_the_table_a_worker_asks_the_member(tmp_path, monkeypatch, lack)
 
 
 def test_a_member_without_memory_for_the_table_says_so(monkeypatch):
-    monkeypatch.setattr(files, "_private", refuse)
+    monkeypatch.setattr(files, "private_table", refuse)
     with dynamokv.join() as kv:
         assert kv.get("key") is None
         assert "read_table_bytes" in kv.status()["read_leases"]["why_not"]
