@@ -20,7 +20,7 @@ from benchmarks.workloads.pages.hosts import Gunicorn, User
 WORKERS: Final = 2
 OWNERS: Final = 3
 FRAGMENTS_PER_PAGE: Final = 10
-FRAGMENTS_PER_FILL: Final = 1000
+FRAGMENTS_PER_FILL: Final = 250
 FRAGMENTS_PER_WARM: Final = 200
 
 READS: Final = dict.fromkeys(("read", "mixed"), 1 + FRAGMENTS_PER_PAGE) | {"write": 2}
