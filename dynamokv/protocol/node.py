@@ -579,7 +579,7 @@ class MemberNode:
     def _on_received(self, peer: bytes, message: Any) -> list[Effect]:
         if self.state.closing:
             return shutdown.refuse(peer, message) if type(message) in ANSWERED else []
-        handler = self._messages.get(type(message))
+        handler: _MessageHandler | None = self._messages.get(type(message))
         if handler is None:
             self.state.counters["unexpected_messages"] += 1
             return []

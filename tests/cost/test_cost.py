@@ -33,9 +33,9 @@ BOUNDS = {
     "ring: atomic write, forwarded": Cost(250, 8369),
     "ring: increment, forwarded": Cost(252, 8489),
     "ring: atomic read": Cost(114, 3620),
-    "ring with leases: atomic write": Cost(223, 7344),
-    "ring with leases: atomic write, forwarded": Cost(268, 9068),
-    "ring with leases: atomic read": Cost(55, 1477),
+    "ring with leases: atomic write": Cost(218, 7242),
+    "ring with leases: atomic write, forwarded": Cost(263, 8966),
+    "ring with leases: atomic read": Cost(55, 1500),
 }
 
 BYTECODES_ALLOWED = 1.05

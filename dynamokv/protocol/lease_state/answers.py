@@ -224,10 +224,12 @@ class HeldAnswers:
         if shown.is_read and copies.partitions:
             copies.after_read(operation.began, shown.keys, shown.records, shown.confirmed)
         if shown.is_new:
-            # The holders may settle the keys of a write, this one at once.
+            # The holders may settle the keys of a write. This one hurries for those of its table.
             digests = [*map(records.digest, shown.records)]
-            self._grants.settled.append((shown.keys, digests))
-            if (copies.partitions and copies.after_write(shown.keys, digests)) or len(digests) > 1:
+            self._grants.settled.append(write := (shown.keys, digests))
+            copies.ended.append(write)
+            is_in_use = not copies.dropped.isdisjoint(shown.keys) and copies.settle_ended()
+            if is_in_use or len(digests) > 1:
                 self._grants.make_notices()
                 return [*self._grants.notices((origin.peer,)), answer(origin, message)]
         return [answer(origin, message)]

@@ -15,6 +15,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from math import inf
 from typing import Final
@@ -33,6 +34,7 @@ from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lease_row, pa
 from dynamokv.wire.registers import latest
 
 DROPPED_MAX: Final = 4096
+ENDED_MAX: Final = 1024
 
 _NO_VALUE: Final = encode_outcome(False, 0, b"", 0)
 
@@ -49,6 +51,7 @@ class LeasedCopies:
         writes: rows that were staged while it followed them.
         table_reads, store_reads: copies that ``get`` has found in the table, and in the store.
         dropped: keys that return to the table when their write has ended.
+        ended: the keys and digests of own writes, which are settled later, after their answers.
         allowance: how many keys reads may still add to the table (``balance.py``).
     """
 
@@ -62,6 +65,7 @@ class LeasedCopies:
         self.since = inf
         self.writes = self.table_reads = self.store_reads = self.allowance = 0
         self.dropped: set[bytes] = set()
+        self.ended: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=ENDED_MAX)
         self._state, self._clock = state, state.clock
         self._reader = reader
 
@@ -77,6 +81,8 @@ class LeasedCopies:
             self.table_reads += 1
             return copy
         key = self._state.locate(name)[0]
+        if self.ended and key in self.settled.unsettled:
+            self.settle_ended()
         if key not in self.settled or self.seconds_left() <= 0:
             return None
         record, clears = self.durable(key), self._state.clears
@@ -167,6 +173,12 @@ class LeasedCopies:
                     self._cache(key, record)
                     is_in_use = True
         return is_in_use
+
+    def settle_ended(self) -> bool:
+        """``after_write`` for all of ``ended``."""
+        in_use = [self.after_write(*write) for write in self.ended] if self.partitions else ()
+        self.ended.clear()
+        return any(in_use)
 
     def after_forward(self, key: bytes, done: AtomicDone) -> None:
         """Take the answer to a forwarded write as its notice, if that write made the own record."""

@@ -45,7 +45,7 @@ class ReadLeases:
         self._run = state.load.queue_delay.life
         table = state.copies.table if state.settings.read_lease else None
         self._gate = gate = None if table is None else TableGate(table)
-        self.holder = holder = gate and LeaseHolder(state, gate, self._run, on_due)
+        self.holder = holder = LeaseHolder(state, gate, self._run, on_due) if gate else None
         self.borrower = Borrower(state, gate) if gate and state.settings.read_loans else None
         self.lender = Lender(state, holder)
         self.reads = frozenset() if holder is None else READS

@@ -144,6 +144,7 @@ class LeaseHolder:
         idle_seconds = limits.READ_LEASE_IDLE_SECONDS * state.settings.lease_time_scale
         if now - self._last_read >= idle_seconds:
             return self._rest()
+        state.copies.settle_ended()
         return self._renew(now) + self.comparisons.tick(now)
 
     def _renew(self, now: float) -> list[Effect]:
