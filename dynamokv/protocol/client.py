@@ -116,7 +116,8 @@ class ClientNode:
         self.state = state
         self.pending = PendingRequests(state)
         self.borrower = None if table is None else Borrower(state, TableGate(table))
-        relay = PollRelay(state, self._members_for, self.why_not_ready)
+        distrust = self.borrower.distrust if self.borrower else None
+        relay = PollRelay(state, self._members_for, self.why_not_ready, distrust)
         self.feeds = FeedClient(state, relay, ChannelPublisher(state))
         self.ready = False
         self._seeds = seeds.addresses(state)

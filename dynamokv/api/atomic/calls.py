@@ -198,11 +198,13 @@ def ask(
     keeps_expiry: bool = False,
     *,
     request: Key | None = None,
+    again: bool = False,
 ) -> Call[m.AtomicDone]:
-    """One request. It is sent again if the key has got other owners meanwhile."""
+    """One request. It is sent again if the key has got other owners meanwhile. No copy answers a
+    read that is made ``again``."""
     names, clock = [scope.name(key)], scope.clock
     budget_ms = scope.budget_of(timeout)
-    until, again = clock.monotonic() + budget_ms / 1000, False
+    until = clock.monotonic() + budget_ms / 1000
     token = NO_TOKEN if action in _HARMLESS else _token_of(scope, request)
     while True:
         reply = yield tuple.__new__(

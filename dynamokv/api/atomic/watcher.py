@@ -15,7 +15,8 @@ from dynamokv.api.feeds.watcher import (
     not_an_entry,
 )
 from dynamokv.errors import Overloaded, QuorumError, UsageError
-from dynamokv.wire.atomic import Action
+from dynamokv.wire.atomic import Action, AtomicDone
+from dynamokv.wire.registers import latest
 
 
 class AtomicWatcher(Watcher):
@@ -41,6 +42,9 @@ class AtomicWatcher(Watcher):
         while True:
             try:
                 done = yield from calls.ask(scope, self._key, None, Action.READ)
+                if not _shows(done, record):
+                    # A copy may precede a write that is under way, and no further report comes.
+                    done = yield from calls.ask(scope, self._key, None, Action.READ, again=True)
                 break
             except (QuorumError, Overloaded):
                 if self._now() >= until or self._keys is None:
@@ -51,3 +55,11 @@ class AtomicWatcher(Watcher):
         state = WatchedState(mark, lambda default: calls.entry_of(scope, done, default), expires_ms)
         self._read = report, state
         return state
+
+
+def _shows(done: AtomicDone, record: bytes) -> bool:
+    """Whether a read has found the state of this record."""
+    register = latest(record)
+    if register is None or not register.content:
+        return not done.applied
+    return (done.version, done.expires_ms) == (register.version, register.expires_ms)

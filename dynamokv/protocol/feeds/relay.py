@@ -20,7 +20,7 @@ from dynamokv.protocol.features import unsupported
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire.features import Feature
 from dynamokv.wire.messages import Failed, FailedCode, Refused
-from dynamokv.wire.polls import News, Poll
+from dynamokv.wire.polls import Feed, News, Poll
 
 PATIENCE_SECONDS: Final = (1.0, 30.0)
 """How long subscriptions may stay unconfirmed before another member is tried: at first, and at
@@ -56,6 +56,7 @@ class PollRelay:
     Args:
         members: for a name, the members that can be reached, the best first.
         why_absent: why there is none, for error texts.
+        on_change: is told the name of each watched key that has news, before its subscriber is.
 
     Attributes:
         polls: the unanswered polls, by the ids under which they are sent.
@@ -67,12 +68,15 @@ class PollRelay:
         state: ProcessState,
         members: Callable[[bytes], Sequence[bytes]],
         why_absent: Callable[[], str],
+        on_change: Callable[[bytes], None] | None = None,
     ) -> None:
         self.polls: dict[int, _Relayed] = {}
         self.due = inf
         self._state = state
         self._members = members
         self._why_absent = why_absent
+        self._on_change = on_change
+        self._watched: dict[int, bytes] = {}
         self._routes: dict[int, _Route] = {}
         self._unsent: list[int] = []
 
@@ -84,6 +88,8 @@ class PollRelay:
             after = members.index(route.failed) + 1 if route.failed in members else 0
             route.member = members[after % len(members)] if members else b""
             route.behind = set()
+        if self._on_change and poll.feed == Feed.KEYS:
+            self._note_names(poll)
         if not route.member:
             failed = Failed.because(ticket, FailedCode.UNAVAILABLE, self._why_absent())
             return [Reply(ticket, failed)]
@@ -92,6 +98,13 @@ class PollRelay:
         self._unsent.append(id)
         self.due = min(self.due, deadline)
         return self._state.features.ask([route.member], now) + self.send_waiting()
+
+    def _note_names(self, poll: Poll) -> None:
+        if poll.number == 1:
+            self._watched.clear()
+        self._watched.update(zip(poll.handles, poll.names, strict=True))
+        for handle in poll.dropped:
+            self._watched.pop(handle, None)
 
     def receive(self, member: bytes, message: Any) -> list[Effect] | None:
         """Handle a message that concerns polls. None for any other."""
@@ -153,4 +166,7 @@ class PollRelay:
         ticket, poll, member, _ = self.polls.pop(id)
         if type(message) is Failed and message.code not in _KEEP_THE_SESSION:
             self._routes[poll.feed].failed = member
+        if type(message) is News and self._on_change and poll.feed == Feed.KEYS:
+            for name in filter(None, map(self._watched.get, message.handles)):
+                self._on_change(name)
         return [Reply(ticket, message._replace(id=ticket))]
