@@ -282,7 +282,8 @@ class ProcessSession(BlockingAccess):
             self._runtime = runtime  # after the scheduler, because other threads read it
             if self._again is not None:
                 runtime.when_place_is_lost(self._on_place_lost)
-            if runtime.before_close is not None:
+            # With a table, it has leases or loans to return.
+            if runtime.before_close is not None or runtime.table is not None:
                 at_exit(_end_started)
         finally:
             self._opener_task = None
