@@ -8,9 +8,10 @@ Rules:
     - A key is recalled when its lender drops its copy. A recall ends with its answer, or with the
       loan. The next loan of that borrower is then a new generation, which voids its copies.
     - A borrower is paused if it is late once by much, or often by a little. All its keys are
-      recalled then, so it delays no further write.
+      recalled then, so it delays no further write. Stalls of the lender itself do not count: it
+      notices them by a timer that comes late.
     - If one borrower after the other is outwaited, new ones are paused: they may be one process
-      that is killed again and again.
+      that is killed again and again. One that was paused before does not count for that.
     - A member that starts with the lending row takes all keys for recalled, for one term.
 """
 
@@ -64,13 +65,15 @@ class Loan:
 
 
 class _Recall(NamedTuple):
-    """``keys`` is ``None`` if they are unknown. ``is_total``: the lender has dropped all copies."""
+    """``keys`` is ``None`` if they are unknown. ``is_total``: the lender has dropped all copies.
+    ``own_stalls``: those of the lender before this recall, in seconds."""
 
     loan: Loan
     peer: bytes
     keys: set[bytes] | None
     since: float
     is_total: bool
+    own_stalls: float = 0.0
 
 
 class Loans:
@@ -93,7 +96,7 @@ class Loans:
         self.due = inf
         self._state, self._term = state, state.settings.read_lease
         self._waiting: list[tuple[set[int], Callable[[], list[Effect]]]] = []
-        self._outwaited = -inf
+        self._outwaited, self._own_stalls = -inf, 0.0
 
     def row(self) -> Row:
         return LENDING_ROW, LENDING if self.running else None
@@ -139,15 +142,27 @@ class Loans:
     ) -> None:
         state = self._state
         id, now = state.new_id(), state.clock.monotonic()
-        self.recalls[id] = _Recall(loan, loan.peer, keys, now, is_total)
+        self._note_own_stall(now)
+        self.recalls[id] = _Recall(loan, loan.peer, keys, now, is_total, self._own_stalls)
         self.unsent.append(Send(loan.peer, Recall(id, names)))
         self.due, state.idle_until = now, -inf
 
     def flush(self) -> list[Effect]:
         """The recalls to send. If no step asks for them, the next tick does."""
         effects, self.unsent = self.unsent, []
-        self.due = min([recall.loan.until for recall in self.recalls.values()], default=inf)
+        self._note_own_stall(now := self._state.clock.monotonic())
+        ends = [recall.loan.until for recall in self.recalls.values()]
+        self.due = max(now, min(now + self._term * QUICK_SHARE / 2, *ends)) if ends else inf
         return effects
+
+    def _note_own_stall(self, now: float) -> None:
+        if now > self.due:
+            self._own_stalls += now - self.due
+            self.due = now
+
+    def _late_from(self, recall: _Recall) -> float:
+        """From when the borrower is to blame that a recall has not ended."""
+        return recall.since + self._term * QUICK_SHARE + self._own_stalls - recall.own_stalls
 
     def awaited(self, keys: Collection[bytes]) -> set[int]:
         """The recalls of these rows; without rows, all."""
@@ -166,8 +181,12 @@ class Loans:
         return self.flush()
 
     def is_overdue(self, loan: Loan, since: float) -> bool:
-        """Whether a borrower has left a recall from before this time unanswered."""
-        return any(it.loan is loan and it.since < since for it in self.recalls.values())
+        """Whether a borrower has left a recall from before this time unanswered. A total one is
+        overdue at once: writes may have ended without the lender, and without waiting for it."""
+        return any(it.is_total or it.since < since for it in self._recalls_of(loan))
+
+    def _recalls_of(self, loan: Loan) -> list[_Recall]:
+        return [it for it in self.recalls.values() if it.loan is loan]
 
     def on_recalled(self, peer: bytes, message: Recalled) -> list[Effect]:
         recall = self.recalls.get(message.id)
@@ -179,7 +198,8 @@ class Loans:
     def _judge(self, recall: _Recall, now: float) -> None:
         """Account for the time that a recall has taken. Those that wait together count once."""
         loan = recall.loan
-        stall = max(0, now - max(recall.since + self._term * QUICK_SHARE, loan.judged))
+        self._note_own_stall(now)
+        stall = max(0, now - max(self._late_from(recall), loan.judged))
         loan.stalled = max(0, loan.stalled - (now - loan.judged) * STALLS_SHARE) + stall
         loan.judged = now
         if loan.stalled > self._term * STALLED_SHARE_MAX:
@@ -208,7 +228,7 @@ class Loans:
         effects = self.flush()
         for loan in dict.fromkeys([it.loan for it in self.recalls.values()]):
             if loan.until <= now:
-                if self.is_overdue(loan, loan.until - self._term * QUICK_SHARE):
+                if any(self._late_from(it) < loan.until for it in self._recalls_of(loan)):
                     self._on_outwaited(loan, now)
                 effects += self.end(loan)
         return effects
@@ -216,7 +236,8 @@ class Loans:
     def _on_outwaited(self, loan: Loan, now: float) -> None:
         counters, (least, most) = self._state.counters, SERIES_TERMS
         counters["loan_waits"] += 1
+        if loan.run not in self.pauses:
+            if least < (now - self._outwaited) / self._term < most:
+                self.pauses.begin(NEWCOMERS, now)
+            self._outwaited = now
         counters["loan_pauses"] += self.pauses.begin(loan.run, now)
-        if least < (now - self._outwaited) / self._term < most:
-            self.pauses.begin(NEWCOMERS, now)
-        self._outwaited = now
