@@ -34,6 +34,7 @@ from tests.protocol.cluster import disk_of, plain_cluster
 from tests.simulation.campaign.trace import Trace
 
 SEPARATOR = "----"
+LOANS = {"read_lease": 0.5, "read_loans": True, "lease_reads_min": 1}
 
 
 def play(text: str) -> str:
@@ -61,6 +62,7 @@ class _Processes:
         self.cluster.watchers.append(self.trace.watch)
         self.processes: dict[str, Process] = {}
         self.contexts: dict[str, bytes] = {}
+        self.settings: dict[str, Any] = {"restart_seconds": 0}
 
     def do(self, line: str) -> None:
         """One command."""
@@ -72,8 +74,9 @@ class _Processes:
 
     # --- processes --------------------------------------------------------------------------------
 
-    def do_ring(self, count: str, n: str = "3") -> None:
-        members = self.cluster.ring(int(count), n=int(n), has_witnesses=False, restart_seconds=0)
+    def do_ring(self, count: str, n: str = "3", loans: str = "") -> None:
+        self.settings |= LOANS if loans else {}
+        members = self.cluster.ring(int(count), n=int(n), has_witnesses=False, **self.settings)
         self.processes.update({member.name: member for member in members})
         for member in members:
             # Should it come back, it finds its way by what is on its disk.
@@ -88,7 +91,7 @@ class _Processes:
         self._start(machine, **given, has_witnesses=False, seeds=listed, expect_members=int(expect))
 
     def do_client(self, name: str, *seeds: str) -> None:
-        self.processes[name] = self.cluster.client(name, *seeds, restart_seconds=0)
+        self.processes[name] = self.cluster.client(name, *seeds, **self.settings)
 
     def do_restart(self, name: str, at: str = "") -> None:
         self._start(self.cluster.machines[name], address=at or f"{name}:1")

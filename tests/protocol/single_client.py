@@ -12,6 +12,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
+from dynamokv.testing.simulation.table import DictTable
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Message
 from tests.ring.records import ring_record
@@ -35,7 +36,8 @@ class Asking:
         settings.setdefault("restart_seconds", 0.0)
         given = Settings(cluster="test", seeds=seeds, hedge_after=5.0, **settings)
         state = ProcessState(given, NodeClock(self.schedule), Random(0))
-        self.client = ClientNode(state)
+        self.table = DictTable(state.clock) if given.read_loans else None
+        self.client = ClientNode(state, self.table)
         self.links = self.client.start()
         if known:
             self.learn(RING)

@@ -3,12 +3,25 @@
 from itertools import count
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.read_leases.summaries import summary_of
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.features import FEATURE_LEVEL
-from dynamokv.wire.read_leases import LeaseGranted, LeaseRequest, PartialLeaseRequest
+from dynamokv.wire.loans import LoanGranted, LoanRequest, Recall, Recalled
+from dynamokv.wire.read_leases import AskSummary, LeaseGranted, LeaseRequest, PartialLeaseRequest
 from tests.protocol.atomic.coordinating import Coordinator
-from tests.protocol.single_node import ELSE, NAME, NOW, SingleNode, of, record, reply, sent
+from tests.protocol.single_node import (
+    CLIENT,
+    ELSE,
+    NAME,
+    NOW,
+    SingleNode,
+    of,
+    only,
+    record,
+    reply,
+    sent,
+)
 
 TERM = 0.5
 RUN = 77
@@ -27,9 +40,11 @@ class Leasing(Coordinator):
 
     # --- as a grantor
 
-    def lease_to(self, peer, **fields):
+    def lease_to(self, peer, without=(), **fields):
         """A peer asks for a lease."""
         request = LeaseRequest(RUN, next(self._numbers), self.state.epoch, 0, 500)
+        if without:
+            request = PartialLeaseRequest(*request, without)
         effects = self.receive(peer, request._replace(**fields))
         self.wait(1e-6)
         return effects
@@ -79,9 +94,42 @@ class Leasing(Coordinator):
         return self.table.get(name) is not None
 
     def replicate(self, new, key=None):
-        self.receive(
+        return self.receive(
             self.peers[0], m.Replicate(7, self.state.version, 5000, [key or self.row], [new])
         )
+
+    def questions(self, renewals=1):
+        """Renews the leases, until a comparison begins. Returns what that asks."""
+        for _ in range(renewals):
+            effects = self.after(TERM / 4)
+            self.grant(sent(LeaseRequest, effects) | sent(PartialLeaseRequest, effects))
+            if questions := sent(AskSummary, effects):
+                return questions
+        return {}
+
+    def compare(self, questions=None, **fields):
+        """The grantors have this member's summary; the last one with these fields throughout."""
+        effects, questions = [], questions or self.questions(8)
+        for left, (peer, (id, _, partitions)) in enumerate(questions.items(), 1 - len(questions)):
+            changes = {} if left else {name: [it] * len(partitions) for name, it in fields.items()}
+            effects += self.receive(
+                peer, summary_of(self.state, id, partitions)._replace(**changes)
+            )
+        return effects
+
+    # --- as a lender
+
+    def loan_to(self, *names, peer=CLIENT, **fields):
+        """A borrower asks for a loan, and for these keys."""
+        request = LoanRequest(RUN, next(self._numbers), [*names], [0] * len(names), [], 0, [])
+        return self.receive(peer, request._replace(**fields))
+
+    def lend(self, *names, **fields):
+        return only(LoanGranted, self.loan_to(*names, **fields))
+
+    def give_back(self, effects, peer=CLIENT):
+        """A borrower answers its recall among these effects."""
+        return self.receive(peer, Recalled(sent(Recall, effects)[peer].id))
 
 
 def holding(**options):
@@ -91,6 +139,28 @@ def holding(**options):
     lone.grant(lone.ask_for_leases())
     assert lone.read() == OLD
     assert lone.has_copy()
+    return lone
+
+
+def lending(**options):
+    """A holder whose keys are all settled, and that has lent ``OLD`` to a client."""
+    lone = holding(read_loans=True, **options)
+    lone.compare()
+    lone.loan_to()
+    lone.durable()
+    assert lone.lend(NAME).names == [NAME]
+    return lone
+
+
+def without_one(**options):
+    """A holder that goes without its first peer, which is up and grants nothing."""
+    lone = holding(**options)
+    for _ in range(6):
+        effects, other = lone.after(TERM / 4), lone.peers[1]
+        lone.grant(
+            {other: (sent(LeaseRequest, effects) | sent(PartialLeaseRequest, effects))[other]}
+        )
+    assert lone.state.copies.without == {lone.peers[0]}
     return lone
 
 
