@@ -3,6 +3,8 @@
 Rules:
     - A key is unsettled, leaves the table, and is recalled, when a write of it is staged. That is
       before any message shows or acknowledges the write.
+    - While an owner is absent, a staged barrier drops all copies. That owner and the holder may be
+      its whole quorum, so that no grantor asks for this.
     - A quorum read settles a key if its result is the holder's own record. Where the rest of the
       branch is not settled, only the table remembers that.
     - A read that began before ``since`` settles nothing. It may have missed a write that this
@@ -30,7 +32,13 @@ from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import AtomicDone, encode_outcome
 from dynamokv.wire.context import seal_of
-from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lease_row, partition_of
+from dynamokv.wire.keys import (
+    ROW_PREFIX_BYTES,
+    is_atomic_row,
+    is_barrier_row,
+    is_lease_row,
+    partition_of,
+)
 from dynamokv.wire.registers import latest
 
 DROPPED_MAX: Final = 4096
@@ -125,6 +133,8 @@ class LeasedCopies:
 
     def _on_stage(self, rows: Sequence[Row]) -> None:
         self.writes += len(rows)
+        if self.without and any(is_barrier_row(key) for key, _ in rows):
+            self.clear()
         if self.loans.lent:
             self.loans.recall(dict(rows))
         now = self._clock.monotonic()
