@@ -133,8 +133,8 @@ def test_status_shows_every_member_and_its_metrics(capsys: pytest.CaptureFixture
         assert row.count(" ms") == 3
         assert " 100% " in row
     assert everyone.splitlines()[8].startswith("member    local reads  leases held")
-    assert everyone.splitlines()[13].startswith("member    hints for others  in bytes  trees")
-    assert len(everyone.splitlines()[14:]) == 3
+    assert everyone.splitlines()[18].startswith("member    hints for others  in bytes  trees")
+    assert len(everyone.splitlines()[19:]) == 3
     assert two.count(" up ") == 2
     assert len(document["status"]["members"]) == 2
     assert len(document["metrics"]) == 2

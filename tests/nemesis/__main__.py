@@ -24,6 +24,7 @@ def parse(arguments):
     parser = argparse.ArgumentParser(prog="python -m tests.nemesis", description=__doc__)
     parser.add_argument("--seconds", type=float, default=300, help="of faults")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
+    parser.add_argument("--members", type=int, choices=(3, 4, 5), default=4, help="at first")
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS))
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(USUAL))
     parser.add_argument("--bounded", action="store_true", help="bound the disks, and add caches")
@@ -45,7 +46,7 @@ def main(arguments):
         return machines.run_inside("tests.nemesis", arguments)
     hosts = machines.in_namespaces(MACHINES)
     chosen = tuple(FAULTS[name] for name in options.faults)
-    members = 3 + options.seed % 2
+    members = options.members
     bound = space.bound_for(options.seconds) if options.bounded else None
     plan = Plan(options.seconds, options.seed, members, chosen, tuple(options.workloads), bound)
     FINDINGS.mkdir(exist_ok=True)

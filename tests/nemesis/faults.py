@@ -12,6 +12,7 @@ import shutil
 import signal
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import compress
 
 from dynamokv.storage.lsm.file_names import FileType
 from tests.nemesis import damage
@@ -32,6 +33,10 @@ START_SECONDS = 3.0
 """For a process to start. It is not waited for, because it may need the member that is away."""
 LEASES_SECONDS = 3.0
 """For a member that is back to hold read leases again."""
+ABSENCE_SECONDS = (15.0, 25.0)
+"""Long enough for the other owners to hold leases without the absent one, and to lend."""
+FREEZE_SECONDS = (0.1, 1.0)
+"""Around the term of a loan, so that a borrower wakes just before or after its end."""
 STOP_SECONDS = 0.2
 """For SIGSTOP to reach all threads."""
 
@@ -92,6 +97,26 @@ def lone_worker(ring, machines):
     pass_time(LEASES_SECONDS)
     with away(ring, [ring.worker]):
         yield
+
+
+def _borrower(ring, machines):
+    """A client or a member that has borrowed keys, or else any client."""
+    borrowers = [*compress(machines, ring.reported("borrows", machines))]
+    clients = [one for one in ring.clients if one in borrowers]
+    choices = ring.random.choice((clients, borrowers)) or ring.clients
+    # Always one draw, so that the seed fixes the later faults.
+    return choices[int(ring.random.random() * len(choices))]
+
+
+def killed_borrower(ring, machines):
+    return _down(ring, [_borrower(ring, machines)], ring.kill)
+
+
+@contextmanager
+def frozen_borrower(ring, machines):
+    with _paused(ring, [_borrower(ring, machines)]):
+        pass_time(ring.random.uniform(*FREEZE_SECONDS))
+    yield
 
 
 def _sides(ring):
@@ -191,6 +216,16 @@ def _away(ring, member):
 
 
 @contextmanager
+def long_absence(ring, machines):
+    """An owner is stopped, killed or cut off, and returns to holders that go without it."""
+    ring.set_lull(True)
+    with _away(ring, ring.random.choice(ring.members)):
+        with ring.counting_reads("with an owner away"):
+            pass_time(ring.random.uniform(*ABSENCE_SECONDS))
+        yield
+
+
+@contextmanager
 def _damaged(ring, victim, harm):
     """The victim loses writes that a second member has missed. These two are then a majority for
     a while, because the third one, which has the writes, is away."""
@@ -272,4 +307,5 @@ WITHOUT_NAMESPACES = (restart, kill, pause)
 OVERLAPPING = (*WITHOUT_NAMESPACES, cut, one_way_cut, full_disk)
 """The faults that may happen during another one."""
 DAMAGING = (damaged_log, shortened_log, lost_log, damaged_table, older_copy)
-ALL = (*OVERLAPPING, lone_worker, near_clocks, far_clock, lost_disk, join, leave, *DAMAGING)
+OF_READERS = (lone_worker, long_absence, frozen_borrower, killed_borrower)
+ALL = (*OVERLAPPING, *OF_READERS, near_clocks, far_clock, lost_disk, join, leave, *DAMAGING)

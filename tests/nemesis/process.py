@@ -16,7 +16,8 @@ from pathlib import Path
 from random import Random
 
 import dynamokv
-from dynamokv.runtime.startup import boot
+from dynamokv.runtime.local_reads import with_own_reads
+from dynamokv.runtime.startup import boot, client
 from dynamokv.storage.lsm import engine
 from tests.nemesis.caller import FAILED, Caller
 from tests.nemesis.history import Recorder
@@ -26,13 +27,19 @@ from tests.waiting import pass_time
 REPORT_SECONDS = 0.5
 RETRY_SECONDS = 0.2
 BLOCK_SECONDS = 0.02
-"""The longest that the application blocks its event loop. It does so a tenth of the time."""
+"""The longest that the application blocks its event loop. Under full load, it does so a tenth of
+the time."""
+QUIET_SHARE = 0.9
+"""Of the turns during a lull."""
 LAST_READS_AT_ONCE = 32
 LINE_BYTES_MAX = 1 << 26
 """One command lists all keys of the run."""
 STREAM_BLOCK_BYTES = 16 << 10
 """A partition has several such blocks after a minute. Each block costs a round trip, which takes up
 to 0.1 s on the busy machine, so smaller ones would make a late join outlast the run's patience."""
+LEASE_TIME_SCALE = 0.1
+"""Of the backoff of slow holders and borrowers, but of no term. With a fault every few seconds, the
+usual one would grow until hardly any read was local."""
 
 log = logging.getLogger("nemesis")
 
@@ -53,6 +60,7 @@ class Application:
         self._stopping = asyncio.Event()
         self._turns = []
         self._kv = None
+        self._is_lull = False
 
     async def run(self, commands):
         """An error in any task ends the process, and the run reports that."""
@@ -60,7 +68,7 @@ class Application:
             tasks = [group.create_task(self._work(group))]
             async for line in commands:
                 command, arguments = json.loads(line)
-                action = {"leave": self._leave, "finish": self._finish}[command]
+                action = {"leave": self._leave, "finish": self._finish, "lull": self._lull}[command]
                 tasks.append(group.create_task(action(**arguments)))
             self._stopping.set()
             for task in tasks:
@@ -76,7 +84,7 @@ class Application:
                 self._turns.append(group.create_task(self._take_turns(workload, caller)))
         self._turns.append(group.create_task(self._block_the_loop()))
         say(stage="working")
-        await self._report()
+        await (self._report_member() if "address" in self._options else self._report_client())
 
     async def _open(self):
         """Try until it works, as a supervisor does. The run has the deadline."""
@@ -101,21 +109,32 @@ class Application:
 
     async def _take_turns(self, workload, caller):
         while not caller.stopping:
-            await workload.turn(caller)
+            is_quiet = self._is_lull and self._random.random() < QUIET_SHARE
+            await (workload.quiet_turn if is_quiet else workload.turn)(caller)
             await caller.rest(self._random.uniform(0, 2 * workload.rest_seconds))
 
     async def _block_the_loop(self):
         """As applications do. Timers of the store then fall due together, and messages pile up."""
         while not self._stopping.is_set():
-            pass_time(self._random.uniform(0, BLOCK_SECONDS))
+            if not self._is_lull:
+                pass_time(self._random.uniform(0, BLOCK_SECONDS))
             await asyncio.to_thread(pass_time, self._random.uniform(0, 9 * BLOCK_SECONDS))
 
-    async def _report(self):
+    async def _lull(self, is_lull):
+        self._is_lull = is_lull
+
+    async def _report_client(self):
+        """Not by ``status()``, which has no answer while the client is cut off."""
+        while True:
+            reads = with_own_reads({}, self._kv._session.running())["local_reads"]
+            say(reads=_counts(reads), **_loans(reads))
+            await asyncio.to_thread(pass_time, REPORT_SECONDS)
+
+    async def _report_member(self):
         counted, before = Counter(), None
-        while isinstance(self._kv, dynamokv.AsyncNode):
+        while True:
             status, counters = self._kv.status(), self._kv.metrics()["counters"]
-            now = Counter(local=counters["local_reads"], other=counters["local_read_misses"])
-            now["evicted"] = counters["evicted"]
+            now = Counter(_counts(status["local_reads"]), evicted=counters["evicted"])
             # A shared member may be older than this process, or begin to count again.
             counted, before = counted + (now - (now if before is None else before)), now
             say(
@@ -126,7 +145,7 @@ class Application:
                 in_touch=all(it["state"] == "up" for it in status["members"].values()),
                 reads={kind: counted[kind] for kind in ("local", "other")},
                 evicted=counted["evicted"],
-                why_no_leases=status["read_leases"]["why_not"],
+                **_loans(status["local_reads"]),
             )
             await asyncio.to_thread(pass_time, REPORT_SECONDS)
 
@@ -157,6 +176,14 @@ class Application:
         for key in keys:
             while await workload.read(caller, key) is FAILED:
                 await caller.rest(RETRY_SECONDS)
+
+
+def _counts(reads):
+    return {"local": reads["hits"], "other": sum(reads["misses"].values())}
+
+
+def _loans(reads):
+    return {"borrows": any(reads["borrowed"].values()), "why_not": reads["why_not"]}
 
 
 def log_in_the_time_of(recorder):
@@ -191,6 +218,13 @@ def stream_all_partitions():
     engine.CHILD_BYTES_MIN = 0
 
 
+def shorten_backoff():
+    member, core, short = boot.member, client.client_core, {"lease_time_scale": LEASE_TIME_SCALE}
+    boot.member = lambda known, given, **more: member(known, given._replace(**short), **more)
+    client.client_core = lambda given, **more: core(given._replace(**short), **more)
+
+
 if __name__ == "__main__":
     stream_all_partitions()
+    shorten_backoff()
     asyncio.run(main())

@@ -12,7 +12,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from pathlib import Path
 
 from tests.documents import clean_environment
@@ -27,7 +27,7 @@ left timestamps that the others only accept when their time has come."""
 THREAD_SHARE = 0.4
 """Of the calls of a process, which use the blocking API."""
 
-SCRIPT_WORKLOADS = ("named counters", "quorum keys", "local copies")
+SCRIPT_WORKLOADS = ("named counters", "quorum keys", "local copies", "hot keys", "hot registers")
 """Those with few calls at once."""
 
 PHASES = (0, 1 / 2, 1 / 4, 3 / 4, 1 / 8, 5 / 8)
@@ -119,6 +119,7 @@ class Ring:
         members: the machines that belong to the ring, whether their processes run or not.
         spare: the machines that may join.
         running: the process of each machine that has one.
+        reads: the ``local`` and the ``other`` ones, by when they were counted, and whose they were.
     """
 
     def __init__(self, machines, size, folder, random, workloads, bound_bytes=None):
@@ -129,11 +130,13 @@ class Ring:
         self.script = dataclasses.replace(self.client, name="script")
         self.running = {}
         self.faults, self.pauses = [], []  # each a ``durations.Period``
+        self.reads = defaultdict(Counter)
         self.random = random
         self._folder = folder
         self._workloads = workloads
         self._bound = {"data_bytes_max": bound_bytes} if bound_bytes else {}
-        self._reports = []
+        self._reports = {"members": [], "clients": []}  # of all lives, but not of the worker
+        self._is_lull = False
         self._phases = {one.address: PHASES[at] for at, one in enumerate(machines)}
         self._origin = time.perf_counter()
         self._lives = itertools.count(1)
@@ -142,23 +145,40 @@ class Ring:
     def machines(self):
         return [*self.members, self.worker, self.script, self.client]
 
+    @property
+    def clients(self):
+        return [self.script, self.client]
+
     def sharing(self, member):
         """All that run on the machine of this member, and may have its directory open."""
         return (member, self.worker) if member == self.host else (member,)
 
-    def reads(self):
-        """The ``local`` and the ``other`` reads that the members have counted while their present
-        processes ran. They include those of the worker and the clients."""
-        counts = (Counter(self.running[one].said.get("reads")) for one in self.members)
-        return sum(counts, Counter())
+    @contextlib.contextmanager
+    def counting_reads(self, when):
+        """Add those of the block to ``reads``. The members' include those of the worker."""
+        before = {who: self._reads_of(who) for who in self._reports}
+        yield
+        for who, earlier in before.items():
+            reads = self._reads_of(who) - earlier
+            self.reads[when, who] += reads
+            self.note(f"{when}, {reads['local']} of the {who}' {reads.total()} reads were local")
+
+    def _reads_of(self, who):
+        return sum((Counter(said.get("reads")) for said in self._reports[who]), Counter())
 
     def evicted(self):
         """The evictions that all lives of the members have reported."""
-        return sum(said.get("evicted", 0) for said in self._reports)
+        return sum(said.get("evicted", 0) for said in self._reports["members"])
 
-    def why_no_leases(self):
-        """The reasons of those members that lack read leases."""
-        return filter(None, (self.running[one].said.get("why_no_leases") for one in self.members))
+    def reported(self, what, machines):
+        return [self.running[machine].said.get(what) for machine in machines]
+
+    def set_lull(self, is_lull):
+        """During a lull, all workloads write far less, so that leases and loans pay."""
+        self._is_lull = is_lull
+        self.note("lull" if is_lull else "full load")
+        for process in self.running.values():
+            process.tell(["lull", {"is_lull": is_lull}])
 
     def now(self):
         return time.perf_counter() - self._origin
@@ -178,7 +198,7 @@ class Ring:
     def start(self, machine, clock_offset=0.0, **options):
         """Start a process, and do not wait for it."""
         others = [member.address for member in self.members if member.address != machine.address]
-        if machine in (self.client, self.script):
+        if machine in self.clients:
             options = {**CLIENT_OPTIONS, "nodes": others}
         else:
             place = {"address": machine.address, "data_dir": str(machine.data_dir)}
@@ -200,8 +220,10 @@ class Ring:
         self.running[machine] = Process(
             machine, clock_offset, self._phases[machine.address], settings
         )
+        self.running[machine].tell(["lull", {"is_lull": self._is_lull}])
         if machine != self.worker:
-            self._reports.append(self.running[machine].said)
+            who = "clients" if machine in self.clients else "members"
+            self._reports[who].append(self.running[machine].said)
 
     def kill(self, machine):
         self._check_processes()

@@ -11,12 +11,14 @@ from tests.nemesis import faults, history
 from tests.nemesis.durations import Period, longest_calls, measuring_stalls
 from tests.nemesis.ring import Ring, Stuck
 from tests.nemesis.space import Space
-from tests.nemesis.verdict import Verdict
-from tests.nemesis.workloads import USUAL, WORKLOADS
+from tests.nemesis.verdict import CALM, Verdict
+from tests.nemesis.workloads import HOT, USUAL, WORKLOADS
 from tests.waiting import pass_time
 
 OVERLAP_SHARE = 0.35
 """Of the faults, during which a second one happens."""
+BUSY_SHARE = 0.25
+"""Of the time of a run with lulls: about so much is under full load."""
 
 
 @dataclass(frozen=True)
@@ -28,6 +30,9 @@ class Plan:
         bound_bytes: the ``data_bytes_max`` of all members.
         rounds_min: of faults, however long they take.
         fault_seconds, calm_seconds: the least and the most that a fault lasts, and the time after.
+        loans_seconds: a calm is longer by up to so much, until the clients have loans again.
+        lull_share: of the faults, those through which the lull of the calm goes on.
+        local_share_min: of the clients' reads between faults, in a run with lulls.
     """
 
     seconds: float
@@ -38,7 +43,14 @@ class Plan:
     bound_bytes: int | None = None
     rounds_min: int = 1
     fault_seconds: tuple[float, float] = (1.0, 7.0)
-    calm_seconds: tuple[float, float] = (1.5, 4.0)
+    calm_seconds: tuple[float, float] = (4.0, 8.0)
+    loans_seconds: float = 10.0
+    lull_share: float = 0.4
+    local_share_min: float = 0.5
+
+    @property
+    def has_lulls(self):
+        return set(HOT) <= set(self.workloads) and not self.bound_bytes
 
 
 def run(plan, machines, folder):
@@ -58,14 +70,15 @@ def run(plan, machines, folder):
     workloads = [WORKLOADS[name] for name in plan.workloads]
     calls = history.load(folder)
     verdict.notes += longest_calls(calls, ring.faults, stalls + ring.pauses)
-    verdict.judge(calls, workloads, plan.seconds)
+    verdict.judge_reads(ring.reads, plan.local_share_min if plan.has_lulls else 0)
+    verdict.judge(calls, workloads, plan.seconds * (BUSY_SHARE if plan.has_lulls else 1))
     return verdict
 
 
 def _disturb(ring, plan, verdict):
     """Faults are drawn like cards, so that each kind comes once before any comes again."""
     deck, rounds, end = [], 0, ring.now() + plan.seconds
-    pass_time(plan.calm_seconds[0])
+    _calm(ring, plan, verdict)
     while ring.now() < end or rounds < plan.rounds_min:
         if not any(faults.is_possible(fault, ring) for fault in plan.faults):
             raise Stuck("none of the chosen faults is possible in this ring")
@@ -79,6 +92,7 @@ def _disturb(ring, plan, verdict):
 
 def _round(ring, plan, fault, injected):
     before, began = dict(ring.running), {}
+    ring.set_lull(plan.has_lulls and ring.random.random() < plan.lull_share)
     with ExitStack() as repairs:
 
         def inject(fault, machines):
@@ -104,13 +118,20 @@ def _round(ring, plan, fault, injected):
 
 
 def _calm(ring, plan, verdict):
+    """It waits for loans, so that the next fault hits them. The reads of that wait count too."""
     ring.note("calm")
-    before = ring.reads()
-    pass_time(ring.random.uniform(*plan.calm_seconds))
-    reads = ring.reads() - before
-    ring.note(f"{reads['local']} of {reads.total()} reads were local")
-    verdict.reads += reads
-    verdict.why_no_leases.update(ring.why_no_leases())
+    ring.set_lull(plan.has_lulls)
+    with ring.counting_reads(CALM):
+        end = ring.now() + (plan.loans_seconds if plan.has_lulls else 0)
+        ring.wait(lambda: ring.now() >= end or _have_loans(ring), "the clients borrow")
+        pass_time(ring.random.uniform(*plan.calm_seconds))
+    verdict.why_not.update(filter(None, ring.reported("why_not", ring.members + ring.clients)))
+    for who, machines in (("a client", ring.clients), ("a member", ring.members)):
+        verdict.borrowing[who].append(any(ring.reported("borrows", machines)))
+
+
+def _have_loans(ring):
+    return all(ring.reported("borrows", ring.clients))
 
 
 def _finish(ring, folder):

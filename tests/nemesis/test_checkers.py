@@ -15,7 +15,7 @@ from tests.nemesis import history
 from tests.nemesis.caller import outcome_of
 from tests.nemesis.clock import gain
 from tests.nemesis.history import Call, Outcome, Recorder, Repeats
-from tests.nemesis.verdict import Verdict
+from tests.nemesis.verdict import CALM, Verdict
 from tests.nemesis.workloads import WORKLOADS
 from tests.nemesis.workloads.locks import TTL_SECONDS
 from tests.nemesis.workloads.watches import QUIET_POLLS
@@ -489,3 +489,11 @@ def test_clock_rates_differ_for_a_lease_and_agree_for_a_lock():
 
     assert measured(0.6, phase=0) / measured(0.6, phase=0.5) == pytest.approx(1.1)
     assert measured(TTL_SECONDS, phase=0) == pytest.approx(measured(TTL_SECONDS, phase=0.5))
+
+
+@pytest.mark.parametrize(("local", "other", "passes"), [(5, 5, True), (4, 6, False), (0, 0, False)])
+def test_a_run_needs_local_reads_of_its_clients(local, other, passes):
+    verdict, of_clients = Verdict(Counter(), []), Counter(local=local, other=other)
+    verdict.judge_reads({(CALM, "members"): Counter(other=9), (CALM, "clients"): of_clients}, 0.5)
+    assert verdict.passed == passes
+    assert f"{local} of the clients' {local + other} reads were local" in verdict.summary()

@@ -16,6 +16,9 @@ SHORT = Plan(
     rounds_min=len(faults.WITHOUT_NAMESPACES),
     fault_seconds=(2.0, 3.0),
     calm_seconds=(1.5, 2.0),
+    loans_seconds=0,
+    lull_share=0,
+    local_share_min=0,
 )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import NamedTuple
 
 from tests.nemesis.history import Outcome, grouped
@@ -12,6 +12,7 @@ from tests.nemesis.workloads.workload import Finding
 KEYS_SHOWN = 3
 """Of each workload, in the summary."""
 CALLS_SHOWN = 8
+CALM = "between faults"
 
 
 class BadKey(NamedTuple):
@@ -40,16 +41,16 @@ class Verdict:
         injected: counts the faults.
         problems: the findings that belong to no key.
         notes: further lines of the summary.
-        reads: counts the ``local`` and the ``other`` reads between faults.
-        why_no_leases: counts the reasons of members that lacked read leases when a fault began.
+        why_not: counts the reasons of those that lacked leases or loans at the end of a calm.
+        borrowing: for each calm, whether a client had borrowed keys at its end, and a member.
     """
 
     def __init__(self, injected, problems):
         self.injected = injected
         self.problems = problems
         self.notes = []
-        self.reads = Counter()
-        self.why_no_leases = Counter()
+        self.why_not = Counter()
+        self.borrowing = defaultdict(list)
         self.counts = {}
         self.bad_keys = []
 
@@ -73,15 +74,25 @@ class Verdict:
                     )
         self.bad_keys.sort(key=lambda bad: bad.moment)
 
+    def judge_reads(self, reads, share_min):
+        """``reads`` are those of a ``Ring``. With few local ones, a run says little about loans."""
+        for (when, who), counts in reads.items():
+            local, total = counts["local"], counts.total()
+            share = local / max(1, total)
+            self.notes.append(
+                f"{when}, {local:,} of the {who}' {total:,} reads were local: {share:.0%}"
+            )
+            if (when, who) == (CALM, "clients") and share < share_min:
+                self.problems.append(
+                    f"too little happened: under {share_min:.0%} of the clients' reads were local"
+                )
+        for who, calms in self.borrowing.items():
+            self.notes.append(f"{who} had borrowed keys after {sum(calms)} of {len(calms)} calms")
+        self.notes += (f"  {n:,} times: {why}" for why, n in self.why_not.most_common())
+
     def summary(self):
         lines = [f"faults: {_listed(self.injected)}"]
         lines += (f"{name}: {_listed(counts)}" for name, counts in self.counts.items())
-        if total := self.reads.total():
-            local = self.reads["local"]
-            lines.append(
-                f"between faults, {local:,} of {total:,} reads were local: {local / total:.0%}"
-            )
-            lines += (f"  {n:,} times: {why}" for why, n in self.why_no_leases.most_common())
         lines += self.notes + self.problems
         for name, bad_keys in grouped(self.bad_keys, lambda bad: bad.workload).items():
             first = bad_keys[0].moment

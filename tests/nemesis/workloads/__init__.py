@@ -33,5 +33,6 @@ WORKLOADS = {
         AtomicCache(),
     )
 }
+HOT = (HotKeys.name, HotRegisters.name, HotSets.name)
 CACHES = (Cache.name, AtomicCache.name)
 USUAL = tuple(name for name in WORKLOADS if name not in CACHES)

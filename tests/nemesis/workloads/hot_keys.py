@@ -1,5 +1,5 @@
 """Hot keys: a few keys are read again and again, and seldom written, so that members hold read
-leases. The checkers are those of other keys: a local read gets no allowance.
+leases, and others borrow. The checkers are those of other keys: a local read gets no allowance.
 """
 
 from __future__ import annotations
@@ -29,10 +29,13 @@ class Hot:
     rest_seconds = PAUSE_SECONDS
 
     async def turn(self, caller):
-        calls = [self._keep_reading(caller, key) for key in caller.keys(self.keys)]
+        calls = [self.quiet_turn(caller)]
         if caller.random.random() < WRITE_SHARE:
             calls.append(super().turn(caller))
         await asyncio.gather(*calls)
+
+    async def quiet_turn(self, caller):
+        await asyncio.gather(*(self._keep_reading(caller, key) for key in caller.keys(self.keys)))
 
     async def _keep_reading(self, caller, key):
         with caller.repeating() as reader:

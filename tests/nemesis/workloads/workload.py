@@ -5,6 +5,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import ClassVar, NamedTuple
 
+QUIET_SECONDS = 1.0
+
 
 class Finding(NamedTuple):
     """A broken promise, and the calls that show it."""
@@ -31,6 +33,10 @@ class Workload(ABC):
     @abstractmethod
     async def turn(self, caller):
         """Make a few calls."""
+
+    async def quiet_turn(self, caller):
+        """What replaces most turns during a lull. It writes nothing."""
+        await caller.rest(QUIET_SECONDS)
 
     @abstractmethod
     async def probe(self, caller, key):
