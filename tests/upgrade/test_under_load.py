@@ -1,4 +1,4 @@
-"""A ring of 0.2.0, which knows no hand-over, is upgraded while old and new clients write.
+"""A ring of 0.2.0, which knows no hand-over and no loans, is upgraded under old and new clients.
 
 Upgraded members also stop while the ring is mixed, and the old client meets the rings that only a
 hand-over makes: those whose partitions have fewer owners than usual.
@@ -11,15 +11,27 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 import dynamokv
+from dynamokv.protocol.lease_state import grants, loans
 from tests.support.ports import free_addresses
 from tests.upgrade.test_rolling_upgrade import Workload, wait_until_all_are_up
-from tests.waiting import until
+from tests.waiting import SECONDS, until
 
 pytestmark = pytest.mark.parametrize("old_source", ["194ed81"], indirect=True)
 
-TURNS = 5
+TURNS = 3
 """Of the load, before and after each change."""
 REST_SECONDS = 0.02
+READS = 4
+"""Of each client and each popular key, in a turn."""
+TURNS_PER_WRITE = 8
+"""Of the popular keys."""
+
+
+@pytest.fixture(autouse=True)
+def _short_backoff(monkeypatch):
+    """The new members and the new client share one GIL, so they answer each other late."""
+    for module in (grants, loans):
+        monkeypatch.setattr(module, "PAUSE_SECONDS", 0.1)
 
 
 class Ring(ExitStack):
@@ -33,6 +45,8 @@ class Ring(ExitStack):
             self.start(number, old_release)
         seeds = self._addresses[:size]
         self._clients = [old_release.connect(seeds), self.enter_context(dynamokv.connect(seeds))]
+        self._turns = self._popular = 0
+        self._write_popular_keys(self._clients[0])
 
     def start(self, number, release=dynamokv):
         seeds = [self._addresses[other] for other in self.members or [number]]
@@ -53,6 +67,38 @@ class Ring(ExitStack):
         assert_understood_all(member)
         member.close()
 
+    def _take_turn(self):
+        self._workload.create(self._clients)
+        self._turns += 1
+        if not self._turns % TURNS_PER_WRITE:
+            self._write_popular_keys(self._clients[self._popular % 2])
+        self._read_popular_keys()
+
+    def _write_popular_keys(self, writer):
+        self._popular += 1
+        for bucket in (writer, writer.atomic("popular")):
+            bucket.put("popular", self._popular, timeout=SECONDS)
+
+    def _read_popular_keys(self):
+        for client in self._clients[::-1] * READS:
+            for bucket in (client, client.atomic("popular")):
+                assert bucket.get("popular", timeout=SECONDS) == self._popular
+
+    def check_loans(self, writer=None):
+        """The new client borrows, and sees a write of this member, or else of the old client."""
+
+        def hits():
+            return self._clients[1].status()["local_reads"]["hits"]
+
+        def are_all_local():
+            before = hits()
+            self._read_popular_keys()
+            return hits() - before == 2 * READS
+
+        until(are_all_local, "the new client borrows both keys", 2 * SECONDS)
+        self._write_popular_keys(self._clients[0] if writer is None else self.members[writer])
+        self._read_popular_keys()
+
     @contextmanager
     def under_load(self):
         """The clients write and read before, during and after the block, and no call may fail."""
@@ -60,11 +106,11 @@ class Ring(ExitStack):
 
         def take_turns():
             for _ in range(TURNS):
-                self._workload.create(self._clients)
+                self._take_turn()
 
         def keep_calling():
             while not has_ended.wait(REST_SECONDS):
-                self._workload.create(self._clients)
+                self._take_turn()
 
         take_turns()
         with ThreadPoolExecutor(1) as pool:
@@ -102,8 +148,12 @@ def assert_understood_all(handle):
 )
 def test_three_members_are_upgraded_in_place(old_release, tmp_path, leave_on_exit):
     with Ring(old_release, tmp_path, 3, leave_on_exit=leave_on_exit) as ring:
-        for number in (0, 0, 1, 2, 0):
+        for number in (0, 0, 1):
             ring.restart_under_load(number)
+        ring.check_loans(writer=2)
+        for number in (2, 0):
+            ring.restart_under_load(number)
+        ring.check_loans()
         ring.check()
 
 
