@@ -70,7 +70,7 @@ class RealClient(ABC):
 
 
 class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
-    """The asyncio client of a ring. It stores no data, sends each call to a member that stores the
+    """The asyncio client of a ring. It stores no data, sends its calls to a member that stores the
     key, and fails over to other members. It connects at its first call, or in ``async with``. The
     arguments are those of ``connect``."""
 
@@ -106,7 +106,7 @@ DistributedKVStore = AsyncClient
 
 
 class Client(RealClient, BlockingClientRole, ThreadHandle):
-    """The blocking, thread-safe client of a ring. It stores no data, and sends each call to a
+    """The blocking, thread-safe client of a ring. It stores no data, and sends its calls to a
     member that stores the key. ``Client(...)`` is the same as ``connect(...)``."""
 
     _session: ProcessSession | LazySession

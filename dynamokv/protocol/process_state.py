@@ -53,7 +53,7 @@ class Settings(NamedTuple):
     read_lease: float = 0.0
     read_loans: bool = False
     lease_reads_min: int = 16  # the surplus of reads over writes at which a member asks for leases
-    lease_time_scale: float = 1.0  # shortens the pauses and the idle time of leases, in simulations
+    lease_time_scale: float = 1.0  # shortens the pauses and the idle time of leases, in fault tests
     sibling_cap: int = limits.SIBLINGS_MAX
     in_flight_max: int = limits.IN_FLIGHT_MAX
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX

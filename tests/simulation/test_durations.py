@@ -126,7 +126,7 @@ def write_after(fault, **settings):
 
 
 @nearly(
-    "read-leases: writes wait once for its lease, up to [0.6 s]",
+    "local-reads: writes wait once for its lease, up to [0.6 s]",
     "operations: writes wait up to [0.6 s] for its",
     each=FAULTS,
 )
@@ -139,12 +139,12 @@ def an_atomic_write_beside_a_lost_holder(fault):
     return write_after(FAULTS[fault], is_atomic=True)
 
 
-@within("read-leases: A member that closes returns its leases, and delays [nothing]")
+@within("local-reads: A member that closes returns its leases, and delays [nothing]")
 def a_write_beside_a_closed_holder():
     return write_after(Cluster.stop)
 
 
-@exactly("read-leases: It waits only [20 ms] for a holder's disk", each=("ordinary", "atomic"))
+@exactly("local-reads: It waits only [20 ms] for a holder's disk", each=("ordinary", "atomic"))
 def a_write_beside_a_stalled_disk(kind):
     ring, first, _, holder = ring_of(is_atomic=kind == "atomic")
     ring.make_copy(holder)
@@ -152,7 +152,7 @@ def a_write_beside_a_stalled_disk(kind):
     return call(first, ring.put_request())
 
 
-@within("read-leases: next renewal at the latest, within [an eighth of a second]")
+@within("local-reads: next renewal at the latest, within [an eighth of a second]")
 def a_copy_after_a_write():
     ring, first, _, holder = ring_of(is_atomic=True)
     ring.make_copy(holder)
@@ -161,7 +161,7 @@ def a_copy_after_a_write():
     return until(ring.cluster, lambda: ring.read_table(holder))
 
 
-@about("read-leases: It returns them [a minute] after the last read", slow=True)
+@about("local-reads: It returns them [a minute] after the last read", slow=True)
 def idle_leases():
     ring, holder, *_ = ring_of()
     ring.make_copy(holder)
