@@ -73,6 +73,7 @@ class ReadLeases:
             self.handlers |= self.borrower.handlers
             state.copies.distrust_borrowed = self.borrower.distrust
         self.fast_handlers = self.handlers | {loans.LoanRequest: self.lender.on_renewal}
+        self.fast_handlers.pop(loans.LoanRefused, None)  # it may change ``due``
         self.handlers[wire.PartialLeaseRequest] = self._on_request
 
     def start(self) -> None:
