@@ -17,6 +17,7 @@ from dynamokv.types import ClusterId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import HINTS, is_data_row, partition_of
+from dynamokv.wire.loans import LoanGranted
 from dynamokv.wire.messages import BEFORE_THE_RING
 from tests.simulation.campaign.inspection import NEW_PLACE, hints_of
 
@@ -100,6 +101,12 @@ STATES: Final[dict[str, str]] = {
     "direct calls handed over": "the core goes on with a request that was sent past it",
     "lock lost": "a holder loses a lock or an election, and is told",
     "local reads": "a read is answered from the table of a holder of read leases",
+    "lent copies": "a lender passes a copy on",
+    "reads from a loan": "the copy of a client, or of a member that lacks the key, is judged",
+    "reads from a store": "a settled record that no table has is judged",
+    "reads with an owner away": "the copy of a holder that goes without an owner is judged",
+    "loan_waits": "a recall waits until a loan has run out",
+    "loan_pauses": "a borrower is refused for a while, because recalls have waited for it",
     "held_answers": "an answer that has its quorum waits for a holder",
     "lease_waits": "an answer waits until a lease has run out",
     "lease_pauses": "a holder is refused for a while, because answers have waited for it",
@@ -132,6 +139,8 @@ class Coverage:
         kind = type(event)
         if kind is e.Received:
             self._received(process, event)  # type: ignore[arg-type]
+            if type(event.message) is LoanGranted:
+                happened["lent copies"] += len(event.message.names)
         elif kind is e.Tick or kind is e.Written:
             pass  # nearly all of the others
         elif kind is e.WriteFailed:

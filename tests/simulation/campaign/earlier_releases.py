@@ -1,7 +1,8 @@
-"""Members of a release without read leases, which are upgraded one at a time.
+"""Members of an earlier release, which are upgraded one at a time.
 
-Such a member names feature level 2, and neither grants a lease nor assumes one. It would drop a
-whole frame that holds a message of leases, so it must not be sent any.
+One of feature level 2 neither grants a lease nor assumes one. One of level 7 knows no loans, no
+comparisons, and no leases without an owner. Each would drop a whole frame that holds a message
+which it does not know, so it must not be sent any.
 """
 
 from __future__ import annotations
@@ -12,26 +13,45 @@ from typing import get_args
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
+from dynamokv.wire import read_leases as wire
 from dynamokv.wire.features import ASKS_FEATURES, Feature
-from dynamokv.wire.read_leases import LeaseMessage
+from dynamokv.wire.loans import LoanMessage
+
+_SINCE_LOANS = (
+    wire.PartialLeaseRequest,
+    wire.AskSummary,
+    wire.Summary,
+    wire.TakeTerms,
+    wire.PromiseTerms,
+)
 
 
-def make_earlier(member: Process, report: Callable[[str], None]) -> None:
-    """Turn a member that has just started, with ``read_lease=0``, into one of that release."""
+def make_earlier(member: Process, report: Callable[[str], None], level: int = 2) -> None:
+    """Turn a member that has just started into one of that release. Its settings have switched off
+    what that lacks."""
     core, grants = member.core, member.state.grants
     on_topology_request = core._messages[m.TopologyRequest]
 
     def name_level(peer: bytes, message: m.TopologyRequest) -> list[Effect]:
         if message.id == ASKS_FEATURES:
-            return [Send(peer, m.Features(Feature.READ_LEASES - 1))]
+            return [Send(peer, m.Features(level))]
         return on_topology_request(peer, message)
 
-    def on_unknown(_: bytes, message: LeaseMessage) -> list[Effect]:
+    def on_unknown(_: bytes, message: m.Message) -> list[Effect]:
         report(f"{member.name} runs an earlier release, and is sent {message}")
         return []
 
-    for holder in [*grants.leases]:
-        grants.end(holder)
+    if level < Feature.READ_LEASES:
+        unknown = get_args(wire.LeaseMessage)
+        for holder in [*grants.leases]:
+            grants.end(holder)
+    else:
+        unknown, on_features = _SINCE_LOANS, core._messages[m.Features]
+        core._messages[m.Features] = lambda peer, it: on_features(
+            peer, m.Features(min(it.level, level))
+        )
+        for lease in grants.leases.values():
+            lease.without = grants.left_out = frozenset()
     core._messages[m.TopologyRequest] = name_level
-    for handlers in (core._messages, core.fast_path.messages):
-        handlers.update(dict.fromkeys(get_args(LeaseMessage), on_unknown))
+    for handlers in (core._messages, core._guarded, core.fast_path.messages):
+        handlers.update(dict.fromkeys((*unknown, *get_args(LoanMessage)), on_unknown))

@@ -83,6 +83,8 @@ _ALL: Final[tuple[type[Family], ...]] = (
     faults_removals.DestroyedHost,
     faults_ring.OrderlyStop,
     faults_disk.CrowdedDisk,
+    faults_leases.AbsentOwner,
+    faults_leases.FailingBorrower,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.effects import Effect, Received
+from dynamokv.protocol.effects import Effect, Received, Tick
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire import atomic, read_leases
+from dynamokv.wire import atomic, loans, read_leases
 from dynamokv.wire import messages as m
 from dynamokv.wire.marks import Mark
 from tests.simulation.campaign.family import Family
@@ -22,8 +22,14 @@ HELD_KINDS: Final = {
     (read_leases.DropCopies,): 0.4,
     (read_leases.WritesSettled,): 0.5,
     (read_leases.LeaseGranted,): 0.3,
-    (read_leases.LeaseRequest,): 0.1,
+    (read_leases.LeaseRequest, read_leases.PartialLeaseRequest): 0.1,
     (read_leases.LeaseRefused, read_leases.LeaseReturned, Mark): 0.5,
+    (read_leases.AskSummary, read_leases.TakeTerms, read_leases.PromiseTerms): 0.2,
+    (read_leases.Summary,): 0.3,
+    (loans.Recall,): 0.5,
+    (loans.LoanGranted,): 0.3,
+    (loans.LoanRequest, loans.Recalled): 0.1,
+    (loans.LoanRefused, loans.LoanReturned, loans.Recalling): 0.5,
 }
 """Groups of messages, and the share of the strikes that hold each group."""
 
@@ -41,7 +47,7 @@ class ClockRates(ClockDrift):
     for_leases = True
 
     def begin(self) -> None:
-        for machine in self.world.machines:
+        for machine in (*self.world.machines, *(it.machine for it in self.world.clients)):
             machine.clock.drift(self.random.choice((-RATE_PPM, RATE_PPM)))
             self.struck += 1
 
@@ -54,7 +60,7 @@ class Suspension(Family):
 
     def strike(self) -> bool:
         world = self.world
-        member = world.pick(self.random)
+        member = self.random.choice(world.users() or [None])
         if member is None or member.paused or any(it.clock is member.clock for it in world.workers):
             return False
         world.cluster.pause(member)
@@ -96,7 +102,7 @@ class Isolation(Family):
 
 
 class HeldMessages(Family):
-    """Some kinds of messages to a member are late or lost, and the others pass. After a cut, a
+    """Some kinds of messages to a process are late or lost, and the others pass. After a cut, a
     holder soon finds an owner down and drops all copies, which hides most mistakes."""
 
     name = "held messages"
@@ -104,7 +110,10 @@ class HeldMessages(Family):
     period_seconds = 0.4
 
     def strike(self) -> bool:
-        member, source = self.world.pick(self.random), self.world.pick(self.random)
+        member, source = (
+            self.random.choice(self.world.users() or [None]),
+            self.world.pick(self.random),
+        )
         if member is None or source is None:
             return False
         for kinds, share in HELD_KINDS.items():
@@ -151,4 +160,60 @@ class QuickRestart(Family):
         world.kill(member)
         if restarted := world.start(member.machine):
             world.during_chaos(random.uniform(0, 0.3), lambda: world.lease_readers.write(restarted))
+        return True
+
+
+class AbsentOwner(Family):
+    """For many terms, a member is frozen, or cut off from one other member or from all. In the
+    second case it goes on writing, while a holder goes without it."""
+
+    name = "absent owner"
+    for_leases = True
+    period_seconds = 0.5
+    _is_away = False
+
+    def strike(self) -> bool:
+        world, random = self.world, self.random
+        if self._is_away or len(members := world.members()) < 2:
+            return False
+        member, *others = random.sample(members, len(members))
+        cut_off = random.choice(([], others, others[:1], others[:1]))
+        sides = [member.address], [it.address for it in cut_off]
+        world.network.partition(*sides)
+        freezes = not (cut_off or member.paused)
+        if freezes:
+            world.pause(member)
+
+        def end() -> None:
+            self._is_away = False
+            world.network.reunite(*sides)
+            if freezes:
+                world.resume(member)
+
+        self._is_away = True
+        world.during_chaos(world.plan.read_lease * random.uniform(3, 10), end)
+        return True
+
+
+class FailingBorrower(Family):
+    """A client freezes for a moment or for terms, or it is killed or closed, and starts again."""
+
+    name = "failing borrower"
+    for_leases = True
+    period_seconds = 1.0
+
+    def strike(self) -> bool:
+        world, random = self.world, self.random
+        client = random.choice(world.clients or [None])
+        if client is None or client.paused:
+            return False
+        if end := random.choice((None, None, world.kill, world.stop)):
+            end(client)
+            world.clients.remove(client)
+            successor = world.start_client(client.name)
+            world.during_chaos(0.2, lambda: successor.feed(Tick()))  # it borrows at its next tick
+        else:
+            world.pause(client)
+            terms = random.choice((0.05, *HELD_TERMS))
+            world.after(world.plan.read_lease * terms, lambda: world.resume(client))
         return True

@@ -1,13 +1,14 @@
 """Read-heavy users of a few keys, whose reads are answered under read leases.
 
 After each of their calls, they *look* into the table of every member, as a worker does: also while
-that member is paused or dead. So a stale copy is seen in the moment in which it becomes stale.
+that member is paused or dead. They also look into the tables of clients, and at the settled records
+of stores. So a stale copy is seen in the moment in which it becomes stale.
 
 Rules:
     - A read of an ordinary key from a table is judged as a read at ``QUORUM``.
     - A read of an atomic counter shows at least what any call was told before the read began.
     - No answer is held for longer than a lease can run.
-    - After healing, every owner reads from its table again.
+    - After healing, every owner reads from its table again, and so does every borrower.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Scope
 from dynamokv.errors import DynamoKVError
+from dynamokv.protocol.effects import Tick
 from dynamokv.protocol.lease_state.answers import OVERDUE_SHARE
 from dynamokv.protocol.lease_state.grants import MARGIN
 from dynamokv.protocol.read_leases.replies import reply_from
@@ -30,13 +32,17 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import atomic_name, name_of
 from tests.simulation.campaign.atomic_keys import Shared
+from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.findings import Rule
+from tests.simulation.campaign.inspection import local_copy
 
 if TYPE_CHECKING:
     from tests.simulation.campaign.world import World
 
 NAMES: Final = (name_of(b"", b"page"), name_of(b"", b"fragment"))
 COUNTERS: Final = ("visits", "likes")
+COUNTER_NAMES: Final = {atomic_name(b"", key.encode()): key for key in COUNTERS}
+ALL_NAMES: Final = (*NAMES, *COUNTER_NAMES)
 
 TURN_SECONDS: Final = 0.1
 """The mean time between two calls of one user."""
@@ -46,6 +52,9 @@ LATE_SECONDS: Final = 0.1
 
 LOCAL_AGAIN_SECONDS: Final = 20.0
 PACE_SECONDS: Final = 0.1
+
+CALM_ROUNDS: Final = 20
+"""After healing, each client reads all keys so often. One of them is written meanwhile."""
 
 
 class LeaseReaders:
@@ -59,11 +68,15 @@ class LeaseReaders:
         self._judged: dict[tuple[Process, bytes], object] = {}
 
     def warm_up(self) -> None:
-        """Let each member ask for its leases, as after a read."""
+        """Let each member ask for its leases, and each borrower for its loans, as after reads."""
         for member in self.world.members():
             if holder := member.core.read_leases.holder:
                 member.do(partial(holder.on_miss, 10))
         self.world.cluster.run(self.world.plan.read_lease)
+        if self.world.plan.read_loans:
+            self.world.wanted.extend(ALL_NAMES)
+            for user in self.world.users():
+                user.feed(Tick())
 
     def begin(self) -> None:
         """Ask until the chaos ends."""
@@ -143,35 +156,38 @@ class LeaseReaders:
     # --- tables -----------------------------------------------------------------------------------
 
     def look(self, _: object = None) -> None:
-        """Read all keys from all tables."""
-        for member in self.world.process_manager:
-            if member.table.is_open and member.machine not in self.world.suspended:
-                for name in NAMES:
-                    self._look_for_name(member, name)
-                for key in COUNTERS:
-                    self._look_for_counter(member, key)
+        """Read all keys from all tables and stores."""
+        world = self.world
+        for process in (*world.process_manager, *world.clients):
+            if process.machine not in world.suspended:
+                for name in ALL_NAMES:
+                    self._look_for(process, name)
 
-    def _look_for_name(self, member: Process, name: bytes) -> bool:
-        request = m.GetRequest(0, 0, 0, Consistency.QUORUM, True, [name])
-        reply = reply_from(member.table, member.state, 0, request)
-        if reply is None:
+    def _look_for(self, process: Process, name: bytes) -> bool:
+        """Judge the local copy of a key. Returns whether there is one."""
+        world, state = self.world, process.state
+        if state.topology is None or not (copy := local_copy(process, name)):
             return False
-        case = reply.records, self.world.history.writes
-        if self._judged.get((member, name)) != case:
-            self._judged[member, name] = case
-            self.world.workload.recorder(member, request)(reply)
-        return True
-
-    def _look_for_counter(self, member: Process, key: str) -> bool:
-        if atomic_name(b"", key.encode()) not in member.table.copies:
-            return False
-        call = atomic_calls.get(_scope(member), key, 0, self._timeout)
-        reply = reply_from(member.table, member.state, 0, next(call))
-        try:
-            return reply is not None and call.send(reply)
-        except StopIteration as done:
-            self._on_count(member, key, self._told[key], done.value)
+        key = COUNTER_NAMES.get(name)
+        case = copy, self._told[key] if key else world.history.writes
+        if self._judged.get((process, name)) == case:
             return True
+        self._judged[process, name] = case
+        is_owner = state.owns(name)
+        world.happened["reads from a loan"] += not is_owner
+        world.happened["reads from a store"] += name not in process.table.copies
+        world.happened["reads with an owner away"] += bool(is_owner and state.copies.without)
+        if key is None:
+            request = m.GetRequest(0, 0, 0, Consistency.QUORUM, True, [name])
+            if reply := reply_from({name: copy}, state, 0, request):
+                world.workload.recorder(process, request)(reply)
+            return True
+        call = atomic_calls.get(_scope(process), key, 0, self._timeout)
+        try:
+            call.send(reply_from({name: copy}, state, 0, next(call)))
+        except StopIteration as done:
+            self._on_count(process, key, self._told[key], done.value)
+        return True
 
     # --- liveness ---------------------------------------------------------------------------------
 
@@ -199,23 +215,41 @@ class LeaseReaders:
         ends_ns = world.now_ns + nanoseconds(LOCAL_AGAIN_SECONDS)
         while remote := self._read_where_not_local():
             if world.now_ns >= ends_ns:
-                why_not = remote[0].core.read_leases.holder.why_not
-                self._report(f"{remote[0].name} does not read from its table: {why_not}")
+                user, name = remote[0]
+                part = user.core.read_leases.holder if user.state.owns(name) else borrower_of(user)
+                self._report(f"{user.name} does not read {name!r} locally: {part.why_not}")
                 return
             world.cluster.run(PACE_SECONDS)
+        if plan.read_loans and world.clients:
+            self._count_local_share()
 
-    def _read_where_not_local(self) -> list[Process]:
-        """Read a key of each kind at the owners whose tables lack it. Returns those."""
-        name, key, remote = NAMES[0], COUNTERS[0], []
-        for owner in self.world.owners_of(name)[1]:
-            if not self._look_for_name(owner, name):
-                self._read(owner, name)
-                remote.append(owner)
-        for owner in self.world.owners_of(atomic_name(b"", key.encode()))[1]:
-            if not self._look_for_counter(owner, key):
-                self._use_counters(owner, [key])
-                remote.append(owner)
-        return remote
+    def _read_where_not_local(self) -> list[tuple[Process, bytes]]:
+        """Read all keys in the owners and borrowers that lack a copy. Returns those."""
+        return [
+            (user, name)
+            for user in self.world.users()
+            for name in ALL_NAMES
+            if (self.world.plan.read_loans or user.state.owns(name)) and not self._get(user, name)
+        ]
+
+    def _get(self, user: Process, name: bytes) -> bool:
+        """Read a key. Returns whether that was local."""
+        if self._look_for(user, name):
+            user.table.get(name)  # a loan needs more hits than renewals
+            return True
+        if name in NAMES:
+            self._read(user, name)
+        else:
+            self._use_counters(user, [COUNTER_NAMES[name]])
+        return False
+
+    def _count_local_share(self) -> None:
+        world = self.world
+        self.write(world.clients[0])
+        for _ in range(CALM_ROUNDS):
+            world.cluster.run(PACE_SECONDS / 4)
+            local = [self._get(client, name) for client in world.clients for name in ALL_NAMES]
+            world.happened.update({"calm reads": len(local), "calm local reads": sum(local)})
 
     def _report(self, text: str) -> None:
         self.world.history.report(Rule.LIVENESS, b"", text)

@@ -5,7 +5,7 @@ Knows: machines and what runs on them. Must not know: what ends lives, and what 
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from random import Random
 
@@ -14,6 +14,7 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
+from tests.simulation.campaign.borrowers import WANTED_KEYS
 from tests.simulation.campaign.history import History
 from tests.simulation.campaign.plan import Plan
 
@@ -27,6 +28,7 @@ class Machines:
         clients: processes that own nothing.
         workers: processes that share the member of a machine.
         suspended: machines that sleep, on which nobody reads a clock.
+        wanted: the names of the keys that all borrowers want (``borrowers.py``).
         happened: what came up, for the summary and the rare states.
         chaos: whether things go wrong now.
     """
@@ -44,6 +46,7 @@ class Machines:
         self.clients: list[Process] = []
         self.workers: list[Process] = []
         self.suspended: set[Machine] = set()
+        self.wanted: deque[bytes] = deque(maxlen=WANTED_KEYS)
 
     @property
     def now_ns(self) -> int:

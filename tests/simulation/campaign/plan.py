@@ -44,11 +44,18 @@ ATOMIC_PER_SECOND: Final = 8.0
 """The same, where atomic keys are what a run is about."""
 
 EARLIER_SHARE: Final = 0.1
-"""The share of seeds in which one member runs a release without read leases."""
+"""The share of seeds in which one member runs a release without read leases, or without loans."""
+
+LOANS_SHARE: Final = 0.85
+"""Of the seeds with read leases."""
+
+LEASE_RINGS: Final = (*[(3, 3)] * 6, *[(4, 3)] * 4, (3, 2), (4, 2), (3, 1), (4, 4), (5, 5))
+"""The members and ``n`` of the short runs of read leases."""
 
 LEASE_FAULTS: Final = {
     **dict.fromkeys(("held messages", "clock rates", "one-way cut", "clock freeze"), 0.6),
     **dict.fromkeys(("isolation", "quick restart", "suspension"), 0.25),
+    **dict.fromkeys(("absent owner", "failing borrower"), 0.4),
     **dict.fromkeys(("partition", "slow links", "pause", "kill", "clean restart"), 0.3),
     **dict.fromkeys(("loss", "reordering", "very late", "duplication", "broken links"), 0.2),
     **dict.fromkeys(("slow disk", "join", "leave", "lost member"), 0.25),
@@ -102,10 +109,11 @@ class Plan:
         listings: applications that list all keys, again and again.
         touches: applications that extend the expiry of values.
         read_lease: the term, in seconds; with 0, there are no read leases.
+        read_loans: clients and members borrow the keys that they do not own.
         lease_readers: read-heavy users of a few keys, who also look into all tables of copies.
         lease_write_share: of their calls. With few writes, a stale copy lasts long.
         begins_with_leases: the members hold their leases when the chaos begins.
-        earlier_releases: members that know no read leases, until they are upgraded.
+        earlier_releases: members of feature level ``earlier_level``, until they are upgraded.
         remove_after: the setting of all members, in seconds; with 0, operators remove them.
         bounds: on the stores, in bytes, which the machines take in turn; None is no bound.
         cache_users: writers of marked pages. With any, the other users mark most values too.
@@ -158,10 +166,12 @@ class Plan:
     listings: int = 0
     touches: int = 0
     read_lease: float = 0.0
+    read_loans: bool = False
     lease_readers: int = 0
     lease_write_share: float = 0.25
     begins_with_leases: bool = False
     earlier_releases: int = 0
+    earlier_level: int = 2
     remove_after: float = 0.0
     bounds: tuple[int | None, ...] = ()
     cache_users: int = 0
@@ -208,6 +218,7 @@ class Plan:
             listings=0,
             touches=0,
             lease_readers=0,
+            begins_with_leases=self.read_loans and not self.grows,
             operations_per_second=ATOMIC_PER_SECOND,
             seconds=ATOMIC_SECONDS,
             tree_check_interval=30.0,
@@ -273,6 +284,8 @@ def draw(
         read_lease=read_lease,
         lease_readers=leases.choice((0, 1, 2)) if read_lease else 0,
         earlier_releases=int(leases.random() < EARLIER_SHARE),
+        earlier_level=leases.choice((2, 7)),
+        read_loans=bool(read_lease) and leases.random() < LOANS_SHARE,
         values_bytes=random.choice((16, 64, 600)),
         budget_ms=random.choice((300, 1_500, 1_500)),
         operations_per_second=operations_per_second,
@@ -318,11 +331,14 @@ def draw_for_leases(seed: int) -> Plan:
     terms = (0.5, 1.0, 1.0) if "quick restart" in names else (0.2, 0.2, 0.5)
     for alone in [name for name in names if FAMILIES[name].alone][:1]:
         names = [name for name in names if name == alone or not FAMILIES[name].spares_quorums]
+    members, n = random.choice(LEASE_RINGS)
+    if n == 1:
+        names = [name for name in names if not FAMILIES[name].spares_quorums]
     return Plan(
         seed=seed,
-        members=random.choice((3, 3, 4)),
+        members=members,
         newcomers=2,
-        n=random.choice((3, 3, 3, 3, 2)),
+        n=n,
         partitions=4,
         latency_us=random.choice(((100, 1_000), (100, 5_000), (100, 20_000))),
         notice_us=random.choice((500, 200_000, 2_000_000)),
@@ -337,7 +353,9 @@ def draw_for_leases(seed: int) -> Plan:
         lease_readers=8,
         begins_with_leases=random.random() < 0.8,
         lease_write_share=random.choice((0.1, 0.25, 0.5)),
-        earlier_releases=int(random.random() < EARLIER_SHARE / 2),
+        earlier_releases=int(random.random() < EARLIER_SHARE),
+        earlier_level=random.choice((2, 7, 7)),
+        read_loans=random.random() < LOANS_SHARE,
         operations_per_second=2.0,
         seconds=3.0,
         families=tuple((name, random.choice((1.0, 1.0, 3.0))) for name in names),
@@ -417,6 +435,7 @@ def draw_bounded(seed: int) -> Plan:
         read_lease=read_lease,
         lease_readers=random.choice((0, 2)) if read_lease else 0,
         begins_with_leases=bool(read_lease),
+        read_loans=bool(read_lease),
         bounds=random.choice(BOUNDS),
         cache_users=3,
         early_evictions=random.random() < 0.7,

@@ -23,7 +23,9 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
+from dynamokv.wire.features import FEATURE_LEVEL, Feature
 from tests.simulation.campaign.atomic_keys import AtomicUsers
+from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import disk_of
@@ -54,7 +56,7 @@ class ProcessManager(Machines):
         twins: processes on copies of directories.
         armed: disks one of whose next calls is the last.
         wiped: machines whose member has lost its disk once.
-        not_upgraded: names of the machines that have a release without read leases.
+        not_upgraded: names of the machines that have an earlier release.
     """
 
     def __init__(self, plan: Plan) -> None:
@@ -78,18 +80,21 @@ class ProcessManager(Machines):
         machine.settings["seeds"] = self.seeds()
         if self.chaos and self._upgrades.random() < UPGRADE_SHARE:
             self.not_upgraded.discard(machine.name)
-        is_earlier = machine.name in self.not_upgraded
+        level = self.plan.earlier_level if machine.name in self.not_upgraded else FEATURE_LEVEL
         try:
             process = self.cluster.start(
-                machine, read_lease=self.plan.read_lease * (not is_earlier)
+                machine,
+                read_lease=self.plan.read_lease * (level >= Feature.READ_LEASES),
+                read_loans=self.plan.read_loans and level >= Feature.LOANS,
             )
         except StorageError as error:
             self.happened[f"start: {type(error).__name__}"] += 1
             if isinstance(error, CorruptionError):
                 self._damaged(machine, error)
             return None
-        if is_earlier:
-            make_earlier(process, partial(self.history.report, Rule.LIVENESS, b""))
+        if level < FEATURE_LEVEL:
+            make_earlier(process, partial(self.history.report, Rule.LIVENESS, b""), level)
+        make_eager(process, self.wanted, lambda: self.chaos)
         self.process_manager.append(process)
         self.workload.meet(process)
         if machine not in self.lent and self._is_somebody_else(machine, process):

@@ -118,6 +118,9 @@ class Summary:
         yield f"requests              {self.happened['requests']:,}"
         yield f"acknowledged writes   {self.writes:,} checked"
         yield f"answered reads        {self.reads:,} checked"
+        if calm := self.happened["calm reads"]:
+            share = self.happened["calm local reads"] / calm
+            yield f"reads of clients      {share:.0%} of {calm:,} were local after healing"
         undecided = self.happened["atomic histories undecided"]
         yield (
             f"atomic histories      {self.happened['atomic histories']:,} explained, "

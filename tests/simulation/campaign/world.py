@@ -13,6 +13,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import NodeId
 from tests.simulation.campaign.applications import Application, Host
+from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.cache_users import CacheUsers
 from tests.simulation.campaign.clear_users import ClearUsers
 from tests.simulation.campaign.copy_readers import CopyReaders
@@ -23,6 +24,7 @@ from tests.simulation.campaign.lock_users import LockUsers
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.process_manager import CLONE_SECONDS
 from tests.simulation.campaign.ring_changes import (
+    LEASE_TIME_SCALE,
     NEVER_FOUNDS,
     TEND_SECONDS,
     Going,
@@ -87,10 +89,7 @@ class World(RingChanges):
             if plan.grows:
                 self.cluster.run_until(self.all_ready, FORM_SECONDS)
         for number in range(plan.clients):
-            client = self.cluster.client(f"c{number + 1}", *self.seeds())
-            client.direct = ClientCalls(client) if plan.direct_calls else None
-            self.clients.append(client)
-            self.workload.meet(client)
+            self.start_client(f"c{number + 1}")
         self.cluster.run_until(self.all_ready, FORM_SECONDS)
         self.cluster.run(0.2)
         self.remember_ids()
@@ -101,6 +100,20 @@ class World(RingChanges):
         low_us, high_us = plan.latency_us
         network.latency.set(low_us * 1_000, high_us * 1_000)
         network.notice_ns = plan.notice_us * 1_000
+
+    def start_client(self, name: str) -> Process:
+        client = self.cluster.client(
+            name,
+            *self.seeds(),
+            read_loans=self.plan.read_loans,
+            lease_reads_min=1,
+            lease_time_scale=LEASE_TIME_SCALE,
+        )
+        client.direct = ClientCalls(client) if self.plan.direct_calls else None
+        make_eager(client, self.wanted, lambda: self.chaos)
+        self.clients.append(client)
+        self.workload.meet(client)
+        return client
 
     def stray(self, process: Process) -> bool:
         """Start a process that claims to be where this one is."""
@@ -124,6 +137,7 @@ class World(RingChanges):
         self.chaos = False
         self.lock_users.end()
         self.suspended.clear()
+        self.wanted.clear()
         for machine in list(self.lent):
             self.give_back(machine)
         for family in self.families:
@@ -185,7 +199,8 @@ class World(RingChanges):
         """If all members that a client has heard of are gone, its seed names the present ones."""
         present = self.seeds()
         for client in self.clients:
-            seeds, members = client.state.settings.seeds, client.state.topology.members
+            seeds, topology = client.state.settings.seeds, client.state.topology
+            members = topology.members if topology else ()
             if {*seeds, *(member.address for member in members)}.isdisjoint(present):
                 self.happened["stranded clients"] += 1
                 client.feed(SeedResolved(seeds[0], present))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from random import Random
 from typing import Any
@@ -14,7 +14,9 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND, nanoseconds
+from dynamokv.wire.loans import LoanGranted
 from tests.platform.manifest import Manifest, Probe
+from tests.simulation.campaign.borrowers import WANTED_KEYS, make_eager
 from tests.simulation.platform.plan import Plan
 from tests.simulation.platform.server import Server
 from tests.simulation.platform.trace import Trace
@@ -40,6 +42,8 @@ class SimulatedHosts:
         self.servers: dict[str, Server] = {}
         self._why_not_ready: dict[str, str] = {}
         self._free_numbers = self.random.sample(range(1, 255), 254)
+        self.cluster.watchers.append(self._count_loans)
+        self._wanted: deque[bytes] = deque(maxlen=WANTED_KEYS)
         self._former_rings: dict[Machine, tuple[str, ...]] = {}
 
     def now(self) -> float:
@@ -114,15 +118,23 @@ class SimulatedHosts:
             remove_after=parsing.seconds(options["remove_after"]),
             leave_on_exit=self.plan.leaves,
             read_lease=limits.READ_LEASE_SECONDS,
+            read_loans=True,
+            **({"lease_reads_min": 1} if self.plan.borrows else {}),
             partitions=self.plan.partitions,
             stream_rows_min=1,
             grace_period=self.manifest.grace_period,
             stream_block_bytes=BLOCK_BYTES,
         )
+        if self.plan.borrows:
+            make_eager(member, self._wanted, lambda: True)
         member.state.load.queue_delay.more_waits = lambda: bool(member.waiting)
         resolver: Any = _Resolver(self, member)
         SeedLookUps(member.state, resolver, member.feed).start(resolver)
         return member
+
+    def _count_loans(self, _: Process, event: object, effects: object) -> None:
+        if type(grant := getattr(event, "message", None)) is LoanGranted:
+            self.happened["lent copies"] += len(grant.names)
 
     def set_aside(self, machine: Machine, former_ring: Iterable[str]) -> None:
         self.happened["members that joined again"] += 1

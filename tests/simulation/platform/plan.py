@@ -26,6 +26,7 @@ class Plan:
         heavy: the links are so slow that a copy of the cache takes 16 s. It implies ``files``.
         grace_period: if it is not the example's. The members are told.
         files: members have the LSM engine, and so copy partitions as streams.
+        borrows: members borrow the keys that were read last, however few reads there are.
     """
 
     seed: int
@@ -40,6 +41,7 @@ class Plan:
     heavy: bool = False
     grace_period: float | None = None
     files: bool = False
+    borrows: bool = False
 
 
 def draw(seed: int) -> Plan:
@@ -67,4 +69,5 @@ def draw(seed: int) -> Plan:
         grace_period=random.choice((None, 15.0)) if heavy else None,
         files=random.random() < 0.15,
         new_addresses=random.random() < 0.25,
+        borrows=random.random() < 0.5,
     )
