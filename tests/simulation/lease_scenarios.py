@@ -19,15 +19,15 @@ from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
+from dynamokv.wire.features import FEATURE_LEVEL
 from dynamokv.wire.keys import BARRIER_BUCKET, name_of, partition_of
-from dynamokv.wire.marks import Mark
+from dynamokv.wire.marks import Mark, Marked
 from dynamokv.wire.polls import Feed
 from dynamokv.wire.read_leases import (
     DropCopies,
     LeaseGranted,
     LeaseRequest,
     LeaseReturned,
-    WritesSettled,
 )
 from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.faults_leases import RATE_PPM
@@ -41,7 +41,10 @@ LONG_TERM: Final = 10.0
 def with_a_copy(members: int = 3, **options: Any) -> tuple[LeasedRing, ...]:
     """A ring and the owners of its key. The last one has a copy."""
     ring = LeasedRing(members, **options)
-    ring.make_copy(ring.owners[-1])
+    holder = ring.owners[-1]
+    ring.ask_for_leases(holder)
+    ring.run_until(lambda: not holder.state.copies.without)
+    ring.make_copy(holder)
     return ring, *ring.owners
 
 
@@ -244,20 +247,19 @@ def a_holder_returns_after_a_write(*, has_waited: bool) -> None:
     ring, writer, other, holder = with_a_copy()
     ring.hold(other, holder, m.Replicate, m.Fetched)  # anti-entropy would bring it the write
     ring.hold(writer, holder, but=(LeaseGranted,))
-    requests = ring.hold(holder, writer)
+    ring.cluster.pause(holder, frozen=False)
     ring.run(0 if has_waited else 1.2 * TERM)
     ring.write(writer)
     ring.run(TERM / 4)
-    requests.stop()
+    ring.cluster.resume(holder)
     ring.run(TERM)
 
 
 def a_lease_is_returned_late() -> None:
     """The holder has a new one by then."""
-    ring, writer, other, holder = with_a_copy()
+    ring, writer, _, holder = with_a_copy()
     late = ring.hold(holder, writer, LeaseReturned)
-    ring.cluster.network.break_links(other.address, holder.address)
-    ring.renew(holder)
+    ring.cluster.run_until(lambda: late.messages)  # nobody reads
     ring.make_copy(holder)
     late.deliver()
     ring.hold(writer, holder)
@@ -303,19 +305,6 @@ def a_write_overtakes_a_read(*, has_leases: bool) -> None:
     for answer in answers:
         answer.deliver()
     ring.finish(reader, ticket)
-
-
-def a_notice_is_late() -> None:
-    """The holder has missed the next write by then."""
-    ring, writer, _, holder = with_a_copy()
-    ring.renew(holder)
-    late = ring.hold(writer, holder, WritesSettled)
-    ring.write(writer)
-    ring.run_until(lambda: late.messages)
-    ring.hold(writer, holder, m.Replicate)
-    ring.write(writer)
-    late.deliver()
-    ring.run(MOMENT)
 
 
 def a_write_overtakes_another(*, of_the_holder: bool) -> None:
@@ -508,11 +497,13 @@ def a_put_outlasts_the_move_of_its_key() -> None:
     reports = [ring.hold(holder, owner, m.CopyReport) for owner in staying]
     ring.run(TERM)
     ways = [way for it in (*staying, holder) for way in ((writer, it), (it, writer))]
-    late = [ring.hold(*way) for way in ways]
+    late = [ring.hold(*way, but=(Mark, Marked)) for way in ways]
     ticket = ring.begin(writer, ring.put_request())
     for report in reports:
         report.deliver()
     ring.run_until(lambda: holder.state.owns(ring.name))
+    # The holder would go without a member whose release it does not know.
+    holder.state.features.levels[writer.state.node_id] = FEATURE_LEVEL
     ring.make_copy(holder)
     ring.hold(writer, holder, m.Replicate)
     for messages in late:

@@ -27,7 +27,7 @@ from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import AtomicDone
+from dynamokv.wire.atomic import AtomicDone, decode_outcome
 from dynamokv.wire.keys import atomic_name, name_of
 from dynamokv.wire.probes import PROBES
 from tests.protocol.atomic import requests as atomic
@@ -254,6 +254,8 @@ class LeasedRing:
             shown = records.context_of(reply.records[0]) if reply.records[0] else {}
             if join_contexts(shown, acknowledged) != shown:
                 raise WrongAnswer(f"a read of {reader.name} lacks an acknowledged write")
+        elif type(reply) is m.AtomicBatchDone and reply.outcomes[0]:
+            self._judge(reader, decode_outcome(0, reply.outcomes[0]), acknowledged, version)
         elif type(reply) is AtomicDone:
             if reply.version < version:
                 raise WrongAnswer(f"{reader.name} shows a version after a later one was shown")

@@ -22,11 +22,10 @@ from tests.simulation.mutants.hand_over import HAND_OVER
 from tests.simulation.mutants.health import HEALTH
 from tests.simulation.mutants.patch import Edit, Misfit, Mutant
 from tests.simulation.mutants.protocol import PROTOCOL
-from tests.simulation.mutants.read_leases import READ_LEASES
 from tests.simulation.mutants.removals import REMOVALS
 from tests.simulation.mutants.retries import RETRIES
 from tests.simulation.mutants.ring import RING
-from tests.simulation.mutants.run import KINDS, MUTANTS, hunt_all, try_seed
+from tests.simulation.mutants.run import KINDS, LOCAL_READS, MUTANTS, hunt_all, try_seed
 from tests.simulation.mutants.storage import STORAGE
 from tests.simulation.mutants.unseen import REDUNDANT, UNSEEN
 
@@ -139,7 +138,7 @@ def test_a_rule_of_the_ring_is_missed_by_its_test(name: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [mutant.name for mutant in READ_LEASES if mutant.trial])
+@pytest.mark.parametrize("name", [mutant.name for mutant in LOCAL_READS if mutant.trial])
 def test_a_rule_of_read_leases_is_missed_by_its_scenario(name: str) -> None:
     rule, _, fails_anyway = try_seed(name, 0)
     assert (rule, fails_anyway) == ("trial", False)

@@ -15,7 +15,7 @@ from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.lease_state.answers import HeldAnswers
 from dynamokv.protocol.lease_state.copies import LeasedCopies
-from dynamokv.protocol.lease_state.grants import Grants
+from dynamokv.protocol.lease_state.grants import GrantedLease, Grants
 from dynamokv.protocol.membership import request_gate
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
@@ -27,6 +27,7 @@ from dynamokv.runtime.read_table.table import TableReader
 from dynamokv.testing.simulation.cluster import Cluster
 from tests.protocol.read_leases import test_copies, test_holder
 from tests.simulation import lease_scenarios as scenarios
+from tests.simulation import store_scenarios
 from tests.simulation.leased_ring import WrongAnswer
 from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
 
@@ -74,7 +75,12 @@ _ANSWERS: Final = (
             Edit(
                 HeldAnswers.answer,
                 "if not leases:",
-                "if all(it.stamp_since > operation.began for it in leases.values()):",
+                "if all(it.began > operation.began for it in leases.values()):",
+            ),
+            Edit(
+                GrantedLease.__init__,
+                "self.takes_notices = False",
+                "self.takes_notices, self.began = False, until",
             ),
         ),
         trial=when(scenarios.a_lease_begins_during_a_write),
@@ -266,7 +272,7 @@ _COPIES: Final = (
         "a notice settles a missed write",
         "a notice restores no copy once the holder may have missed a later write",
         (Edit(LeasedCopies.after_write, "key not in settled.missed and ", ""),),
-        trial=when(scenarios.a_notice_is_late),
+        trial=when(store_scenarios.a_notice_is_late),
     ),
     Mutant(
         "the answer to a forwarded write restores a copy despite a later touch",

@@ -25,6 +25,7 @@ from typing import Final, TextIO
 from tests.simulation.campaign.many import quietly
 from tests.simulation.campaign.plan import draw
 from tests.simulation.campaign.run import play
+from tests.simulation.mutants.absent_owners import ABSENT_OWNERS
 from tests.simulation.mutants.atomic import ATOMIC
 from tests.simulation.mutants.batches import BATCHES
 from tests.simulation.mutants.channels import CHANNELS
@@ -42,6 +43,7 @@ from tests.simulation.mutants.hints import HINTS
 from tests.simulation.mutants.listing import LISTINGS
 from tests.simulation.mutants.liveness import LIVENESS
 from tests.simulation.mutants.load import LOAD
+from tests.simulation.mutants.loans import LOANS
 from tests.simulation.mutants.locks import LOCKS
 from tests.simulation.mutants.patch import Mutant, Trial
 from tests.simulation.mutants.protocol import PROTOCOL
@@ -52,12 +54,15 @@ from tests.simulation.mutants.repair import REPAIR
 from tests.simulation.mutants.retries import RETRIES
 from tests.simulation.mutants.ring import RING
 from tests.simulation.mutants.sets import SETS
+from tests.simulation.mutants.settled_keys import SETTLED_KEYS
 from tests.simulation.mutants.stopping import STOPPING
 from tests.simulation.mutants.storage import STORAGE
 from tests.simulation.mutants.streams import STREAMS
 from tests.simulation.mutants.touch import TOUCHES
 from tests.simulation.mutants.watches import WATCHES
 from tests.simulation.mutants.workers import WORKERS
+
+LOCAL_READS: Final = (*READ_LEASES, *ABSENT_OWNERS, *SETTLED_KEYS, *LOANS)
 
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),
@@ -69,7 +74,7 @@ KINDS: Final = (
     EVICTION,
     GROWTH,
     HAND_OVER,
-    READ_LEASES,
+    LOCAL_READS,
     REMOVALS,
     HEALTH,
     *(COLLECTING, STOPPING, STORAGE, LOAD, BATCHES, LISTINGS, TOUCHES, ATOMIC, LOCKS, RETRIES),

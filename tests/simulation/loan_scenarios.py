@@ -1,0 +1,208 @@
+"""Schedules in which one rule of loans alone prevents a wrong answer.
+
+Each raises ``WrongAnswer`` without it, as those of ``lease_scenarios.py`` do. The core of a frozen
+borrower answers no recall, while its other threads go on reading its table.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, Recall
+from dynamokv.wire.polls import Feed
+from dynamokv.wire.read_leases import DropCopies
+from tests.simulation.absence_scenarios import send_a_refused_batch
+from tests.simulation.campaign.borrowers import borrower_of
+from tests.simulation.campaign.faults_leases import RATE_PPM
+from tests.simulation.leased_ring import MOMENT, TERM
+from tests.simulation.lending_ring import LendingRing
+from tests.simulation.store_scenarios import (
+    ClearedRing,
+    acknowledge_by_a_barrier,
+    write_while_suspended,
+)
+
+
+def _with_a_loan(**options: Any) -> tuple[Any, ...]:
+    """A ring, a client that has borrowed the key, its lender, and the other owners."""
+    ring = LendingRing(**options)
+    return ring, ring.borrow(ring.client()), *ring.owners
+
+
+def _with_a_frozen_borrower(**options: Any) -> tuple[Any, ...]:
+    """A ring, the lender, and the other owners."""
+    ring, client, *owners = _with_a_loan(**options)
+    ring.cluster.pause(client)
+    return ring, *owners
+
+
+# --- the term of a loan ---------------------------------------------------------------------------
+
+
+def a_lender_is_cut_off_from_its_grantors() -> None:
+    """The borrower freezes after the last renewal."""
+    ring, client, lender, *others = _with_a_loan()
+    for other in others:
+        ring.cut(lender, other)
+    ring.run(lender.state.copies.seconds_left() - MOMENT)
+    ring.cluster.pause(client)
+    ring.write(others[0])
+
+
+def the_clock_of_a_borrower_is_slow() -> None:
+    ring, client, lender, _, _ = _with_a_loan()
+    client.clock.drift(-RATE_PPM)
+    lender.clock.drift(RATE_PPM)
+    ring.cluster.pause(client)
+    ring.write(lender)
+
+
+def a_grant_is_late() -> None:
+    ring, client, lender, _, _ = _with_a_loan()
+    late = ring.hold(lender, client, LoanGranted)
+    ring.run_until(lambda: late.messages)
+    ring.run(TERM / 5)
+    late.deliver()
+    ring.cluster.pause(client)
+    ring.write(lender)
+
+
+def a_borrower_is_suspended() -> None:
+    ring, client, lender, _, _ = _with_a_loan()
+    write_while_suspended(ring, lender, client)
+
+
+def a_loan_ends_before_the_leases_of_its_borrower() -> None:
+    ring = LendingRing(4, partitions=4)
+    lender, (member,) = ring.owners[0], ring.others
+    ring.keep_leases(member)
+    ring.borrow(member)
+    ring.run(TERM / 4)
+    ring.hold(member, lender, LoanRequest)
+    ring.run(0.6 * TERM)
+    ring.cluster.pause(member)
+    ring.write(lender)
+
+
+def a_loan_is_returned_late() -> None:
+    """The borrower has a new one by then."""
+    ring = LendingRing(4)
+    lender, member = ring.owners[0], ring.borrow(ring.others[0])
+    late = ring.hold(member, lender, LoanReturned)
+    member.do(lambda: member.executor.perform(borrower_of(member).return_all()))
+    ring.run_until(lambda: ring.read_table(member))
+    late.deliver()
+    ring.write(lender)
+
+
+# --- recalls --------------------------------------------------------------------------------------
+
+
+def the_lender_writes(**options: Any) -> None:
+    ring, lender, _, _ = _with_a_frozen_borrower(**options)
+    ring.write(lender)
+
+
+def another_owner_writes(*, is_missed: bool = False) -> None:
+    ring, lender, writer, _ = _with_a_frozen_borrower()
+    if is_missed:
+        ring.withhold_records(lender)
+    ring.write(writer)
+
+
+def a_recall_is_lost() -> None:
+    ring, client, lender, _, _ = _with_a_loan()
+    ring.hold(lender, client, Recall)
+    ring.write(lender)
+
+
+def a_borrower_returns_after_a_write() -> None:
+    """It has not heard of the recall, and the lender has no newer copy for it."""
+    ring, client, lender, writer, _ = _with_a_loan()
+    ring.hold(lender, client, Recall, LoanRefused)
+    ring.withhold_records(lender)
+    ring.cluster.pause(client, frozen=False)
+    ring.write(writer)
+    ring.run(TERM)
+    ring.cluster.resume(client)
+    ring.run(TERM)
+
+
+def a_recall_overtakes_a_copy(*, of_all_keys: bool = False) -> None:
+    ring = LendingRing()
+    lender, client = ring.owners[0], ring.client()
+    late = ring.hold_if(lender, client, lambda it: type(it) is LoanGranted and it.names)
+    ring.want(client)
+    ring.run_until(lambda: late.messages)
+    if of_all_keys:
+        lender.do(lender.state.copies.clear)
+    ring.write(lender)
+    late.deliver()
+    ring.run(MOMENT)
+
+
+def all_owners_have_a_write_that_waits_for_a_recall() -> None:
+    ring = LendingRing(is_atomic=True)
+    lender, _, holder = ring.owners
+    ring.settle(holder)
+    ring.cluster.pause(ring.borrow(ring.client()))
+    ring.begin_write(lender)
+    ring.compare(holder)
+
+
+def a_lender_sends_a_batch_during_a_recall() -> None:
+    """The first owner coordinates the key, and lends nothing."""
+    ring = LendingRing(is_atomic=True)
+    coordinator, lender, _ = ring.owners
+    coordinator.state.has_rate_limits = True
+    ring.cluster.pause(ring.borrow(ring.client()))
+    ring.begin_write(coordinator)
+    send_a_refused_batch(ring, lender)
+
+
+def a_watch_is_ahead_of_the_lender(*, in_a_client: bool = False) -> None:
+    """A read that follows the watch's news has to show as much."""
+    ring = LendingRing(4)
+    lender, writer, _ = ring.owners
+    borrower = ring.borrow(ring.client() if in_a_client else ring.others[0])
+    ring.withhold_records(lender)
+    ring.hold(writer, lender, DropCopies)
+    ring.begin_write(writer)
+    news = ring.call(borrower, m.Poll(0, 0, 5_000, Feed.KEYS, 1, 1, 1_000, [1], [ring.name], []))
+    ring.suspended.add(lender)  # only the process of the watch has to show it
+    ring.was_acknowledged(records.context_of(news.records[0]))
+    ring.run(TERM)
+
+
+# --- recalls of all keys --------------------------------------------------------------------------
+
+
+def a_grantor_of_the_lender_restarts(*, during_a_recall: bool = False) -> None:
+    ring, lender, writer, _ = _with_a_frozen_borrower()
+    if during_a_recall:
+        ring.begin_write(lender)
+    ring.write(ring.restart(writer))
+
+
+def a_lender_stops() -> None:
+    ring, lender, writer, _ = _with_a_frozen_borrower()
+    ring.cluster.stop(lender)
+    ring.write(writer)
+
+
+def a_lender_restarts(*, cleanly: bool = False) -> None:
+    ring, lender, _, _ = _with_a_frozen_borrower()
+    ring.write(ring.restart(lender, ring.cluster.stop if cleanly else None))
+
+
+def a_barrier_stands_for_a_write_that_the_lender_has_missed() -> None:
+    ring, lender, writer, other = _with_a_frozen_borrower()
+    acknowledge_by_a_barrier(ring, writer, other, lender)
+
+
+def a_cache_is_cleared(*, members: int) -> None:
+    ring = ClearedRing(members, read_lease=4 * TERM)  # a clear waits a while for each member
+    ring.cluster.pause(client := ring.borrow(ring.client()))
+    ring.clear_and_read(ring.owners[-1], client)

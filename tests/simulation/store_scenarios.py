@@ -1,0 +1,203 @@
+"""Schedules in which a holder must not answer from its store.
+
+Each raises ``WrongAnswer`` without one rule, as those of ``lease_scenarios.py`` do.
+"""
+
+from __future__ import annotations
+
+from itertools import permutations
+from typing import Any
+
+from dynamokv.protocol.effects import Received
+from dynamokv.testing.simulation.process import Process
+from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.atomic import Claim, Propose
+from dynamokv.wire.keys import BARRIER_BUCKET, name_of
+from dynamokv.wire.read_leases import (
+    DropCopies,
+    LeaseRequest,
+    PartialLeaseRequest,
+    Summary,
+    WritesSettled,
+)
+from tests.protocol.clearing.cache_ring import CacheRing
+from tests.simulation.leased_ring import MOMENT, TERM, Held, WrongAnswer
+from tests.simulation.lending_ring import LendingRing
+
+
+def with_a_settled_key(members: int = 3, **options: Any) -> tuple[Any, ...]:
+    """A ring and the owners of its key. The last one answers from its store."""
+    ring = LendingRing(members, **options)
+    ring.settle(ring.owners[-1])
+    return ring, *ring.owners
+
+
+# --- writes that the holder has missed ------------------------------------------------------------
+
+
+def a_holder_has_missed_a_write_before_its_leases() -> None:
+    ring = LendingRing()
+    writer, _, holder = ring.owners
+    ring.withhold_records(holder)
+    ring.write(writer)
+    ring.keep_leases(holder)
+    ring.run(TERM)
+
+
+def a_holder_misses_a_write(*, while_comparing: bool = False, of_a_new_run: bool = False) -> None:
+    """A new run of the writer has granted no lease, so it tells the holder nothing."""
+    ring, writer, other, holder = with_a_settled_key()
+    ring.withhold_records(holder)
+    summaries = [ring.hold(it, holder, Summary) for it in (writer, other)]
+    if while_comparing:
+        ring.compare(holder)
+    ring.write(ring.restart(writer) if of_a_new_run else writer)
+    for summary in summaries:
+        summary.deliver()
+    ring.run(TERM)
+
+
+def a_notice_is_late() -> None:
+    """The holder has missed the next write by then."""
+    ring, writer, _, holder = with_a_settled_key()
+    late = ring.hold(writer, holder, WritesSettled)
+    ring.write(writer)
+    ring.run_until(lambda: late.messages)
+    ring.withhold_records(holder)
+    ring.write(writer)
+    late.deliver()
+    ring.run(MOMENT)
+
+
+def a_holder_is_suspended() -> None:
+    ring, writer, _, holder = with_a_settled_key()
+    write_while_suspended(ring, writer, holder)
+
+
+def write_while_suspended(ring: LendingRing, writer: Process, reader: Process) -> None:
+    ring.cluster.pause(reader)
+    ring.suspended.add(reader)
+    since_ns = ring.cluster.now_ns
+    ring.write(writer)
+    reader.clock.slept(ring.cluster.now_ns - since_ns)
+    ring.suspended.clear()
+    ring.run(MOMENT)
+
+
+def a_barrier_stands_for_a_missed_write() -> None:
+    ring, writer, other, holder = with_a_settled_key()
+    acknowledge_by_a_barrier(ring, writer, other, holder)
+
+
+def acknowledge_by_a_barrier(
+    ring: LendingRing, writer: Process, other: Process, holder: Process
+) -> None:
+    """As a worker does that finds its lost put. The holder has not heard of that put."""
+    ring.hold(writer, holder)
+    ring.withhold_records(holder)
+    ring.begin_write(writer)
+    (found,) = ring.call(other, ring.get_request()).records
+    ring.write(other, names=[name_of(BARRIER_BUCKET, b"0")], values=[b""], delete=True)
+    ring.was_acknowledged(records.context_of(found))
+    ring.run(MOMENT)
+
+
+# --- atomic values that are not decided -----------------------------------------------------------
+
+
+def only_its_coordinator_has_a_proposal(*, while_comparing: bool = False) -> None:
+    ring, writer, *others = with_a_settled_key(is_atomic=True)
+    ring.settle(writer)
+    for other in others:
+        ring.hold(writer, other, Propose)
+    ring.slow_disk(writer, TERM / 2)
+    ring.begin_write(writer)
+    if while_comparing:
+        ring.compare(writer)
+    ring.run(TERM / 2)
+
+
+def two_owners_have_a_write_that_waits_for_the_third(*, both_hold_leases: bool = False) -> None:
+    """The writer goes without the third, and compares its store with the second."""
+    ring, writer, other, holder = with_a_settled_key(is_atomic=True)
+    ring.hold(writer, holder, LeaseRequest, PartialLeaseRequest, Propose, DropCopies)
+    ring.keep_leases(writer)
+    ring.run_until(lambda: writer.state.copies.partitions)
+    if both_hold_leases:
+        ring.settle(other)
+    ring.begin_write(writer)
+    ring.compare(writer)
+
+
+def repair_spreads_a_value_that_a_late_proposal_replaces() -> None:
+    ring, proposal, first, second, third = _with_an_outbid_value()
+    _repair(ring, first, second, third)
+    ring.settle(third)
+    proposal.deliver()
+    _read_without(ring, first, second)
+
+
+def a_majority_has_a_value_that_was_outbid() -> None:
+    ring, proposal, first, second, third = _with_an_outbid_value()
+    proposal.deliver()
+    _repair(ring, first, second)
+    _read_without(ring, first, third)
+    _read_without(ring, first, second)
+
+
+def _with_an_outbid_value() -> tuple[LendingRing, Held, Process, Process, Process]:
+    """Only the first owner has a new value. The second has proposed the old one under a higher
+    term, and crashed before storing it. That proposal is on its way to the third."""
+    ring = LendingRing(is_atomic=True)
+    first, second, third = ring.owners
+    for source, target in permutations(ring.owners, 2):  # only ``_repair`` copies records
+        ring.hold_if(source, target, lambda it: type(it) in (m.Fetched, m.Replicate) and it.id != 1)
+    cuts = [*ring.cut(first, second), *ring.cut(first, third)]
+    ring.begin_write(first, budget_ms=20)
+    proposal = ring.hold(second, third, Propose)
+    promise = ring.hold(third, second)
+    refused = ring.put_request(id=1, epoch=second.state.version, expected=0)
+    second.feed(Received(b"a client", refused))
+    ring.run(4 * MOMENT)
+    ring.slow_disk(second, TERM)
+    promise.deliver()
+    ring.run_until(lambda: proposal.messages)
+    second.committer.abandon()
+    ring.slow_disk(second, MOMENT / 10)
+    for cut in cuts:
+        cut.stop()
+    return ring, proposal, first, ring.restart(second, ring.cluster.power_cut), third
+
+
+def _repair(ring: LendingRing, source: Process, *targets: Process) -> None:
+    row = source.state.locate(ring.name)[0]
+    repair = m.Replicate(1, source.state.version, 5_000, [row], [source.engine.get(row)])
+    for target in targets:
+        target.feed(Received(source.state.node_id, repair._replace(purpose=m.REPAIR)))
+    ring.run(MOMENT)
+
+
+def _read_without(ring: LendingRing, reader: Process, owner: Process) -> None:
+    ring.run(MOMENT)
+    lost = ring.hold(reader, owner, Claim)
+    ring.call(reader, ring.get_request()._replace(again=True))
+    lost.stop()
+
+
+# --- cleared caches -------------------------------------------------------------------------------
+
+
+class ClearedRing(LendingRing, CacheRing):
+    def clear_and_read(self, process: Process, reader: Process) -> None:
+        self.clear(process)
+        for _ in range(20):
+            if getattr(self.read_locally(reader), "content", b""):
+                raise WrongAnswer(f"{reader.name} shows a value that was cleared")
+            self.cluster.run(TERM / 20)
+
+
+def a_cleared_value_is_still_stored() -> None:
+    ring = ClearedRing()
+    ring.settle(holder := ring.owners[-1])
+    ring.clear_and_read(ring.owners[0], holder)
