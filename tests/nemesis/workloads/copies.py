@@ -32,6 +32,10 @@ class LocalCopies(Workload):
             await self.probe(caller, key)
         await self.read(caller, key)
 
+    async def quiet_turn(self, caller):
+        await self.read(caller, caller.key(among=KEYS))
+        await caller.rest(MAX_STALE_SECONDS)
+
     async def probe(self, caller, key):
         # A write through a bucket without copies is one of this process, too.
         max_stale = caller.random.choice((MAX_STALE_SECONDS, None))
