@@ -8,7 +8,9 @@ Rules:
       its lender.
     - A recall also voids the copies that are on their way.
     - A key has one lender: its first owner that lends. That one usually coordinates its writes, so
-      the recall runs beside the replication.
+      the recall runs beside the replication. One that has renewed late is asked last.
+    - While an owner refuses all new borrowers, its keys are not asked of the others. A process that
+      is killed again and again would delay writes through each of them in turn.
     - A loan is returned when its renewals and recalls outnumber its hits. So is a loan that is not
       renewed in time, because its end would close the whole table.
     - A process that has just started borrows nothing: it may be a short script.
@@ -17,7 +19,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from itertools import islice
+from itertools import islice, takewhile
 from math import inf
 from typing import Any, Final
 
@@ -53,6 +55,9 @@ AGE_SECONDS_MIN: Final = 1.5
 
 PAUSE_SECONDS: Final = 2.0
 """The first pause after a loan has not paid."""
+
+LATE_SECONDS: Final = 10.0
+"""A late lender is asked last for this long, the first time."""
 
 TOO_FEW_READS: Final = "loans would cost more than they save: too few repeated reads"
 
@@ -109,6 +114,7 @@ class Borrower:
         self._period = limits.READ_LEASE_SECONDS / 4
         self._not_before = now + AGE_SECONDS_MIN * self._scale
         self._pauses = Pauses[bytes](PAUSE_SECONDS, self._scale)
+        self._late = Pauses[bytes](LATE_SECONDS, self._scale)
         self._refusals: dict[bytes, tuple[float, int]] = {}
         # By member without a loan: what one would have saved, and until when that is counted.
         self._estimates: dict[bytes, tuple[float, float]] = {}
@@ -149,7 +155,9 @@ class Borrower:
         state = self._state
         owners = state.owners[partition_of(state.locate(name)[0])]
         present = [it for it in owners if it in self.loans and name in self.loans[it].names]
-        lender = next((it for it in (*present, *owners) if self._may_ask(it, now)), None)
+        in_turn = sorted(owners, key=lambda it: self._late.left_ms(it, now))
+        others = takewhile(lambda it: not self._refuses_newcomers(it, now), in_turn)
+        lender = next((it for it in (*present, *others) if self._may_ask(it, now)), None)
         if lender is None or state.node_id in owners:
             return
         if lender not in self.loans:
@@ -162,6 +170,10 @@ class Borrower:
             self._table.note_uses(USE_SLOTS)
         if len(wanted := self.loans[lender].wanted) < WANTED_MAX:
             wanted[name] = round(seconds * 1000)
+
+    def _refuses_newcomers(self, peer: bytes, now: float) -> bool:
+        until, reason = self._refusals.get(peer, (now, 0))
+        return now < until and reason == NoLoan.SLOW_OTHERS
 
     def _may_ask(self, peer: bytes, now: float) -> bool:
         state = self._state
@@ -177,6 +189,8 @@ class Borrower:
         if loan.savings < 0:
             self._pauses.begin(lender, now)
         is_late = loan.generation is not None and len(loan.asked) >= UNANSWERED_MAX
+        if is_late:
+            self._late.begin(lender, now)
         if is_late or not self._may_ask(lender, now):
             return self._return(lender)
         if not state.features.supports(lender, Feature.LOANS):
