@@ -12,14 +12,13 @@ from tests.simulation.mutants.growth import GROWTH
 from tests.simulation.mutants.hand_over import HAND_OVER
 from tests.simulation.mutants.health import HEALTH
 from tests.simulation.mutants.patch import shown_by
-from tests.simulation.mutants.read_leases import READ_LEASES
 from tests.simulation.mutants.removals import REMOVALS
 from tests.simulation.mutants.retries import RETRIES
-from tests.simulation.mutants.run import MUTANTS, try_seed
+from tests.simulation.mutants.run import LOCAL_READS, MUTANTS, try_seed
 from tests.simulation.reads_across_rounds import EPISODES, Race
 from tests.simulation.stale_copy import a_read_repairs
 
-PLAYED_ELSEWHERE = (*EVICTION, *GROWTH, *HAND_OVER, *HEALTH, *READ_LEASES, *REMOVALS, *RETRIES)
+PLAYED_ELSEWHERE = (*EVICTION, *GROWTH, *HAND_OVER, *HEALTH, *LOCAL_READS, *REMOVALS, *RETRIES)
 """By ``test_mutants.py``."""
 
 AT_ONCE = [

@@ -7,7 +7,7 @@ of stores. So a stale copy is seen in the moment in which it becomes stale.
 Rules:
     - A read of an ordinary key from a table is judged as a read at ``QUORUM``.
     - A read of an atomic counter shows at least what any call was told before the read began.
-    - No answer is held for longer than a lease can run.
+    - No answer is held for longer than a lease can run, after a holder has waited for a loan.
     - After healing, every owner reads from its table again, and so does every borrower.
 """
 
@@ -22,7 +22,7 @@ from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Scope
 from dynamokv.errors import DynamoKVError
-from dynamokv.protocol.effects import Tick
+from dynamokv.protocol.effects import Event, Received, Tick
 from dynamokv.protocol.lease_state.answers import OVERDUE_SHARE
 from dynamokv.protocol.lease_state.grants import MARGIN
 from dynamokv.protocol.read_leases.replies import reply_from
@@ -31,6 +31,7 @@ from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import atomic_name, name_of
+from dynamokv.wire.loans import Recalling
 from tests.simulation.campaign.atomic_keys import Shared
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.findings import Rule
@@ -66,6 +67,7 @@ class LeaseReaders:
         self._told = dict.fromkeys(COUNTERS, 0)
         self._increments = 0
         self._judged: dict[tuple[Process, bytes], object] = {}
+        self._excused: set[tuple[Process, int]] = set()
 
     def warm_up(self) -> None:
         """Let each member ask for its leases, and each borrower for its loans, as after reads."""
@@ -82,6 +84,12 @@ class LeaseReaders:
         """Ask until the chaos ends."""
         for _ in range(self.world.plan.lease_readers):
             self._rest()
+        if self.world.plan.lease_readers:
+            self.world.cluster.watchers.append(self._note_excuse)
+
+    def _note_excuse(self, process: Process, event: Event | None, _: object) -> None:
+        if type(event) is Received and type(event.message) is Recalling:
+            self._excused.add((process, event.message.id))
 
     def _rest(self) -> None:
         self.world.during_chaos(self.random.expovariate(1 / TURN_SECONDS), self._turn)
@@ -202,7 +210,8 @@ class LeaseReaders:
                 if any(lease.is_assumed for lease in held.leases.values()):
                     term = max(term, limits.READ_LEASE_SECONDS)
                 seconds = member.clock.monotonic() - held.since
-                if seconds > term * (MARGIN + OVERDUE_SHARE) + LATE_SECONDS:
+                renewed = MARGIN if (member, held.operation.id) in self._excused else 0
+                if seconds > term * (renewed + MARGIN + OVERDUE_SHARE) + LATE_SECONDS:
                     self._report(f"{member.name} has held an answer for {seconds:.3f} s")
 
     def check(self) -> None:

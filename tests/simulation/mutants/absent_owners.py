@@ -1,4 +1,4 @@
-"""Mutants of leases that go without an owner. Each has a scenario in ``absence_scenarios.py``."""
+"""Mutants of leases that go without an owner. Their scenarios are in ``absence_scenarios.py``."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from dynamokv.protocol.lease_state.copies import LeasedCopies
 from dynamokv.protocol.lease_state.grants import Grants
 from dynamokv.protocol.read_leases import confirmations
 from dynamokv.protocol.read_leases.holder import LeaseHolder
+from tests.protocol.read_leases import test_confirmations
 from tests.simulation import absence_scenarios as scenarios
-from tests.simulation.mutants.patch import Edit, Mutant
+from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.simulation.mutants.read_leases import when
 
 ABSENT_OWNERS: Final = (
@@ -67,5 +68,11 @@ ABSENT_OWNERS: Final = (
         "a holder and its grantors are a majority",
         (Edit(LeaseHolder._can_spare, "2 * len(rest) >= len(owners)", "bool(rest)"),),
         trial=when(scenarios.most_owners_are_away),
+    ),
+    Mutant(
+        "a holder keeps its copies at a barrier of the absent owner",
+        "the two may be the whole quorum of that barrier",
+        (Edit(LeasedCopies._on_stage, "if self.without and", "if False and"),),
+        trial=shown_by(test_confirmations.test_a_barrier_of_the_absent_owner_drops_all_copies),
     ),
 )

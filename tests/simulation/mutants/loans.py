@@ -1,9 +1,12 @@
-"""Mutants of loans. Each has a scenario in ``loan_scenarios.py``."""
+"""Mutants of loans. Their scenarios are in ``loan_scenarios.py``."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import closing
 from typing import Final
 
+from dynamokv.api.atomic import watcher
 from dynamokv.protocol.atomic.dispatch import AtomicCoordinator
 from dynamokv.protocol.feeds.relay import PollRelay
 from dynamokv.protocol.lease_state.answers import HeldAnswers
@@ -18,9 +21,20 @@ from dynamokv.protocol.read_leases.demand import Demand
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.lender import Lender
+from dynamokv.testing import Ring
 from tests.simulation import loan_scenarios as scenarios
-from tests.simulation.mutants.patch import Edit, Mutant
+from tests.simulation import test_borrowers_under_faults as faults
+from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
 from tests.simulation.mutants.read_leases import when
+
+
+def _in_a_ring(test: Callable[[Ring], None]) -> Trial:
+    def with_its_ring() -> None:
+        with closing(Ring(read_lease=0.5)) as ring:
+            test(ring)
+
+    return shown_by(with_its_ring)
+
 
 LOANS: Final = (
     Mutant(
@@ -222,5 +236,19 @@ LOANS: Final = (
         "a barrier stands for a write of any key",
         (Edit(Loans.awaited, "(keys and ", "("),),
         trial=when(scenarios.a_barrier_stands_for_a_write_that_the_lender_has_missed),
+    ),
+    Mutant(
+        "a loan is renewed during a recall of all keys",
+        "a renewal must not revive the copies of earlier leases",
+        (Edit(Loans.is_overdue, "it.is_total or ", ""),),
+        trial=_in_a_ring(faults.test_a_loan_is_not_renewed_with_copies_of_earlier_leases),
+    ),
+    Mutant(
+        "an atomic watch takes a copy for the change",
+        "a copy may precede the write that was reported",
+        (Edit(watcher._shows, "register = latest(record)", "return True"),),
+        trial=_in_a_ring(
+            faults.test_an_atomic_watch_does_not_take_a_copy_for_the_change_that_woke_it
+        ),
     ),
 )

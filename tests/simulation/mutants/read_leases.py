@@ -8,6 +8,7 @@ wrong only where a quorum read was wrong before the loss was noticed.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any, Final
 
 from dynamokv.protocol.coordinator.fast_path import FastPut
@@ -32,6 +33,7 @@ from tests.simulation.leased_ring import WrongAnswer
 from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
 
 
+@cache
 def when(scenario: Callable[..., None], **options: Any) -> Trial:
     """A trial of a scenario. Only a wrong answer counts, and no other error."""
 
