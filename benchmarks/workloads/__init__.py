@@ -35,6 +35,7 @@ WORKLOADS: Final = {
     "joining": "the rate of a join, against a Redis replica; a join under load",
     "newcomer": "a joining member is killed repeatedly and must resume its copy",
     "scale": "gossip, joins and memory of up to 1,000 members, in virtual time",
+    "borrowers": "messages for leases and loans with 30 members and 300 clients, in virtual time",
 }
 """The name of each module, with its line in ``--help``."""
 
