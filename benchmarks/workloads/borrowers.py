@@ -17,7 +17,7 @@ from dynamokv import limits
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.effects import Effect, Event, Received, Send
 from dynamokv.protocol.read_leases.holder import RENEWALS
-from dynamokv.protocol.read_leases.lender import BORROWERS_MAX
+from dynamokv.protocol.read_leases.lender import BORROWERS_MAX, REFUSAL_MS
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.keys import name_of
@@ -33,7 +33,7 @@ KINDS: Final = dict.fromkeys(get_args(LeaseMessage), "leases") | dict.fromkeys(
 LABELS: Final = {
     "busiest": "the busiest member",
     "mean": "the mean member",
-    "bound": "the bound for renewals",
+    "bound": "the bound",
 }
 
 FIGURES: Final = {
@@ -93,6 +93,8 @@ def simulated(counts: Counts) -> dict[str, float]:
         rates = [messages[member, kind] / counts.seconds for member in members]
         figures[f"{kind}.busiest"], figures[f"{kind}.mean"] = max(rates), mean(rates)
         figures[f"{kind}.bound"] = 2 * most * RENEWALS / term
+    # Each further client asks, is refused, and returns the loan, once in each pause.
+    figures["loans.bound"] += 3 * max(0, counts.clients - BORROWERS_MAX) / (REFUSAL_MS / 1000)
     return figures
 
 
