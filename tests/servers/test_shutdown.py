@@ -103,3 +103,20 @@ def test_a_worker_that_is_stopped_while_it_loads_hands_over(tmp_path):
         server.get()
         until((tmp_path / "loading").exists, "the next worker loads", SECONDS)
         server.process.terminate()
+
+
+def test_a_client_returns_its_loans_at_sigterm(tmp_path):
+    """uvicorn skips ``atexit``, so writes waited as for a client that was killed."""
+    spy = """
+from pathlib import Path
+from dynamokv.protocol.read_leases.borrower import Borrower
+
+Borrower.close = lambda _: Path("returned").touch() or []
+"""
+    with dynamokv.join("127.0.0.1:0") as member:
+        web = spy + WEB.format(url=f"dynamokv://{member.address}")
+        with serving(tmp_path, web, "uvicorn --lifespan=off --workers=1") as server:
+            until(server.get, "the server answers", SECONDS)
+            server.process.terminate()
+            server.process.wait(SECONDS)
+    assert (tmp_path / "returned").exists()

@@ -37,8 +37,8 @@ class Site:
 
 
 @pytest.fixture
-def ring():
-    with closing(Ring(read_lease=0.5)) as ring:
+def ring(request):
+    with closing(Ring(getattr(request, "param", 3), read_lease=0.5)) as ring:
         yield ring
 
 
@@ -78,6 +78,7 @@ def test_a_lender_does_not_blame_borrowers_for_its_own_stall(ring):
         assert not site.loans.pauses
 
 
+@pytest.mark.parametrize("ring", [1], indirect=True)  # so that it stays with one lender
 def test_one_client_that_stalls_again_and_again_keeps_no_other_from_borrowing(ring):
     site = Site(ring)
     site.lose_recalls()
