@@ -16,7 +16,7 @@ from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
 from dynamokv.wire.blocks import BlockFetched, ChangesFetched
 from dynamokv.wire.loans import LoanGranted, LoanRequest, Recall
 from dynamokv.wire.messages import Message
-from dynamokv.wire.read_leases import DropCopies, Invalidate, Summary, WritesSettled
+from dynamokv.wire.read_leases import DropCopies, Invalidate, StoreSummary, WritesSettled
 from dynamokv.wire.rounds import BusyRound, Horizons, Round
 from dynamokv.wire.uses import AskUses
 from dynamokv.wire.votes import Accept, Promise
@@ -50,7 +50,7 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     DropCopies: ("keys", "keys"),
     Invalidate: ("keys", "records"),
     WritesSettled: ("keys", "keys"),
-    Summary: ("branches", "terms"),
+    StoreSummary: ("branches", "terms"),
     LoanRequest: ("wanted", "used"),
     LoanGranted: ("names", "copies"),
     Recall: ("names", "names"),

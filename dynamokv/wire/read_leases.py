@@ -110,7 +110,7 @@ class WritesSettled(NamedTuple):
 
 
 class AskSummary(NamedTuple):
-    """Answered by a ``Summary``. This and the following messages need ``Feature.SUMMARIES``."""
+    """Answered by a ``StoreSummary``. This and the next messages need ``Feature.SUMMARIES``."""
 
     id: int
     epoch: int
@@ -126,7 +126,7 @@ class Promised(IntEnum):
     """Durable, and the owner coordinates under it."""
 
 
-class Summary(NamedTuple):
+class StoreSummary(NamedTuple):
     """An owner's partitions, in the order of the question.
 
     Attributes:
@@ -170,7 +170,7 @@ LeaseMessage: TypeAlias = (
     | Invalidate
     | WritesSettled
     | AskSummary
-    | Summary
+    | StoreSummary
     | TakeTerms
     | PromiseTerms
 )

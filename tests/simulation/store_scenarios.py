@@ -18,7 +18,7 @@ from dynamokv.wire.read_leases import (
     DropCopies,
     LeaseRequest,
     PartialLeaseRequest,
-    Summary,
+    StoreSummary,
     WritesSettled,
 )
 from tests.protocol.clearing.cache_ring import CacheRing
@@ -49,7 +49,7 @@ def a_holder_misses_a_write(*, while_comparing: bool = False, of_a_new_run: bool
     """A new run of the writer has granted no lease, so it tells the holder nothing."""
     ring, writer, other, holder = with_a_settled_key()
     ring.withhold_records(holder)
-    summaries = [ring.hold(it, holder, Summary) for it in (writer, other)]
+    summaries = [ring.hold(it, holder, StoreSummary) for it in (writer, other)]
     if while_comparing:
         ring.compare(holder)
     ring.write(ring.restart(writer) if of_a_new_run else writer)

@@ -169,7 +169,7 @@ MESSAGES: tuple[Message, ...] = (
     clears.Swept(211, True),
     read_leases.PartialLeaseRequest(212, 213, 214, 0, 215, [b"d" * 16]),
     read_leases.AskSummary(216, 217, [0, 218]),
-    read_leases.Summary(219, [b"sums"], [220], [221], [b"t" * 24], [2]),
+    read_leases.StoreSummary(219, [b"sums"], [220], [221], [b"t" * 24], [2]),
     read_leases.TakeTerms(222, [223], [b"t" * 24]),
     read_leases.PromiseTerms(224, [225], [b"t" * 24]),
     loans.LoanRequest(226, 227, [b"\0name"], [228], [b"\x80used"], 229, [b"\0unused"]),

@@ -164,7 +164,7 @@ TAGS = [
     (117, "Swept", "epoch is_clean"),
     (118, "PartialLeaseRequest", "run number epoch stamp term_ms without"),
     (119, "AskSummary", "id epoch partitions"),
-    (120, "Summary", "id branches busy decided terms promised"),
+    (120, "StoreSummary", "id branches busy decided terms promised"),
     (121, "TakeTerms", "epoch partitions terms"),
     (122, "PromiseTerms", "epoch partitions terms"),
     (123, "LoanRequest", "run number wanted spans_ms used hits unused"),

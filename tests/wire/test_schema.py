@@ -14,6 +14,7 @@ from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
 from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of, row_key
+from dynamokv.wire.loans import LoanRequest
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import BOOT_MS_MAX, COUNTER_MAX
 from dynamokv.wire.schema import TAG_OF, TRAITS, Trait, check_message, having
@@ -436,6 +437,7 @@ def test_an_expiry_that_does_not_fit_into_a_record_is_refused() -> None:
 
 
 OTHER_ANSWERS = {
+    *("StoreSummary", "LoanGranted", "LoanRefused", "Recalled"),
     *("Refused", "Refresh", "TopologyReply", "JoinAnswer", "Identified", "RecoverState", "Agreed"),
     *("Promise", "Accepted", "Outvoted", "Superseded", "ProbeAck", "ProbeNack", "WrongCluster"),
     *("SameRoots", "Branches", "Differing", "Compared", "Features"),
@@ -447,6 +449,7 @@ NOTICES = {
     *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
     *("Rival", "Yield", "Absence", "WantClear", "Swept"),
     *("Vitals", "ClockLead", "CacheRoom"),
+    *("PartialLeaseRequest", "TakeTerms", "PromiseTerms", "LoanReturned", "Recalling"),
 }
 
 LOCK = atomic_name(LEASE_BUCKET.encode(), b"job")
@@ -505,7 +508,7 @@ def test_every_call_that_writes_is_handed_over_and_rate_limited():
 
 def test_clients_may_send_neither_changes_of_the_ring_nor_requests_to_replicas():
     calls = having(Trait.CALL) - {m.ManageRequest}
-    assert having(Trait.OPEN_TO_CLIENTS) == calls | {m.TopologyRequest}
+    assert having(Trait.OPEN_TO_CLIENTS) == calls | {m.TopologyRequest, LoanRequest}
 
 
 @pytest.mark.parametrize(("trait", "field"), [(Trait.BY_KEYS, "keys"), (Trait.BY_NAMES, "names")])

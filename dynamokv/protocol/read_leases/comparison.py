@@ -25,7 +25,7 @@ from dynamokv.protocol.read_leases.summaries import is_fenced, summary_of, take_
 from dynamokv.types import NodeId
 from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import partition_of
-from dynamokv.wire.read_leases import AskSummary, Summary, TakeTerms
+from dynamokv.wire.read_leases import AskSummary, StoreSummary, TakeTerms
 
 PARTITIONS_AT_ONCE: Final = 64
 """Of one question. Their summary takes about a millisecond."""
@@ -37,14 +37,14 @@ PAUSE_TERMS: Final = (1 / 8, 16)
 """The least and the most time between two passes. It doubles with each, until knowledge is lost."""
 
 
-class _Question(NamedTuple):
+class _OpenQuestion(NamedTuple):
     """``summaries`` has those that have come, and the own one."""
 
     id: int
     began: float
     partitions: list[int]
     grantors: frozenset[NodeId]
-    summaries: dict[bytes, Summary]
+    summaries: dict[bytes, StoreSummary]
 
 
 class Comparisons:
@@ -53,7 +53,7 @@ class Comparisons:
     def __init__(self, state: NodeState) -> None:
         self._state, self._settled = state, state.copies.settled
         self._queue: deque[tuple[frozenset[NodeId], list[int]]] = deque()
-        self._question: _Question | None = None
+        self._question: _OpenQuestion | None = None
         self._losses = -1
         self._pause = self._next_pass = 0.0
 
@@ -96,7 +96,7 @@ class Comparisons:
         for _ in range(min(len(self._queue), QUESTIONS_AT_ONCE)):
             (grantors, partitions), id = self._queue.popleft(), state.new_id()
             own = summary_of(state, id, partitions)
-            question = _Question(id, now, partitions, grantors, {state.node_id: own})
+            question = _OpenQuestion(id, now, partitions, grantors, {state.node_id: own})
             if grantors:
                 self._question = question
                 return [
@@ -105,7 +105,7 @@ class Comparisons:
             self._conclude(question)
         return []
 
-    def on_summary(self, peer: bytes, summary: Summary) -> list[Effect]:
+    def on_summary(self, peer: bytes, summary: StoreSummary) -> list[Effect]:
         question = self._question
         if question is None or summary.id != question.id or self._losses != self._settled.losses:
             return []
@@ -115,7 +115,7 @@ class Comparisons:
             return []
         return self._conclude(question) + self._ask(self._state.clock.monotonic())
 
-    def _conclude(self, question: _Question) -> list[Effect]:
+    def _conclude(self, question: _OpenQuestion) -> list[Effect]:
         state, summaries = self._state, [*question.summaries.values()]
         found, wanted = dict[int, tuple[int, int]](), dict[NodeId, dict[int, bytes]]()
         for at, partition in enumerate(question.partitions):
@@ -138,7 +138,7 @@ class Comparisons:
         return effects
 
 
-def _equal(summaries: list[Summary], at: int) -> int:
+def _equal(summaries: list[StoreSummary], at: int) -> int:
     """The branches of a partition that are the same in all summaries."""
     equal, own = ALL_BRANCHES, summaries[0].branches[at]
     for summary in summaries:

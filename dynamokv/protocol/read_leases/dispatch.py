@@ -68,7 +68,7 @@ class ReadLeases:
         if holder is not None:
             self.handlers[wire.LeaseGranted] = holder.on_granted
             self.handlers[wire.LeaseRefused] = holder.on_refused
-            self.handlers[wire.Summary] = holder.comparisons.on_summary
+            self.handlers[wire.StoreSummary] = holder.comparisons.on_summary
         if self.borrower is not None:
             self.handlers |= self.borrower.handlers
             state.copies.distrust_borrowed = self.borrower.distrust

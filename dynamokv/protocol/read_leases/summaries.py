@@ -21,11 +21,11 @@ from dynamokv.protocol.effects import Effect, Send, TermsStored, Write
 from dynamokv.protocol.lease_state.settled import ALL_BRANCHES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
-from dynamokv.wire.read_leases import AskSummary, Promised, PromiseTerms, Summary, TakeTerms
+from dynamokv.wire.read_leases import AskSummary, Promised, PromiseTerms, StoreSummary, TakeTerms
 
 
-def summary_of(state: NodeState, id: int, partitions: list[int]) -> Summary:
-    settled, summary = state.copies.settled, Summary(id, [], [], [], [], [])
+def summary_of(state: NodeState, id: int, partitions: list[int]) -> StoreSummary:
+    settled, summary = state.copies.settled, StoreSummary(id, [], [], [], [], [])
     settled.seed = state.trees.seed
     is_unsure = state.in_grace or state.loans.total()
     recalled = [] if is_unsure else [it.keys or () for it in state.loans.recalls.values()]
@@ -56,7 +56,7 @@ def _promise(state: NodeState, partition: int) -> tuple[bytes, int]:
     return term, Promised.IN_USE if terms.is_own(partition, term) else Promised.DURABLE
 
 
-def is_fenced(summaries: list[Summary], at: int) -> bool:
+def is_fenced(summaries: list[StoreSummary], at: int) -> bool:
     """Whether the summaries of all owners rule out a proposal that none of them has."""
     terms, promised = {it.terms[at] for it in summaries}, {it.promised[at] for it in summaries}
     return len(terms) == 1 and Promised.IN_USE in promised and Promised.IN_MEMORY not in promised

@@ -17,7 +17,7 @@ from dynamokv.wire.read_leases import (
     DropCopies,
     Promised,
     PromiseTerms,
-    Summary,
+    StoreSummary,
     TakeTerms,
 )
 from tests.protocol.atomic.coordinating import elsewhere
@@ -264,7 +264,9 @@ def test_the_coordinator_of_each_partition_takes_a_term_above_all_promises():
 def summary(lone):
     """Of the partition of ``NAME``."""
     question = AskSummary(5, 1, [partition_of(lone.row)])
-    return Summary(5, *[it[0] for it in only(Summary, lone.receive(lone.peers[0], question))[1:]])
+    return StoreSummary(
+        5, *[it[0] for it in only(StoreSummary, lone.receive(lone.peers[0], question))[1:]]
+    )
 
 
 def test_a_branch_is_busy_while_it_is_written_and_undecided_until_that_is_settled(lone):

@@ -20,7 +20,7 @@ from dynamokv.wire.loans import LoanMessage
 _SINCE_LOANS = (
     wire.PartialLeaseRequest,
     wire.AskSummary,
-    wire.Summary,
+    wire.StoreSummary,
     wire.TakeTerms,
     wire.PromiseTerms,
 )

@@ -25,7 +25,7 @@ HELD_KINDS: Final = {
     (read_leases.LeaseRequest, read_leases.PartialLeaseRequest): 0.1,
     (read_leases.LeaseRefused, read_leases.LeaseReturned, Mark): 0.5,
     (read_leases.AskSummary, read_leases.TakeTerms, read_leases.PromiseTerms): 0.2,
-    (read_leases.Summary,): 0.3,
+    (read_leases.StoreSummary,): 0.3,
     (loans.Recall,): 0.5,
     (loans.LoanGranted,): 0.3,
     (loans.LoanRequest, loans.Recalled): 0.1,
