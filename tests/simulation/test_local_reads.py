@@ -3,9 +3,11 @@
 import pytest
 
 from dynamokv.protocol import effects as e
+from dynamokv.ring.record import JointOwners
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire.keys import LENDING_ROW, atomic_name, is_data_row
 from tests.protocol.atomic import requests as atomic
+from tests.simulation.leased_ring import LeasedRing
 from tests.wire.test_golden import GOLDEN
 
 NAMES = [atomic_name(b"", b"%d" % number) for number in range(20)]
@@ -99,6 +101,14 @@ def test_writes_wait_once_for_a_killed_borrower_and_never_for_one_that_closed(en
     end(site.cluster, client)
     seconds = sum(site.write(name, b"\0second") for name in HOT)
     assert 0.2 < seconds < 0.6 if waits else seconds < 0.1
+
+
+def test_a_reader_that_has_missed_the_end_of_a_move_uses_no_copy():
+    ring = LeasedRing()
+    ring.make_copy(reader := ring.owners[0])
+    owners = reader.state.shared_owners
+    reader.state.shared_owners = JointOwners(owners, owners)
+    assert ring.read_table(reader) is None
 
 
 def test_the_lending_row_has_its_format():

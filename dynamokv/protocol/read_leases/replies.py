@@ -7,6 +7,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.ports import CopyReader
 from dynamokv.protocol.process_state import ProcessState
+from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action, decode_outcome
@@ -57,7 +58,10 @@ def _records(
         return None
     owners = state.shared_owners or state.locate(request.names[0])[1]
     needed = replicas_needed(request.level, len(owners))
-    if needed > len(owners) // 2 + 1 or (copies := _copies(table, request.names)) is None:
+    # A reader that has missed the end of a move would name the wrong owners.
+    if needed > len(owners) // 2 + 1 or type(owners) is JointOwners:
+        return None
+    if (copies := _copies(table, request.names)) is None:
         return None
     found = [copy[SEAL_BYTES:] for copy in copies]
     seals = [copy[:SEAL_BYTES] for copy in copies] if request.sealed else []

@@ -22,7 +22,7 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.read_leases.holder import LeaseHolder
-from dynamokv.protocol.read_leases.replies import reply_from
+from dynamokv.protocol.read_leases.replies import _records, reply_from
 from dynamokv.protocol.watch.keys import KeySessions
 from dynamokv.runtime.read_table.table import TableReader
 from dynamokv.testing.simulation.cluster import Cluster
@@ -377,7 +377,10 @@ _MOVES: Final = (
     Mutant(
         "a moving partition has copies",
         "a holder that knows of a move has no copy that a new owner could miss",
-        (Edit(LeaseHolder.on_topology_changed, "standing.HOLD_LEASE", "standing.COUNT"),),
+        (
+            Edit(LeaseHolder.on_topology_changed, "standing.HOLD_LEASE", "standing.COUNT"),
+            Edit(_records, " or type(owners) is JointOwners", ""),
+        ),
         trial=when(scenarios.a_holder_freezes_just_before_its_move_ends),
     ),
     Mutant(
