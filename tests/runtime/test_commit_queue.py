@@ -52,7 +52,7 @@ def test_a_row_on_its_way_out_is_gone_for_writes_and_there_for_reads() -> None:
     assert queue.rows() == []
     queue.finish()
     assert queue.visible(KEY) is None
-    assert not queue._newest, "what is applied is held only once"
+    assert not queue.staged, "what is applied is held only once"
 
 
 def test_a_refused_end_leaves_the_row() -> None:
