@@ -91,10 +91,10 @@ def test_a_process_that_has_just_started_or_knows_no_ring_borrows_nothing():
     assert not sent(LoanRequest, lost.after(2))
 
 
-@pytest.mark.parametrize(("pause", "pays"), [(0, True), (1, False)])
-def test_a_loan_begins_when_reads_outnumber_its_renewals(pause, pays):
+@pytest.mark.parametrize(("pause", "pays"), [(0, True), (2, False)])
+def test_a_loan_begins_when_reads_would_pay_for_its_renewals(pause, pays):
     one = Borrowing(lease_reads_min=16)
-    for _ in range(7):
+    for _ in range(5):
         assert not one.ask(NAME)
         one.after(pause)
     assert bool(one.ask(NAME)) is pays
@@ -113,6 +113,12 @@ def test_lenders_and_wanted_keys_are_bounded(monkeypatch):
     monkeypatch.setattr(borrower, "WANTED_MAX", 2)
     one = Borrowing()
     assert [it.wanted for it in one.ask(NAME, one.far, one.near).values()] == [[NAME, one.far]]
+
+
+def test_a_burst_of_keys_is_asked_for_in_several_requests(one, monkeypatch):
+    monkeypatch.setattr(borrower, "ASKED_KEYS", 1)
+    wanted = [one.grant(one.ask(*it))[one.lender].wanted for it in ([NAME, one.near], [], [])]
+    assert wanted == [[NAME], [one.near], []]
 
 
 def test_keys_are_asked_for_until_the_first_grant_and_then_once():
@@ -191,7 +197,7 @@ def renewals(one, recalls=0):
     return inf
 
 
-@pytest.mark.parametrize(("recalls", "count"), [(0, 15), (4, 3)])
+@pytest.mark.parametrize(("recalls", "count"), [(0, 60), (4, 4)])
 def test_a_loan_without_hits_is_returned_and_its_lender_left_alone(one, recalls, count):
     assert renewals(one, recalls) == count
     assert (one.table.copies, one.borrower.due) == ({}, inf)
@@ -204,7 +210,7 @@ def test_hits_pay_for_a_bounded_number_of_renewals(one, monkeypatch):
     for _ in range(30):
         assert (one.has(), one.has(one.near)) == (True, True)
         assert one.grant(one.ask())[one.lender].hits == 2
-    assert (renewals(one), one.borrower.table_hits) == (20, 60)
+    assert (renewals(one), one.borrower.table_hits) == (80, 60)
 
 
 def test_keys_are_sampled_in_turn_and_idle_ones_are_dropped(one, monkeypatch):

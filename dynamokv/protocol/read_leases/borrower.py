@@ -11,8 +11,9 @@ Rules:
       the recall runs beside the replication. One that has renewed late is asked last.
     - While an owner refuses all new borrowers, its keys are not asked of the others. A process that
       is killed again and again would delay writes through each of them in turn.
-    - A loan is returned when its renewals and recalls outnumber its hits. So is a loan that is not
-      renewed in time, because its end would close the whole table.
+    - A loan is returned when it has cost more than its hits have saved. A recall costs one hit. A
+      renewal costs a part of one, because no call waits for it, unless the loan has no keys.
+    - So is a loan that is not renewed in time, because its end would close the whole table.
     - A process that has just started borrows nothing: it may be a short script.
 """
 
@@ -28,6 +29,7 @@ from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.lease_state.gate import TableGate
 from dynamokv.protocol.lease_state.pauses import Pauses
 from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.read_leases.balance import COST
 from dynamokv.protocol.read_leases.demand import READS_MIN, Demand
 from dynamokv.wire import loans as wire
 from dynamokv.wire.features import Feature
@@ -37,7 +39,10 @@ from dynamokv.wire.uses import COUNT_MASK
 
 LENDERS_MAX: Final = 16
 
-WANTED_MAX: Final = 256
+WANTED_MAX: Final = 4096
+"""Keys that wait to be asked of one lender."""
+
+ASKED_KEYS: Final = 256
 SAMPLE_KEYS: Final = 64
 """Of one request: the keys that it asks for, and those whose hits it looks up."""
 
@@ -48,7 +53,7 @@ UNANSWERED_MAX: Final = 3
 borrower itself costs it no copy."""
 
 ADVANCE: Final = 16.0
-SAVINGS_MAX: Final = 240.0
+SAVINGS_MAX: Final = 120.0
 """Round trips that a loan may cost before its first hit, and that earlier hits may pay for."""
 
 AGE_SECONDS_MIN: Final = 1.5
@@ -77,7 +82,7 @@ class _Borrowed:
     Attributes:
         generation: of the last grant; ``None`` before one.
         names: the borrowed keys with their last known hits, in the order in which they are sampled.
-        wanted: keys for the next request, each with the time in which it was read several times.
+        wanted: keys for the next requests, each with the time in which it was read several times.
         asked: the unanswered requests, by number: when by both clocks, and for which keys.
         savings: its hits, less its renewals and recalls.
     """
@@ -162,7 +167,7 @@ class Borrower:
             return
         if lender not in self.loans:
             saved, at = self._estimates.pop(lender, (0.0, now))
-            saved = max(0, saved - (now - at) / self._period) + READS_MIN
+            saved = max(0, saved - (now - at) / self._period * COST) + READS_MIN
             if saved < state.settings.lease_reads_min:
                 self._estimates[lender] = saved, now
                 return
@@ -185,7 +190,7 @@ class Borrower:
     def _renew(self, lender: bytes, now: float) -> list[Effect]:
         loan, state = self.loans[lender], self._state
         used, hits, unused = self._sample(loan, now)
-        loan.savings = min(loan.savings + hits - 1, SAVINGS_MAX)
+        loan.savings = min(loan.savings + hits - (COST if loan.names else 1), SAVINGS_MAX)
         if loan.savings < 0:
             self._pauses.begin(lender, now)
         is_late = loan.generation is not None and len(loan.asked) >= UNANSWERED_MAX
@@ -196,9 +201,9 @@ class Borrower:
         if not state.features.supports(lender, Feature.LOANS):
             return []
         self._number += 1
-        wanted = loan.wanted
+        wanted = dict(islice(loan.wanted.items(), ASKED_KEYS))
         if loan.generation is not None:
-            loan.wanted = {}
+            loan.wanted = dict(islice(loan.wanted.items(), ASKED_KEYS, None))
         loan.asked[self._number] = now, state.clock.wall_ms(), set(wanted)
         asks = [*wanted], [*wanted.values()]
         return [Send(lender, wire.LoanRequest(self._run, self._number, *asks, used, hits, unused))]

@@ -11,7 +11,7 @@ from dynamokv.wire.keys import is_lease_name
 READS_MIN: Final = 3
 """A key is worth borrowing if it is read this often between two writes."""
 
-SAMPLE_READS: Final = 512
+SAMPLE_READS: Final = 4096
 """Only the latest misses are counted at a time."""
 
 KEYS_MAX: Final = 8192

@@ -34,7 +34,7 @@ LENT_MAX: Final = 131_072
 COPY_BYTES_MAX: Final = 120 * 1024
 """A larger copy would not fit into the table of a client."""
 
-GRANT_BYTES: Final = 256 * 1024
+GRANT_BYTES: Final = 512 * 1024
 """A grant takes no further copy beyond this size."""
 
 REFUSAL_MS: Final = 30_000
