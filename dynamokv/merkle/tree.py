@@ -29,6 +29,7 @@ for a tree for each partition.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import repeat
 from struct import Struct
 from typing import Final, Protocol
 
@@ -123,7 +124,7 @@ class Tree:
         return (sum(self._branches) % _MODULUS).to_bytes(SUM_BYTES)
 
     def branches(self) -> bytes:
-        return b"".join(branch.to_bytes(SUM_BYTES) for branch in self._branches)
+        return b"".join(map(int.to_bytes, self._branches, repeat(SUM_BYTES)))
 
     def leaves(self, branch: int) -> bytes:
         """The hashes of all leaves of a branch, concatenated; leaf number ``branch * FAN_OUT``

@@ -148,8 +148,9 @@ class Borrower:
         if now < self._not_before:
             return []
         self._not_before = now + self._period
-        for name, seconds in self.demand.frequent(now):
-            self._want(name, seconds, now)
+        if any(self._may_ask(peer, now) for peer in self._state.member_ids):
+            for name, seconds in self.demand.frequent(now):
+                self._want(name, seconds, now)
         effects = self._state.features.ask(self.loans, now)
         for lender in [*self.loans]:
             effects += self._renew(lender, now)

@@ -56,12 +56,12 @@ def _records(
 ) -> m.GetDone | None:
     if request.level == Consistency.ALL or state.topology is None:
         return None
+    if (copies := _copies(table, request.names)) is None:
+        return None
     owners = state.shared_owners or state.locate(request.names[0])[1]
     needed = replicas_needed(request.level, len(owners))
     # A reader that has missed the end of a move would name the wrong owners.
     if needed > len(owners) // 2 + 1 or type(owners) is JointOwners:
-        return None
-    if (copies := _copies(table, request.names)) is None:
         return None
     found = [copy[SEAL_BYTES:] for copy in copies]
     seals = [copy[:SEAL_BYTES] for copy in copies] if request.sealed else []
