@@ -9,7 +9,7 @@ exclude_docs: |
   *.py
   __pycache__/
   templates/
-not_in_nav: docs/adr/0000-template.md
+not_in_nav: docs/internals/adr/0000-template.md
 
 strict: true
 validation:

@@ -17,7 +17,7 @@ from typing import Any
 from dynamokv import config
 from dynamokv.limits import MiB
 
-PAGE = Path(__file__).parent / "configuration.md"
+PAGE = Path(__file__).parent / "reference" / "configuration.md"
 HEAD = "| setting | default | of | meaning |\n|---|---|---|---|\n"
 OWNERS = {"NodeConfig": "members", "CommonConfig": "both", "ClientConfig": "clients"}
 COMMON = (

@@ -30,7 +30,7 @@ LINK = re.compile(r"\[([^\]]*)\]\(([^)\s#:]+)(?:#[^)\s]*)?\)")
 SEARCH_WEIGHTS = {"Python API": 0.5, "Internals": 0.1, "Changelog": 0.1}
 """By the title of a page or a section. Other pages weigh 1, so a search shows the manual first."""
 
-NOT_SEARCHED = {f"docs/reference/{name}.md" for name in ("buckets", "client", "stores")}
+NOT_SEARCHED = {f"docs/reference/api/{name}.md" for name in ("buckets", "client", "stores")}
 """These pages repeat the methods of members, and would fill the results with copies."""
 
 Entry: TypeAlias = "dict[str, str | list[Entry]]"

@@ -1,4 +1,4 @@
-"""The blocking quickstart of docs/getting-started.md, with its results checked.
+"""The blocking quickstart of docs/start.md, with its results checked.
 
 Run it: ``python examples/quickstart.py``. Three members of one ring run in this process, to have
 all of it on one page; an application has one member in each of its processes.

@@ -32,7 +32,7 @@ def anchors(page: Path) -> set[str]:
 
 
 def test_there_is_something_to_look_at() -> None:
-    assert {"README.md", "docs/README.md", "docs/configuration.md"} <= set(NAMES)
+    assert {"README.md", "docs/README.md", "docs/reference/configuration.md"} <= set(NAMES)
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -59,25 +59,25 @@ def test_every_page_can_be_found() -> None:
     start = ROOT / "docs" / "README.md"
     linked = {(start.parent / target).resolve() for target in LINK.findall(prose(start))}
     for page in PAGES:
-        if page.parent.name not in ("adr", "reference") and page not in (
+        if page.parent.name not in ("adr", "api") and page not in (
             start,
             ROOT / "CHANGELOG.md",
         ):
             assert page in linked, f"docs/README.md does not lead to {page.relative_to(ROOT)}"
 
 
-@pytest.mark.parametrize("name", ["architecture.md", "membership.md", "replication.md"])
+@pytest.mark.parametrize("name", ["architecture.md", "protocol.md"])
 def test_pages_name_what_is_in_the_code(name: str) -> None:
     """A page that follows the code must not speak of functions that were renamed."""
     code = "\n".join(path.read_text("utf-8") for path in (ROOT / "dynamokv").rglob("*.py"))
     words = set(re.findall(r"\w+", code))
-    named = set(NAME.findall(prose(ROOT / "docs" / name)))
+    named = set(NAME.findall(prose(ROOT / "docs" / "internals" / name)))
     assert len(named) > 10
     assert not named - words
 
 
 def test_counters_that_operators_watch_are_explained() -> None:
-    text = (ROOT / "docs" / "metrics.md").read_text("utf-8")
+    text = (ROOT / "docs" / "reference" / "metrics.md").read_text("utf-8")
     assert not [name for name in WATCHED if f"`{name}`" not in text]
 
 

@@ -22,11 +22,7 @@ from tests.support.small_rings import small_environment
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 README: Final = list(python_blocks((ROOT / "README.md").read_text("utf-8")))
-BLOCKS: Final = [
-    block
-    for name in ("getting-started.md", "connecting.md")
-    for block in python_blocks((ROOT / "docs" / name).read_text("utf-8"))
-]
+BLOCKS: Final = list(python_blocks((ROOT / "docs" / "start.md").read_text("utf-8")))
 
 
 def block_with(text: str) -> Block:

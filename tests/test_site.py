@@ -86,7 +86,7 @@ def test_the_reference_has_every_public_name() -> None:
     public = {name for module in modules for name in public_names(module)} - INTERNAL
     assert {"dynamokv.join", "dynamokv.contrib.asgi.lifespan"} <= public
     missing = sorted(public - described())
-    assert not missing, f"add a line '::: NAME' to a page in docs/reference/ for each of {missing}"
+    assert not missing, f"add a line '::: NAME' in docs/reference/api/ for each of {missing}"
 
 
 def test_the_reference_has_every_method_and_property_also_if_inherited() -> None:
@@ -146,8 +146,8 @@ def test_nothing_is_loaded_from_another_host() -> None:
 def test_the_search_knows_the_manual_and_the_reference() -> None:
     index = json.loads((SITE / "search" / "search_index.json").read_text("utf-8"))
     assert {entry["location"] for entry in index["docs"]} >= {
-        "docs/locks.html#fencing-tokens",
-        "docs/reference/atomic.html#dynamokv.AtomicBucket.incr",
+        "docs/guides/locks.html#fencing-tokens",
+        "docs/reference/api/atomic.html#dynamokv.AtomicBucket.incr",
     }
 
 

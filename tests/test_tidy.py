@@ -147,14 +147,14 @@ def fsync_outside_files(source: Source) -> Iterator[Finding]:
 
 def pickling(source: Source) -> Iterator[Finding]:
     """Bytes from a peer or a disk must never choose what code runs. The cache for Django is the one
-    exception, by way of Django's own serializer: docs/django.md warns of it."""
+    exception, by way of Django's own serializer: docs/libraries/django.md warns of it."""
     for line, names in _imports(source.nodes):
         if any(name.lstrip("_").partition(".")[0] in PICKLERS for name in names):
             yield line, "no pickle, and nothing built on it"
 
 
 def impure(source: Source) -> Iterator[Finding]:
-    """The core decides and never performs: see docs/architecture.md."""
+    """The core decides and never performs: see docs/internals/architecture.md."""
     if source.package not in PURE_PACKAGES:
         return
     forbidden, nodes = forbidden_in_pure_code(), source.nodes

@@ -14,7 +14,7 @@ from xml.sax.saxutils import escape
 from benchmarks.harness.child import ROOT
 
 README: Final = ROOT / "README.md"
-PERFORMANCE: Final = ROOT / "docs" / "performance.md"
+PERFORMANCE: Final = ROOT / "docs" / "reference" / "performance.md"
 
 # The layout of a chart, in pixels.
 WIDTH: Final = 720

@@ -3,7 +3,7 @@
 Order of precedence: explicit argument > ``DYNAMOKV_<FIELD>`` in the environment > TOML file >
 default. Each value is parsed alone (``parsing``), and then checked against the other settings.
 
-The tables of ``docs/configuration.md`` are generated from the docstrings of the fields.
+The tables of ``docs/reference/configuration.md`` are generated from the docstrings of the fields.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A channel layer for Django Channels, on the ring of a cache. See ``docs/websockets.md``.
+"""A channel layer for Django Channels, on the ring of a cache: ``docs/libraries/websockets.md``.
 
 Rules:
     - As in the pub/sub layer of channels_redis, a channel and its groups live in the process that

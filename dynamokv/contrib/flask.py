@@ -1,4 +1,4 @@
-"""Server-side sessions for Flask (the extra ``flask``). The manual is ``docs/flask.md``.
+"""Server-side sessions for Flask (the extra ``flask``). The manual is ``docs/libraries/flask.md``.
 
 ::
 

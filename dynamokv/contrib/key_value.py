@@ -1,4 +1,4 @@
-"""A store for py-key-value, and so for FastMCP: docs/key-value.md.
+"""A store for py-key-value, and so for FastMCP: docs/libraries/key-value.md.
 
 All collections share one atomic bucket, so every call sees the writes before it, and ``delete``
 says truly whether it deleted. An entry is the library's JSON document, as in its Redis store.

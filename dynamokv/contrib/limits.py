@@ -1,4 +1,4 @@
-"""Storages for the library ``limits``, and so for Flask-Limiter and slowapi: docs/rate-limits.md.
+"""Storages for ``limits``, and so for Flask-Limiter and slowapi: docs/libraries/rate-limits.md.
 
 Importing this module registers the URL schemes ``dynamokv://`` and ``async+dynamokv://``.
 

@@ -34,7 +34,7 @@ def make_project(folder: Path, seeds: list[str]) -> None:
     subprocess.run([sys.executable, "-m", "django", "startproject", "mysite", folder], check=True)
     (folder / "ring.secret").touch(mode=0o600)
     (folder / "ring.secret").write_text(dynamokv.new_secret())
-    page = (HERE.parents[1] / "docs" / "django.md").read_text("utf-8")
+    page = (HERE.parents[1] / "docs" / "libraries" / "django.md").read_text("utf-8")
     settings = page.split("```python\n")[1].split("```")[0]
     for printed, ours in {
         "INSTALLED_APPS = [": 'INSTALLED_APPS += ["visits",',

@@ -15,7 +15,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} members are down for longer than a restart takes"
-          description: "Start them again, or replace them: docs/operations.md, Replace a lost member."
+          description: "Start them again, or replace them: docs/operate/operations.md, Replace a lost member."
       - alert: DynamokvDegraded
         expr: max(dynamokv_degraded) == 1 and max(dynamokv_members{state="down"}) == 0
         for: 10m

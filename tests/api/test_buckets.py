@@ -1,4 +1,4 @@
-"""The three kinds of bucket differ as ``docs/buckets.md`` says."""
+"""The three kinds of bucket differ as ``docs/guides/buckets.md`` says."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 import dynamokv
 from dynamokv.testing import Ring
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "buckets.md").read_text("utf-8")
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "guides" / "buckets.md").read_text("utf-8")
 TABLE = PAGE.partition("## How they differ")[2].partition("\n## ")[0]
 ROWS = re.findall(r"^\| `([^`]+)`[^|]*\| (.+) \| (.+) \| (.+) \|$", TABLE, re.MULTILINE)
 KINDS = ("bucket", "atomic", "sets")

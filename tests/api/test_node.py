@@ -49,7 +49,7 @@ def test_members_and_clients_over_sockets_agree() -> None:
             assert not two.status()["healthy"]
 
 
-PAGE = Path(__file__).parents[2] / "docs" / "metrics.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "metrics.md"
 NAME = re.compile(r"`(?:\[?\"?)(\w+)")
 
 

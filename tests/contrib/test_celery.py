@@ -188,7 +188,7 @@ def test_a_wait_ends_with_celerys_timeout(backend_of, monkeypatch, watches, time
 @pytest.fixture
 def beats(backend_of):
     """Two schedulers of the page's recipe, and a list of those that have sent their one task."""
-    *_, recipe = python_blocks((ROOT / "docs" / "celery.md").read_text("utf-8"))
+    *_, recipe = python_blocks((ROOT / "docs" / "libraries" / "celery.md").read_text("utf-8"))
     names, sent = {}, []
     exec(recipe.code, names)  # noqa: S102
     app = backend_of(beat_schedule={"daily": {"task": "daily", "schedule": 86400}}).app

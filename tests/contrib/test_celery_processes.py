@@ -1,4 +1,4 @@
-"""Real processes of Celery: a prefork worker, and the beats of the recipe in docs/celery.md."""
+"""Real processes of Celery: a prefork worker, and the beats of docs/libraries/celery.md."""
 
 import os
 import runpy
@@ -134,7 +134,7 @@ def test_a_prefork_worker_stores_results(kind, broker, start, tmp_path, request)
 
 
 def test_one_beat_sends_and_the_next_goes_on_with_its_schedule(node, start, tmp_path):
-    *_, recipe = python_blocks((ROOT / "docs" / "celery.md").read_text("utf-8"))
+    *_, recipe = python_blocks((ROOT / "docs" / "libraries" / "celery.md").read_text("utf-8"))
     assert "ttl=10" in recipe.code
     settings = BEATS.format(url=f"dynamokv://{node.address}")
     (tmp_path / "shop.py").write_text(recipe.code.replace("ttl=10", "ttl=2") + settings)

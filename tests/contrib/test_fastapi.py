@@ -1,4 +1,4 @@
-"""The FastAPI dependencies, with the application of docs/fastapi.md."""
+"""The FastAPI dependencies, with the application of docs/libraries/fastapi.md."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -28,7 +28,7 @@ from dynamokv.contrib.fastapi import KV, BlockingKV
 @pytest.fixture
 def page():
     """The names that the page defines for its application and its test."""
-    first, *_, last = python_blocks((ROOT / "docs" / "fastapi.md").read_text("utf-8"))
+    first, *_, last = python_blocks((ROOT / "docs" / "libraries" / "fastapi.md").read_text("utf-8"))
     names = {}
     exec(first.code + last.code, names)  # noqa: S102
     return names

@@ -188,14 +188,14 @@ def noticing_a_cut():
     return noticed(cut_off)
 
 
-@exactly("membership: Each member probes one peer every [0.5 s]")
+@exactly("protocol: Each member probes one peer every [0.5 s]")
 def between_probes():
     _, first, *_ = ring_of()
     until_sent(first, probes.Probe)
     return until_sent(first, probes.Probe)
 
 
-@exactly("membership: Without an answer in [0.3 s], it asks three others")
+@exactly("protocol: Without an answer in [0.3 s], it asks three others")
 def an_unanswered_probe():
     ring, first, *others = ring_of()
     for other in others:
@@ -226,7 +226,7 @@ def a_hedged_read(kind):
     return max(read_without(1), read_without(2))
 
 
-@about("membership: They avoid an owner that has not answered a request for [0.25 s]")
+@about("protocol: They avoid an owner that has not answered a request for [0.25 s]")
 def a_client_beside_a_silent_owner():
     ring, first, *_ = ring_of()
     client = ring.cluster.client("client", first.address)
@@ -266,7 +266,7 @@ def until_repaired(ring, owner):
     return until(ring.cluster, lambda: owner.state.reader.newest(key) == source.reader.newest(key))
 
 
-@within("replication: [When the owner is back], it gets the row's current version")
+@within("protocol: [When the owner is back], it gets the row's current version")
 def delivery_of_a_hint():
     ring, first, second, third = ring_of()
     ring.hold(first, third, but=(m.Replicate,))
@@ -279,7 +279,7 @@ def delivery_of_a_hint():
     return until_repaired(ring, third)
 
 
-@within("replication: compares each partition with each other owner once [a minute]", slow=True)
+@within("protocol: compares each partition with each other owner once [a minute]", slow=True)
 def repair_without_a_hint():
     ring, first, _, third = ring_of()
     ring.cluster.run(10)
@@ -289,7 +289,7 @@ def repair_without_a_hint():
     return until_repaired(ring, third)
 
 
-@exactly("eviction: for half of its timeout and [two seconds] at most")
+@exactly("caching: for half of its timeout and [two seconds] at most")
 def a_wait_for_room():
     cache = stuck(bounds=(BYTES_MAX,), n=1)
     return call(cache.first, cache.writing("large", BYTES_MAX // 4))
@@ -298,7 +298,7 @@ def a_wait_for_room():
 # --- membership -----------------------------------------------------------------------------------
 
 
-@about("membership: as soon as they stop, or after [10 seconds] of silence")
+@about("protocol: as soon as they stop, or after [10 seconds] of silence")
 def removal_of_a_member_in_memory():
     ring, first, _, third = ring_of(4, durable=False)
     version = first.state.version
@@ -322,7 +322,7 @@ def founding_alone():
     return until(cluster, lambda: member.ready)
 
 
-@nearly("membership: Members without an heir wait up to [12 seconds] for that host")
+@nearly("protocol: Members without an heir wait up to [12 seconds] for that host")
 def a_hand_over_without_an_heir():
     ring, last, recycled = hand_over.ring_of(2)
     hand_over.stop(ring, hand_over.ON_GUESS, recycled)
@@ -362,12 +362,12 @@ def beyond_the_timeout(subscribe, error):
         return ring.seconds - began - DEFAULTS.request_timeout
 
 
-@within("watch: after the store's timeout and up to [three seconds] more", slow=True)
+@within("changes: after the store's timeout and up to [three seconds] more", slow=True)
 def a_watch_without_a_majority():
     return beyond_the_timeout(lambda node: node.watch("key"), ReadFailed)
 
 
-@within("channels: after the store's timeout and up to [three seconds] more", slow=True)
+@within("changes: after the store's timeout and up to [three seconds] more", slow=True)
 def a_subscription_without_a_ring():
     return beyond_the_timeout(lambda node: node.subscribe("news"), Unavailable)
 
@@ -377,7 +377,9 @@ def test_it_takes_as_long_as_the_manual_says(quotes, shares, measure):
     seconds, (least, most) = measure(), shares
     for quote in quotes:
         page, _, words = quote.partition(": ")
-        is_said = plain(words) in plain((DOCS / f"{page}.md").read_text("utf-8"))
+        is_said = any(
+            plain(words) in plain(it.read_text("utf-8")) for it in DOCS.rglob(f"{page}.md")
+        )
         assert is_said, f"docs/{page}.md no longer says: {words}"
         assert least * figure_in(words) - TRIPS <= seconds <= most * figure_in(words) + TRIPS, quote
 

@@ -16,7 +16,7 @@ from dynamokv.errors import CorruptionError, DataDirLocked, StorageError
 from tests.documents import python_blocks
 from tests.storage.conformance import DurableConformance, OpenEngine, all_rows
 
-PAGE: Final = Path(__file__).resolve().parents[2] / "docs" / "storage-engines.md"
+PAGE: Final = Path(__file__).resolve().parents[2] / "docs" / "reference" / "configuration.md"
 
 
 def page_engine() -> OpenEngine:

@@ -1,10 +1,10 @@
 """What a Django page spends in its cache, against Redis and PostgreSQL.
 
 Each store has a site of three hosts, each a gunicorn with two workers. dynamokv has the settings of
-docs/django.md, with a secret and fsync. Redis and PostgreSQL are behind Django's own backends, and
-wait for no disk. The durable Redis has three copies with fsync, and each write has a WAIT 2. One
-request at a time goes to a random host, and the view times its calls of the cache and the session.
-The stores take turns with the same requests.
+docs/libraries/django.md, with a secret and fsync. Redis and PostgreSQL are behind Django's own
+backends, and wait for no disk. The durable Redis has three copies with fsync, and each write has a
+WAIT 2. One request at a time goes to a random host, and the view times its calls of the cache and
+the session. The stores take turns with the same requests.
 
   read   loads a session and gets ten of 2,000 fragments of 1 KB, which each host has read before.
          The n-th fragment is chosen 1/n times as often as the first.

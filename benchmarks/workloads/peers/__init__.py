@@ -40,7 +40,7 @@ class Comparison(NamedTuple):
         label: what dynamokv does, and after a slash what the other store does, if that differs.
         alone: compare the p50 of sequential calls, instead of the throughput of 64 callers.
         calls: the calls in one turn.
-        on_page: docs/performance.md shows it.
+        on_page: docs/reference/performance.md shows it.
     """
 
     call: str

@@ -32,7 +32,7 @@ from dynamokv.wire import probes, votes
 from dynamokv.wire.frame import FrameReader
 from dynamokv.wire.keys import name_of
 
-PAGE: Final = ROOT / "docs" / "scaling.md"
+PAGE: Final = ROOT / "docs" / "reference" / "performance.md"
 KILOBYTE: Final = 1e3
 MEGABYTE: Final = 1e6
 

@@ -1,4 +1,4 @@
-"""Copies the keys of one adapter from Redis into a ring, and back: docs/moving-from-redis.md.
+"""Copies the keys of one adapter from Redis into a ring, and back: docs/from-redis.md.
 
 Rules:
     - Both directions use the same ``layouts``, keep each key's expiry, and leave their source as it

@@ -1,4 +1,4 @@
-"""Django's cache and sessions in a ring. ``docs/django.md`` has the settings.
+"""Django's cache and sessions in a ring. ``docs/libraries/django.md`` has the settings.
 
 As an entry of ``INSTALLED_APPS``, this package starts the member with the web application.
 """

@@ -3,7 +3,7 @@ owners are up again.
 
 Rules:
     - A fallback replica creates no versions: it stores the record of a coordinator that owns the
-      key (``docs/adr/0019``). It acknowledges when the hint is durable.
+      key (decision record 19). It acknowledges when the hint is durable.
     - Fallback replicas are owners of the partitions that follow in the table. Next owners of the
       partition are none, because they will need copies of their own.
     - A target gets its hints in pages. The next page is sent when the last one is acknowledged, so

@@ -20,7 +20,7 @@ Rules:
     - Hints are bounded, for each target and in total. A hint with data that does not fit is refused
       before a coordinator counts it. A hint by reference that does not fit is dropped and counted,
       and its partition is scheduled for anti-entropy.
-    - A stored hint is never dropped for lack of room: it may be the last copy (``docs/adr/0019``).
+    - A stored hint is never dropped for lack of room: it may be the last copy (decision record 19).
     - An unreadable hint blocks no others, except those that the store has quarantined with it.
       ``holds`` reports its partition as pending until a later count can read every row.
     - An unreadable hint may become readable again, and then be subtracted from totals that never

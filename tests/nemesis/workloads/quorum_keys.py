@@ -1,4 +1,4 @@
-"""Ordinary keys at ``QUORUM``, without fallback replicas, as ``docs/consistency.md`` promises them.
+"""Ordinary keys at ``QUORUM``, without fallback replicas, as the manual promises them.
 
 A read returns each write that was acknowledged before it began, or a write that replaced it. Reads
 may go back during a write, and concurrent writes may stay as siblings: neither is a finding.

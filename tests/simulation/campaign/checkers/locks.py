@@ -8,7 +8,7 @@ Whenever a holder gets a name:
   timers are overdue because it is paused or busy, cannot be told.
 
 Wall clocks excuse nothing. The caller does not check runs that lose acknowledged writes, nor those
-whose monotonic clocks differ by more than ``docs/locks.md`` allows.
+whose monotonic clocks differ by more than ``docs/guides/locks.md`` allows.
 """
 
 from __future__ import annotations
