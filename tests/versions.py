@@ -9,7 +9,7 @@ is not installed, no environment is made.
 Rules:
     - Wheels only, from wherever pip looks on this machine. Only for ``nogil``, a package without
       a wheel is compiled.
-    - Tests find the library in the checkout. ``lowest`` installs it for Celery's entry point.
+    - Tests find the library in the checkout. ``lowest`` installs it for its entry points.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ ADAPTERS: Final = [
     "flask-caching",
     "key-value",
     "limits",
+    "opentelemetry",
     "socketio",
 ]
 """The extras whose libraries ``lowest`` takes at their oldest, even if other tests need more."""
