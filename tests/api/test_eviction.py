@@ -1,6 +1,7 @@
 """Real members with a bound, used as a cache."""
 
 import contextlib
+import itertools
 import os
 
 import pytest
@@ -36,9 +37,15 @@ def test_a_ring_takes_more_than_fits_and_a_watcher_sees_the_eviction(tmp_path, s
         pages.put("first", PAGE)
         with getattr(members[2], kind)("pages").watch("first") as watch:
             assert next(watch).exists
-            for number in range(120):
-                until(lambda: _is_stored(pages, f"page-{number}"), "there is room")  # noqa: B023
-            until(lambda: not watch.get(timeout=SECONDS).exists, "the watcher sees the eviction")
+            numbers = itertools.count()
+
+            def is_displaced():
+                # The watch has read the value, so it may outlast several fillings of the cache.
+                _is_stored(pages, f"page-{next(numbers)}")
+                entry = watch.get(timeout=0)
+                return entry is not None and not entry.exists
+
+            until(is_displaced, "the watcher sees the eviction", 3 * SECONDS)
         assert (pages.get("first"), members[2]["session"]) == (None, PAGE)
         assert sum(member.metrics()["counters"]["evicted"] for member in members) > 0
 
