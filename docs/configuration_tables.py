@@ -28,7 +28,7 @@ COMMON = (
 
 
 def docstrings(source: str, class_name: str) -> Iterator[tuple[str, str]]:
-    """Each annotated field of a class, with the string that follows it."""
+    """Each annotated field of a class, with the first paragraph of the string that follows it."""
     tree = ast.parse(source)
     found = next(
         node for node in tree.body if isinstance(node, ast.ClassDef) and node.name == class_name
@@ -39,7 +39,7 @@ def docstrings(source: str, class_name: str) -> Iterator[tuple[str, str]]:
         text = following.value if isinstance(following, ast.Expr) else None
         if not isinstance(text, ast.Constant) or not isinstance(text.value, str):
             raise ValueError(f"{class_name}.{node.target.id} has no docstring")
-        yield node.target.id, " ".join(text.value.split())
+        yield node.target.id, " ".join(text.value.partition("\n\n")[0].split())
 
 
 def shown(default: Any) -> str:

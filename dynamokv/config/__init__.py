@@ -3,7 +3,8 @@
 Order of precedence: explicit argument > ``DYNAMOKV_<FIELD>`` in the environment > TOML file >
 default. Each value is parsed alone (``parsing``), and then checked against the other settings.
 
-The tables of ``docs/reference/configuration.md`` are generated from the docstrings of the fields.
+The tables of ``docs/reference/configuration.md`` show the first paragraph of each field's
+docstring (``docs/configuration_tables.py``).
 """
 
 from __future__ import annotations
@@ -80,53 +81,72 @@ class CommonConfig(ByFields):
     """Name of the ring, checked at join and connect. Give each ring of a network its own."""
 
     zone: str | None = None
-    """Failure domain (host, rack, availability zone). The owners of a key are in distinct zones if
-    there are enough. A client's reads prefer the members of its zone."""
+    """Failure domain, such as a rack. The owners of a key are in distinct zones if there are
+    enough.
+
+    Among equally fast owners, reads prefer those of this process's zone."""
 
     secret: tuple[Secret, ...] = field(default=(), repr=False)
-    """The ring's shared secret, from ``python -m dynamokv keygen``. It encrypts traffic, and only
-    processes that have it can connect. During a rotation, give two; this process serves with the
-    first."""
+    """The ring's shared secret, from ``python -m dynamokv keygen``.
+
+    It encrypts traffic, and only processes that have it can connect. During a rotation, give two;
+    this process serves with the first."""
 
     secret_file: Path | None = None
-    """A file that contains the secret, instead of ``secret``. Changes to the file apply without a
-    restart."""
+    """A file that contains the secret, instead of ``secret``.
+
+    Changes to the file apply without a restart."""
 
     authorized_keys: Path | None = None
     """A file with the public keys of all members and clients, if each process has its own secret.
+
     Changes to the file apply without a restart."""
 
     consistency: int = Consistency.QUORUM
-    """Default consistency level of all calls. ONE may be stale, and a member reads it locally; ALL
-    fails while one owner is down."""
+    """Default consistency level. Atomic keys ignore it.
+
+    ONE may be stale, and an owner reads it locally; ALL fails while one owner is down."""
 
     request_timeout: float = 10.0
-    """Default timeout of a call, in seconds. A longer one rides out a pause of a member."""
+    """Default timeout of a call, in seconds.
+
+    A longer one rides out a pause of a member."""
 
     in_flight_max: int = limits.IN_FLIGHT_MAX
-    """Maximum number of requests in flight. Above the limit, this process's own calls queue, and a
-    member refuses the requests of others with ``Overloaded``."""
+    """Maximum number of requests in flight.
+
+    Above the limit, this process's own calls queue, and a member refuses the requests of others
+    with ``Overloaded``."""
 
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
-    """Maximum total bytes of the keys, values and replies in flight. Above the limit, calls raise
-    ``Overloaded``. Increase the limit for many concurrent large values, if memory allows."""
+    """Maximum total bytes of the keys, values and replies in flight.
+
+    Above the limit, calls raise ``Overloaded``. Increase the limit for many concurrent large
+    values, if memory allows."""
 
     local_copies_max: int = limits.LOCAL_COPIES_MAX
     """Maximum number of keys that have a local copy, in all buckets with ``max_stale`` together; at
-    most 50,000. Above the limit, the least recently used copy is evicted. 0 turns copies off."""
+    most 50,000.
+
+    Above the limit, the least recently used copy is evicted. 0 turns copies off."""
 
     local_copies_bytes_max: int = limits.LOCAL_COPIES_BYTES_MAX
-    """Maximum total bytes of the local copies, as they are stored. The decoded values take extra
-    memory: as much again for text and bytes, several times as much for lists and dicts."""
+    """Maximum total bytes of the local copies, as they are stored.
+
+    The decoded values take extra memory: as much again for text and bytes, several times as much
+    for lists and dicts."""
 
     read_loans: bool = True
-    """Whether this process borrows often-read keys that it does not own, to read them from its own
-    memory, and whether a member lends them. A write of a lent key waits for its borrowers."""
+    """Whether this process borrows and lends often-read keys for local reads.
+
+    It borrows keys that it does not own, to read them from its own memory. Only members lend. A
+    write of a lent key waits for its borrowers."""
 
     switch_interval: float | None = SWITCH_SECONDS
-    """While the handle is open, Python's switch interval (``sys.setswitchinterval``) is lowered to
-    this many seconds, so that calls wait less for threads that compute. It is never raised, and is
-    restored when the last handle closes. ``off`` or ``None`` leaves it alone."""
+    """Seconds to which Python's switch interval is lowered while the handle is open, or ``off``.
+
+    Calls then wait less for threads that compute. The interval (``sys.setswitchinterval``) is never
+    raised, and is restored when the last handle closes. ``None`` means ``off``."""
 
     serializer: Serializer | None = None
     """Custom serializer for values: an object with ``dumps`` and ``loads``. Default: CBOR. Every
@@ -171,57 +191,74 @@ class NodeConfig(CommonConfig):
     """
 
     address: str = _NotGiven(FREE_PORT)
-    """``host:port`` to bind. The port is 7401 unless given, and port 0 picks a free one (see
-    ``Node.address``). With ``seeds`` and a secret, the default is ``auto``: the seed that is an
-    address of this host, or else the address from which this host reaches the seeds."""
+    """``host:port`` to bind; port 0 picks a free one. With ``seeds``, the default is usually
+    ``auto``.
+
+    The port is 7401 unless given, and ``Node.address`` has the one that was picked. ``auto`` is the
+    seed that is an address of this host, or else the address from which this host reaches the
+    seeds. The default stays a free port of 127.0.0.1 if every seed is written with a port, and
+    either the seeds are processes of this machine, or neither a secret nor ``insecure`` is set."""
 
     advertise: str | None = None
-    """``host:port`` that peers connect to. Default: ``address``. Set it behind NAT, or when binding
-    0.0.0.0."""
+    """``host:port`` that peers connect to, if not ``address``: behind NAT, or when binding 0.0.0.0
+    or an interface such as ``eth0``."""
 
     seeds: tuple[str, ...] = ()
-    """Hosts of members to contact when joining, with port 7401 unless given. Use the same list on
-    every member, in any order. The seed that sorts first as a string founds the ring. Default:
-    start a new ring with one member."""
+    """Addresses of members to contact when joining, the same on every member. Default: start a ring
+    of one.
+
+    The port is 7401 unless given, and the order does not matter. The seed that sorts first as a
+    string founds the ring."""
 
     data_dir: Path | None = None
     """Directory for the member's identity and data. Default: memory only, so each start creates a
     new, empty member."""
 
     shared: bool | Literal["attach"] = False
-    """If true, the processes of this host that use the same ``data_dir`` (or the same ``address``,
-    without a directory) share one member: one process runs the member, and the others send their
-    calls to it. With ``attach``, this process uses the shared member but never runs it; choose that
-    for shells and cron jobs."""
+    """Whether the processes of this host share one member. With ``attach``, this process uses that
+    member but never runs it.
+
+    Processes share a member if they use the same ``data_dir`` (or the same ``address``, without a
+    directory): one runs it, and the others send their calls to it. Choose ``attach`` for shells and
+    cron jobs."""
 
     weight: int = 1
-    """Relative share of the data, 1 to 100: weight 2 stores twice as much as weight 1."""
+    """Relative share of the data, 1 to 100.
+
+    A member of weight 2 stores about twice as much as one of weight 1, but at most one copy of each
+    key."""
 
     insecure: bool = False
     """Allow binding a non-loopback address without a secret: every process that can reach the port
     can then read and write all data."""
 
     durability: Durability = Durability.FSYNC
-    """When writes are synced to disk: ``fsync`` before each acknowledgement, ``interval``
-    periodically, ``os`` when the operating system decides. ``interval`` and ``os`` are faster, but
-    can lose recent writes in a power cut."""
+    """When writes are synced to disk: ``fsync``, ``interval`` or ``os``.
+
+    ``fsync`` syncs before each acknowledgement, ``interval`` periodically, and ``os`` when the
+    operating system decides. The last two are faster, but can lose recent writes in a power cut."""
 
     fsync_interval: float = 0.1
-    """Seconds between two fsyncs at durability ``interval``. A power cut can lose this many seconds
-    of writes on this member."""
+    """Seconds between two fsyncs at durability ``interval``.
+
+    A power cut can lose this many seconds of writes on this member."""
 
     hedge_after: float = 0.03
-    """Maximum seconds before an unanswered read is also sent to another owner (hedged); less if
-    the owners usually answer sooner. At most a tenth of the reads are hedged, fewer with a higher
-    value."""
+    """Maximum seconds before an unanswered read is also sent to another owner (hedged).
+
+    The delay is shorter if the owners usually answer sooner. At most a tenth of the reads are
+    hedged, fewer with a higher value."""
 
     read_lease: float = limits.READ_LEASE_SECONDS
-    """Term of the read leases, in seconds, under which a member answers reads from its own memory.
-    When a member dies, writes wait once for a little more than the term. Keep it above several
-    round trips between the members. 0 turns read leases off."""
+    """Seconds that a read lease lasts. 0 turns this member's leases and loans off.
+
+    Under leases, a member answers reads by itself. When a member dies, writes wait once for a
+    little more than this term. Keep it above four round trips between the members."""
 
     read_table_bytes: int = limits.READ_TABLE_BYTES
-    """Bytes of memory for the values that a member reads under leases. Its workers share them."""
+    """Bytes of memory for the values that a member reads under leases.
+
+    Its workers share them."""
 
     partitions: int = limits.PARTITIONS_DEFAULT
     """Number of equal parts of the key space: a power of two, fixed when the ring is founded. Use
@@ -232,51 +269,65 @@ class NodeConfig(CommonConfig):
     one failed member, and 5 tolerate two."""
 
     expect_members: int | None = None
-    """Number of members to wait for before a new ring is founded. Default: the first seed (in
-    string order) founds the ring once more than half of the seeds are running. With 1, the first
-    seed does not wait for other seeds. With a majority of the seeds, such as 2 of 3, the ring can
-    be founded without the first seed."""
+    """Number of members to wait for before a new ring is founded.
+
+    Default: the first seed (in string order) founds the ring once more than half of the seeds are
+    running. With 1, the first seed does not wait for other seeds. With a majority of the seeds,
+    such as 2 of 3, the ring can be founded without the first seed."""
 
     replace: str | None = None
     """Address or id of a permanently lost member, which this member replaces at its first start.
+
     Default: replace the member that last had this address, if that member is gone."""
 
     wait: bool = True
-    """Whether ``join`` waits until a new member has copied its share of the data. If false, the
-    member serves calls immediately, using the current owners until the copy is complete."""
+    """Whether ``join`` waits until a new member has copied its share of the data.
+
+    If false, the member serves calls immediately, using the current owners until the copy is
+    complete."""
 
     remove_after: float | None = None
     """Seconds after which the ring removes a member that stays away, if no acknowledged write can
-    be lost and ``n`` members remain. If that member returns, it sets its old data aside and joins
-    as a new one. Give all members the same value, longer than a reboot takes. Default: never."""
+    be lost and ``n`` members remain.
+
+    If that member returns, it sets its old data aside and joins as a new one. Give all members the
+    same value, longer than a reboot takes. Default: never."""
 
     leave_on_exit: bool = False
     """If true, the member hands over its data and leaves the ring when its application shuts down.
+
     It stays if only workers are replaced, or if no other member stays. At its next start, it joins
     as a new member."""
 
     grace_period: float = 30.0
     """Seconds between the signal to stop and the kill, as the platform or web server has set them.
+
     Under ``leave_on_exit``, a hand-over that would not end in time leaves fewer copies, and then
     evicts cache entries. It goes on beyond this time while it makes progress."""
 
     server: str | None = None
-    """The program that runs this process, if it is detected wrongly: ``gunicorn``, ``uvicorn``,
-    ``uwsgi``, ``granian``, ``hypercorn`` or ``celery``; ``other`` for a server that ends with its
-    last process; ``manual`` for one that hands over only at the command ``drain``; ``command`` for
-    a shell or a script. Default: detected."""
+    """The program that runs this process, if it is detected wrongly: a server's name, ``other``,
+    ``manual`` or ``command``.
+
+    The servers are ``gunicorn``, ``uvicorn``, ``uwsgi``, ``granian``, ``hypercorn`` and ``celery``.
+    ``other`` is for a server that ends with its last process, ``manual`` for one that hands over
+    only at the command ``drain``, and ``command`` for a shell or a script."""
 
     sibling_cap: int = limits.SIBLINGS_MAX
-    """Maximum number of siblings (concurrent values) of one key. A put with an outdated context
-    that would exceed the cap raises ``TooManySiblings``."""
+    """Maximum number of siblings (concurrent values) of one key.
+
+    A put with an outdated context that would exceed the cap raises ``TooManySiblings``."""
 
     max_clock_drift: float = limits.CLOCK_DRIFT_MAX_MS / 1000
-    """Seconds that a peer's timestamp may be ahead of this member's clock. Writes with later
-    timestamps are refused."""
+    """Seconds that a peer's timestamp may be ahead of this member's clock.
+
+    Writes with later timestamps are refused."""
 
     rate_limit: RateLimit | None = None
     """Maximum calls and bytes per second for this member's process and its clients together, such
-    as ``1000/s 50MiB/s``. Above the limit, calls raise ``RateLimited``. Default: no limit."""
+    as ``1000/s 50MiB/s``.
+
+    Above the limit, calls raise ``RateLimited``. Default: no limit."""
 
     client_rate_limit: RateLimit | None = None
     """Rate limit for each client, in the format of ``rate_limit``."""
@@ -285,47 +336,59 @@ class NodeConfig(CommonConfig):
     """Rate limits for individual buckets, such as ``carts=100/s; sessions=500/s``."""
 
     background_bytes_per_second: int | None = None
-    """Maximum bytes per second for repair, hinted handoff and data transfers. A row counts as its
-    size plus 2 KiB, or plus 128 bytes in a stream. Default: no limit. With or without one, the rate
-    drops while requests or the event loop are slow."""
+    """Maximum bytes per second for repair, hinted handoff and data transfers.
+
+    A row counts as its size plus 2 KiB, or plus 128 bytes in a stream. Default: no limit. With or
+    without one, the rate drops while requests or the event loop are slow."""
 
     tree_check_interval: float = limits.TREE_CHECK_SECONDS
-    """Seconds between two scrubs. Each scrub reads one whole partition, and checks it against its
-    Merkle tree. A shorter interval finds disk corruption sooner, but reads more."""
+    """Seconds between two scrubs, each of which checks one partition for damage.
+
+    A scrub reads the whole partition, and compares it with its Merkle tree. A shorter interval
+    finds disk corruption sooner, but reads more."""
 
     hint_bytes: int = limits.HINT_BYTES
-    """Maximum disk bytes for hints: writes that this member stores for members that are down. More
-    space covers longer outages."""
+    """Maximum disk bytes for hints: writes that this member stores for members that are down.
+
+    More space covers longer outages."""
 
     hint_bytes_per_target: int = limits.HINT_BYTES_PER_TARGET
-    """Maximum disk bytes of hints for any single member that is down. Anti-entropy repairs the
-    writes that do not fit."""
+    """Maximum disk bytes of hints for any single member that is down.
+
+    Anti-entropy repairs the writes that do not fit."""
 
     tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
-    """Seconds before a tombstone, or an expired value, may be collected, once all members agree.
-    Keep the grace period longer than any clock skew and any request timeout. A shorter period frees
-    space sooner."""
+    """Seconds before a tombstone or an expired value may be collected. Keep it above any clock skew
+    and request timeout.
+
+    All members must agree to the collection. A shorter period frees space sooner."""
 
     memtable_bytes: int = 32 * limits.MiB
     """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of
-    this size are held. A smaller one restarts faster, and a larger one writes less to disk."""
+    this size are held.
+
+    A smaller one restarts faster, and a larger one writes less to disk."""
 
     cache_bytes: int = 64 * limits.MiB
-    """Bytes of memory for rows and blocks read from disk, and for table indexes. Raise it when
-    ``cache_hit_rate`` is low."""
+    """Bytes of memory for rows and blocks read from disk, and for table indexes.
+
+    Raise it when ``cache_hit_rate`` is low."""
 
     memory_bytes_max: int | None = None
-    """Bytes of memory for the data of a member without ``data_dir``. At the limit, new data is
-    refused; reads and deletes go on. Default: no limit."""
+    """Bytes of memory for the data of a member without ``data_dir``.
+
+    At the limit, new data is refused; reads and deletes go on. Default: no limit."""
 
     data_bytes_max: int | None = None
-    """Bytes of the files in ``data_dir``, with the room that compactions need; at least 8 MiB. When
-    the data takes two thirds of it, new data is refused; reads and deletes go on. Default: what the
-    disk can hold."""
+    """Bytes of the files in ``data_dir``, with the room that compactions need; at least 8 MiB.
+
+    When the data takes two thirds of it (up to four fifths of a bound above 3 GiB), new data is
+    refused; reads and deletes go on. Default: what the disk can hold."""
 
     engine: Callable[[Path], StorageEngine] | None = None
-    """Factory of a custom storage engine, called with the data directory. Default: the built-in LSM
-    engine, or an in-memory engine without ``data_dir``."""
+    """Factory of a custom storage engine, called with the data directory.
+
+    Default: the built-in LSM engine, or an in-memory engine without ``data_dir``."""
 
     def __post_init__(self) -> None:
         address, seeds = self.address, _listed(self, "seeds")
@@ -342,8 +405,9 @@ class ClientConfig(CommonConfig):
     ``ConfigError`` if a setting is invalid, or ``nodes`` is empty."""
 
     nodes: tuple[str, ...] = ()
-    """Addresses of members to connect to. The client discovers the other members, and keeps these
-    addresses as a fallback. List two or more, in case a member is down."""
+    """Addresses of members to connect to. List two or more, in case one is down.
+
+    The client discovers the other members, and keeps these addresses as a fallback."""
 
     def __post_init__(self) -> None:
         sources = _parse_fields(self, _CLIENT_PARSERS)

@@ -1,35 +1,17 @@
-"""The engine that the guide shows is one: it passes the suite, and a node runs on it. (That the
-page's blocks run as they stand is held by ``tests/test_docs.py``.)"""
+"""The example of a custom engine passes the conformance suite, and a node runs on it."""
 
 from __future__ import annotations
 
 import sys
 from pathlib import Path
-from types import ModuleType
-from typing import Final
 
 import pytest
 
 import dynamokv
 from dynamokv.config import NodeConfig
 from dynamokv.errors import CorruptionError, DataDirLocked, StorageError
-from tests.documents import python_blocks
+from examples.sqlite_engine import SQLiteEngine
 from tests.storage.conformance import DurableConformance, OpenEngine, all_rows
-
-PAGE: Final = Path(__file__).resolve().parents[2] / "docs" / "reference" / "configuration.md"
-
-
-def page_engine() -> OpenEngine:
-    """The class that the page defines."""
-    blocks = python_blocks(PAGE.read_text("utf-8"))
-    (code,) = [block.code for block in blocks if "class SQLiteEngine" in block.code]
-    module = ModuleType("storage_engine_of_the_guide")
-    exec(compile(code, str(PAGE), "exec"), module.__dict__)  # noqa: S102
-    engine: OpenEngine = module.SQLiteEngine
-    return engine
-
-
-SQLiteEngine: Final = page_engine()
 
 
 class TestGuideEngine(DurableConformance):
