@@ -4,5 +4,17 @@
 ``process`` runs all ``workloads`` through the public API, and writes down its ``history``. Each
 workload then checks its part of that history. ``docs/internals/fault-tests.md`` is the manual.
 
+To add a workload, subclass ``Workload`` in ``workloads/``, and list it in ``__init__.py`` there.
+Its ``turn`` makes calls, and its ``check`` judges the recorded calls of one key. Test that with
+valid and invalid histories in ``test_checkers.py``. To add a fault, write a context manager in
+``faults.py``, and list it in ``ALL``.
+
+Under full load, leases and loans seldom pay. So there is a *lull* between faults, and through two
+faults in five: the hot workloads go on reading, all write a tenth as much or less, and no event
+loop is blocked on purpose. The next fault waits up to 10 s for the clients to have loans again.
+Slow holders and borrowers back off for a tenth of the usual time, and the ring begins with four
+members, so that members borrow too. A bounded run, or one that leaves out a hot workload, has no
+lulls and demands no share of local reads.
+
 Nothing is imported here: a process sets its clock before it imports dynamokv.
 """
