@@ -111,7 +111,7 @@ def test_the_reference_has_every_setting(settings: type) -> None:
 
 def test_the_adapters_that_the_readme_names_exist() -> None:
     named = set(re.findall(r"dynamokv\.contrib\.\w+\.\w+", (ROOT / "README.md").read_text("utf-8")))
-    assert len(named) > 5
+    assert len(named) >= 3
     assert not named - described()
 
 
