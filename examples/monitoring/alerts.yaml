@@ -8,7 +8,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} does not serve requests"
-          description: "GET /readyz of this member says why."
+          description: "GET /readyz of this member says why. If most hosts are down: docs/operate/operations.md, A majority is lost."
       - alert: DynamokvMemberDown
         expr: max(dynamokv_members{state="down"}) > 0
         for: 10m
@@ -33,7 +33,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "The store of {{ $labels.instance }} fills {{ $value | humanizePercentage }} of its volume"
+          summary: "The store of {{ $labels.instance }} fills {{ $value | humanizePercentage }} of its room for data"
       - alert: DynamokvOverloaded
         expr: rate(dynamokv_events_total{event="overloaded"}[5m]) > 1
         for: 5m
