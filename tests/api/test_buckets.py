@@ -41,7 +41,7 @@ def test_every_row_is_run() -> None:
 def test_the_table_is_true(ring: Ring, row: tuple[str, ...], kind: str) -> None:
     call, expected = row[0], row[1 + KINDS.index(kind)]
     bucket = filled(ring[0], kind, "k")
-    if expected == "no such call":
+    if expected == "—":
         assert not hasattr(bucket, call.partition("(")[0])
         return
     names = {name: getattr(bucket, name) for name in dir(bucket) if not name.startswith("_")}
