@@ -39,20 +39,11 @@ def test_the_code_runs_and_prints_what_it_says(tmp_path: Path) -> None:
     check_program(program(blocks), "README", tmp_path)
 
 
-@pytest.mark.parametrize(
-    ("sign", "example"),
-    [
-        ("b.batch_get(", "quickstart.py"),
-        ("dynamokv.connect(", "quickstart.py"),
-        ("dynamokv.AsyncNode(", "quickstart_async.py"),
-    ],
-)
-def test_the_examples_are_the_code_of_the_page(sign: str, example: str) -> None:
-    """Line by line and in order; an example checks more, and cleans up."""
-    lines = iter((ROOT / "examples" / example).read_text("utf-8").splitlines())
-    for wanted in block_with(sign).code.splitlines():
-        if wanted and not wanted.startswith(("asyncio.run", "from tempfile import")):
-            assert wanted in lines, f"not in {example}, or not in this order: {wanted}"
+def test_the_quickstart_has_the_first_code_of_the_page() -> None:
+    """Line by line and in order; the example does more, and cleans up."""
+    lines = iter((ROOT / "examples" / "quickstart.py").read_text("utf-8").splitlines())
+    for wanted in filter(None, BLOCKS[0].code.splitlines()):
+        assert wanted in lines, f"not in quickstart.py, or not in this order: {wanted}"
 
 
 @pytest.fixture

@@ -38,9 +38,9 @@ def make_project(folder: Path, seeds: list[str]) -> None:
     settings = page.split("```python\n")[1].split("```")[0]
     for printed, ours in {
         "INSTALLED_APPS = [": 'INSTALLED_APPS += ["visits",',
-        '"/var/lib/mysite/ring"': 'os.environ["HOST_FOLDER"]',
+        '/var/lib/mysite/ring"': '" + os.environ["HOST_FOLDER"] +',
         "/etc/ring.secret": str(folder / "ring.secret"),
-        **{f"10.0.0.{number}:7401": seed for number, seed in enumerate(seeds, start=1)},
+        **{f"10.0.0.{number}": seed for number, seed in enumerate(seeds, start=1)},
     }.items():
         assert printed in settings, f"the page no longer has {printed}"
         settings = settings.replace(printed, ours)
