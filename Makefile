@@ -55,7 +55,7 @@ VERSIONS_SLICE = .venv-$@/bin/python -m pytest -q --benchmark-disable \
 ADAPTERS_SLICE = .venv-$@/bin/python -m pytest $(PARALLEL) $(CORES) -m 'not slow and $(NO_PROGRAMS)' \
     -W 'ignore:The anyio.abc:DeprecationWarning' \
     $(patsubst %,tests/contrib/test_%.py,cachelib celery celery_chords channel_layer django fastapi \
-        key_value limits socketio)
+        key_value limits opentelemetry socketio)
 
 # What threads share without a lock, and what meets the compiled packages.
 NOGIL := tests/api/test_threads.py tests/runtime/test_thread.py tests/storage/test_conformance.py \

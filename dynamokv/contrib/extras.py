@@ -19,6 +19,7 @@ OLDEST: Final = {
     "flask-caching": ("flask-caching", "2.3"),
     "key-value": ("py-key-value-aio", "0.3"),
     "limits": ("limits", "4.1"),
+    "opentelemetry": ("opentelemetry-instrumentation", "0.54b0"),
     "socketio": ("python-socketio", "5.15.1"),
 }
 """The library of each extra, and its oldest release that works, as in ``pyproject.toml``."""

@@ -1,0 +1,182 @@
+"""The calls that get a span: those of handles, buckets, locks and adapters.
+
+Classes are named and not imported, because an adapter needs its library. A method that only calls
+one of these, as ``kv[key]`` calls ``get``, is left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Any, Final
+
+
+@dataclass(frozen=True)
+class TracedClass:
+    """The traced methods of a class. Names are separated by spaces."""
+
+    path: str
+    """The module below ``dynamokv``, and the class."""
+    reads: str = ""
+    """The methods that local memory may answer."""
+    others: str = ""
+    listings: str = ""
+    """The methods that return an iterator."""
+    generators: str = ""
+    """The methods that return a call for ``api/waiting.py`` to run."""
+    store: Callable[[Any], Any] = lambda instance: instance
+    """Finds the handle or bucket of an instance, if it has one, and opens nothing."""
+    bucket: Callable[[Any], str] | None = None
+    """Names the bucket, where that is not the one of ``store``."""
+
+    @property
+    def methods(self) -> list[str]:
+        """All traced methods."""
+        return f"{self.reads} {self.others} {self.listings} {self.generators}".split()
+
+    def operation(self, method: str) -> str:
+        """The name of a method in spans. Django's ``aget`` is ``get``."""
+        is_twin = method.startswith("a") and method[1:] in self.methods
+        return method[1:] if is_twin else _OPERATIONS.get(method, method)
+
+    def bucket_of(self, instance: Any) -> str:
+        """The name of the bucket that an instance uses, or ``""``."""
+        if self.bucket is not None:
+            return self.bucket(instance)
+        store = self.store(instance)
+        return "" if store is None else _bucket_name(store._scope)
+
+
+_OPERATIONS: Final = {
+    "__contains__": "contains",
+    "__delitem__": "delete",
+    "__exit__": "release",
+    "__aexit__": "release",
+    "call": "cached",
+    "call_async": "cached",
+    "_delete": "invalidate",
+    "_delete_all": "invalidate_all",
+}
+
+CALLBACKS: Final = {"update": "fn", "get_or_set": "default", "cached": "compute"}
+"""The operations that run a function of the application, and the parameter that takes it."""
+
+MISSES: Final = {
+    "delete": KeyError,
+    **dict.fromkeys(("incr", "decr", "incr_version", "decr_version"), ValueError),
+}
+"""The operations that report a missing key with an exception. That is an answer, not a failure."""
+
+
+def _bucket_name(scope: Any) -> str:
+    return str(scope.prefix[1:], errors="backslashreplace")
+
+
+def _cache_bucket(name: str) -> Callable[[Any], str]:
+    """A prefix that a function computes is left out: it may name a user, as a key may."""
+
+    def bucket(cache: Any) -> str:
+        prefix = cache.key_prefix
+        return f"{name}:{prefix}" if prefix and type(prefix) is str else name
+
+    return bucket
+
+
+def _with_async(methods: str) -> str:
+    return " ".join(f"{method} a{method}" for method in methods.split())
+
+
+_READS: Final = "get read batch_get"
+_COMMON: Final = "put delete update touch batch_put batch_delete wait estimated_count"
+_ORDINARY: Final = f"{_COMMON} extend publish"
+_ATOMIC: Final = f"{_COMMON} add compare_and_set pop incr decr expire clear"
+_SETS: Final = "add discard delete clear"
+_LISTINGS: Final = "keys items"
+_OF_BUCKET: Final = attrgetter("_bucket")
+
+TRACED: Final = (
+    TracedClass(
+        "api.blocking.BlockingStore",
+        f"{_READS} __contains__",
+        f"{_ORDINARY} buckets __delitem__",
+        _LISTINGS,
+    ),
+    TracedClass("api.blocking.Bucket", others="clear"),
+    TracedClass("api.blocking.CopiedBucket", "get __contains__"),
+    TracedClass("api.asynchronous.AsyncStore", _READS, f"{_ORDINARY} buckets", _LISTINGS),
+    TracedClass("api.asynchronous.AsyncBucket", others="clear"),
+    TracedClass("api.asynchronous.AsyncCopiedBucket", "get"),
+    TracedClass("api.atomic.blocking.AtomicBucket", f"{_READS} __contains__", _ATOMIC, _LISTINGS),
+    TracedClass("api.atomic.asynchronous.AsyncAtomicBucket", _READS, _ATOMIC, _LISTINGS),
+    TracedClass("api.sets.blocking.SetBucket", "get __contains__", _SETS, _LISTINGS),
+    TracedClass("api.sets.asynchronous.AsyncSetBucket", "get", _SETS, _LISTINGS),
+    *(
+        TracedClass(path, "locked", others, bucket=lambda lock: _bucket_name(lock._terms.scope))
+        for path, others in (
+            ("api.locks.blocking.Lock", "acquire release __exit__"),
+            ("api.locks.asynchronous.AsyncLock", "acquire release __aexit__"),
+        )
+    ),
+    TracedClass("api.cached.lookup.Lookup", "call call_async"),
+    TracedClass(
+        "api.cached.decorator.CacheDecorator",
+        generators="_delete _delete_all",
+        store=attrgetter("_store"),
+        bucket=lambda decorator: _bucket_name(decorator._scope),
+    ),
+    TracedClass(
+        "contrib.django.cache.DynamoCache",
+        _with_async("get get_many get_or_set has_key") + " ttl",
+        _with_async("add set touch delete incr decr set_many delete_many clear")
+        + f" {_with_async('incr_version decr_version')} keys delete_pattern",
+        "iter_keys",
+        store=lambda cache: cache._opened and cache._opened[0],
+        bucket=_cache_bucket("django"),
+    ),
+    TracedClass(
+        "contrib.django.locks.CacheLock",
+        "locked owned",
+        "acquire release extend reacquire",
+        store=lambda _: None,
+    ),
+    TracedClass(
+        "contrib.cachelib.DynamoKVCache",
+        "get get_many has",
+        "set add set_many delete delete_many unlink clear inc dec",
+        store=attrgetter("store"),
+        bucket=_cache_bucket("cachelib"),
+    ),
+    TracedClass(
+        "contrib.flask_store.SessionStore", "read", "create save", store=attrgetter("_records")
+    ),
+    *(
+        TracedClass(
+            f"contrib.limits.{name}",
+            "get get_expiry get_moving_window get_sliding_window check",
+            "incr acquire_entry acquire_sliding_window_entry clear clear_sliding_window reset",
+            store=_OF_BUCKET,
+        )
+        for name in ("DynamoKVStorage", "AsyncDynamoKVStorage")
+    ),
+    TracedClass(
+        "contrib.celery.DynamoKVBackend",
+        "get mget get_task_meta wait_for restore_group",
+        "set delete expire store_result forget save_group delete_group "
+        "apply_chord set_chord_size add_to_chord on_chord_part_return",
+        "get_many",
+        store=_OF_BUCKET,
+    ),
+    TracedClass(
+        "contrib.key_value.DynamoKVStore",
+        "get get_many ttl ttl_many",
+        "put put_many delete delete_many keys destroy destroy_collection",
+        store=_OF_BUCKET,
+    ),
+    TracedClass(
+        "contrib.channels.DynamoChannelLayer",
+        others="send group_send group_add group_discard flush",
+        store=lambda _: None,
+    ),
+    TracedClass("contrib.broadcast.Publisher", others="publish", store=lambda _: None),
+)

@@ -1,0 +1,321 @@
+"""Client spans by OpenTelemetry's conventions for databases, and the wrappers that make them.
+
+Rules:
+    - The outermost call gets the span. It is kept in a context variable, so the calls that it makes
+      get none, and other threads and tasks do not disturb it.
+    - A read is local if the read table answered each of its requests, or if it needed none.
+    - Of an error, a span has only the class, because a message may contain a key.
+    - A span is OpenTelemetry's current span only while a function of the application runs in it.
+      Otherwise the tasks that a first call starts would keep it for as long as the handle is open.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator, KeysView
+from contextlib import aclosing, closing, contextmanager, suppress
+from contextvars import ContextVar, copy_context
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from opentelemetry import context, trace
+from opentelemetry.instrumentation.utils import is_instrumentation_enabled, suppress_instrumentation
+
+from dynamokv.api.receipts import BatchResult
+from dynamokv.contrib.opentelemetry_calls import CALLBACKS, MISSES, TracedClass
+from dynamokv.errors import DynamoKVError
+
+Function: TypeAlias = Callable[..., Any]
+
+_END: Final = object()
+
+
+class CallSpan:
+    """The span of one call. What runs within ``with`` is part of that call."""
+
+    def __init__(
+        self, span: trace.Span, current: ContextVar[CallSpan | None], miss: type | None
+    ) -> None:
+        self.span = span
+        self.is_over = False
+        self.may_be_local = True
+        self.requests = 0
+        """How many requests the read table has not answered."""
+        self._current = current
+        self._miss = miss
+        self._callback_failed = False
+
+    def __enter__(self) -> None:
+        self._current.set(self)
+
+    def __exit__(self, _class: object, error: BaseException | None, _traceback: object) -> None:
+        # The garbage collector closes an abandoned coroutine in whatever context it runs in.
+        if self._current.get() is self:
+            self._current.set(None)
+        if error is not None:
+            self.note_error(error)
+
+    def note_error(self, error: BaseException) -> None:
+        """Mark the span as failed, unless the call was cancelled or the ring has done its part."""
+        self.may_be_local, kind = False, type(error)
+        if isinstance(error, Exception) and kind is not self._miss and not self._callback_failed:
+            name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
+            self.span.set_attribute("error.type", name)
+            self.span.set_status(trace.StatusCode.ERROR)
+
+    def checked(self, result: Any) -> Any:
+        """Returns the result. A batch has failed if one of its keys has."""
+        if type(result) is BatchResult and result.errors:
+            self.note_error(next(iter(result.errors.values())))
+        return result
+
+    def call_back(self, function: Function, *args: Any) -> Any:
+        """Run a function of the application, whose calls get spans below this one."""
+        token = self._leave()
+        try:
+            result = function(*args)
+        finally:
+            context.detach(token)
+        return self._return(result)
+
+    async def await_back(self, function: Function) -> Any:
+        """``call_back`` for a coroutine function."""
+        token = self._leave()
+        try:
+            result = await function()
+        finally:
+            context.detach(token)
+        return self._return(result)
+
+    def _leave(self) -> Any:
+        self.may_be_local, self._callback_failed = False, True  # until it has returned
+        self._current.set(None)
+        return context.attach(trace.set_span_in_context(self.span))
+
+    def _return(self, result: Any) -> Any:
+        self._callback_failed = False
+        self._current.set(self)
+        return result
+
+
+class Tracing:
+    """The state of one ``instrument()``, and the wrappers that tell a span how its call went."""
+
+    def __init__(self, tracer: trace.Tracer) -> None:
+        self.tracer = tracer
+        self.is_on = True
+        """A wrapper outlives ``uninstrument()`` where somebody has kept a bound method."""
+        self.current: ContextVar[CallSpan | None] = ContextVar("dynamokv_call", default=None)
+
+    def call(self) -> CallSpan | None:
+        """The call that is running. A task inherits the one that started it, and may outlive it."""
+        call = self.current.get()
+        return None if call is None or call.is_over else call
+
+    def wants_span(self) -> bool:
+        """Whether a call that begins now gets a span."""
+        return self.is_on and self.call() is None and is_instrumentation_enabled()
+
+    def counting_requests(self, send: Function) -> Function:
+        """Wraps a session's method that takes a request, or a list of them."""
+
+        def wrapper(session: Any, requests: Any) -> Any:
+            if call := self.call():
+                call.requests += len(requests) if isinstance(requests, list) else 1
+            return send(session, requests)
+
+        return wrapper
+
+    def counting_local_replies(self, reply_from: Function) -> Function:
+        """Wraps the function that answers a request from the read table, if it can."""
+
+        def wrapper(*args: Any) -> Any:
+            reply = reply_from(*args)
+            if reply is not None and (call := self.call()):
+                call.requests -= 1
+            return reply
+
+        return wrapper
+
+    def noting_waits(self, wait: Function) -> Function:
+        """Wraps a wait for something that another process does."""
+
+        def wrapper(*args: Any) -> Any:
+            if call := self.call():
+                call.may_be_local = False
+            return wait(*args)
+
+        return wrapper
+
+    def noting_ignored_errors(self, ignores: Function) -> Function:
+        """Wraps the method to which Django's cache shows each error that it may hide."""
+
+        def wrapper(cache: Any, error: Exception, *args: Any) -> Any:
+            if call := self.call():
+                call.note_error(error)
+            return ignores(cache, error, *args)
+
+        return wrapper
+
+    def noting_outages(self, tolerating: Function) -> Function:
+        """Wraps the context manager that hides an outage from the caller of a cached function."""
+
+        @contextmanager
+        def wrapper(*args: Any) -> Iterator[None]:
+            with tolerating(*args):
+                try:
+                    yield
+                except DynamoKVError as error:
+                    if call := self.call():
+                        call.note_error(error)
+                    raise
+
+        return wrapper
+
+    def passing_context(self, run: Function) -> Function:
+        """Wraps a method that runs part of a call in another thread."""
+        return lambda instance, part: run(instance, partial(copy_context().run, part))
+
+    def without_spans(self, run: Function) -> Function:
+        """Wraps the body of a background thread."""
+
+        def wrapper(*args: Any) -> Any:
+            with suppress_instrumentation():
+                return run(*args)
+
+        return wrapper
+
+
+class TracedMethod:
+    """Gives each call of one method a span."""
+
+    def __init__(self, tracing: Tracing, owner: TracedClass, name: str) -> None:
+        self._tracing, self._owner, self._name = tracing, owner, name
+        self._operation = operation = owner.operation(name)
+        self._is_read = name in owner.reads.split()
+        self._is_batch = operation.startswith("batch_") or operation.endswith(("_many", "mget"))
+
+    def wrap(self, method: Function) -> Function:
+        """The method's replacement. It is a coroutine function if the method is one."""
+        inner, wants_span = self._with_callback(method), self._tracing.wants_span
+
+        def blocking(instance: Any, /, *args: Any, **kwargs: Any) -> Any:
+            if not wants_span():
+                return method(instance, *args, **kwargs)
+            call = self._begin(instance, args)
+            try:
+                with call:
+                    return call.checked(inner(instance, *args, **kwargs))
+            finally:
+                self._end(call, instance)
+
+        async def awaited(instance: Any, /, *args: Any, **kwargs: Any) -> Any:
+            if not wants_span():
+                return await method(instance, *args, **kwargs)
+            call = self._begin(instance, args)
+            try:
+                with call:
+                    return call.checked(await inner(instance, *args, **kwargs))
+            finally:
+                self._end(call, instance)
+
+        def lazy(instance: Any, /, *args: Any, **kwargs: Any) -> Any:
+            steps = method(instance, *args, **kwargs)
+            if not wants_span():
+                return steps
+            if self._name in self._owner.generators.split():
+                return self._run(instance, steps)
+            return (self._list_async if inspect.isasyncgen(steps) else self._list)(instance, steps)
+
+        if self._name in f"{self._owner.listings} {self._owner.generators}".split():
+            return lazy
+        return awaited if inspect.iscoroutinefunction(method) else blocking
+
+    def _with_callback(self, method: Function) -> Function:
+        if (name := CALLBACKS.get(self._operation)) is None:
+            return method
+        at = list(inspect.signature(method).parameters).index(name)
+        run: Function = CallSpan.await_back if self._name == "call_async" else CallSpan.call_back
+
+        def wrapper(*args: Any, **kwargs: Any) -> Any:
+            call = self._tracing.call()
+            if callable(kwargs.get(name)):
+                kwargs[name] = partial(run, call, kwargs[name])
+            elif len(args) > at and callable(args[at]):
+                args = (*args[:at], partial(run, call, args[at]), *args[at + 1 :])
+            return method(*args, **kwargs)
+
+        return wrapper
+
+    def _list(self, instance: Any, items: Any) -> Iterator[Any]:
+        call = self._begin(instance)
+        try:
+            with closing(items):
+                while True:
+                    with call:
+                        item = next(items, _END)
+                    if item is _END:
+                        return
+                    yield item
+        finally:
+            self._end(call, instance)
+
+    async def _list_async(self, instance: Any, items: Any) -> AsyncGenerator[Any, None]:
+        call = self._begin(instance)
+        try:
+            async with aclosing(items):
+                while True:
+                    with call:
+                        item = await anext(items, _END)
+                    if item is _END:
+                        return
+                    yield item
+        finally:
+            self._end(call, instance)
+
+    def _run(self, instance: Any, steps: Any) -> Generator[Any, Any, Any]:
+        call = self._begin(instance)
+        try:
+            with call:
+                return (yield from steps)
+        except GeneratorExit as closed:
+            call.note_error(closed.__context__ or closed)  # what the session has raised
+            raise
+        finally:
+            self._end(call, instance)
+
+    def _begin(self, instance: Any, args: tuple[Any, ...] = ()) -> CallSpan:
+        name = self._operation
+        attributes: dict[str, str | int] = {"db.system.name": "dynamokv", "db.operation.name": name}
+        if bucket := self._owner.bucket_of(instance):
+            attributes["db.collection.name"] = bucket
+            name = f"{name} {bucket}"
+        if self._is_batch and args and (size := _batch_size(args)) > 1:
+            attributes["db.operation.batch.size"] = size
+        tracing = self._tracing
+        span = tracing.tracer.start_span(name, kind=trace.SpanKind.CLIENT, attributes=attributes)
+        return CallSpan(span, tracing.current, MISSES.get(self._operation))
+
+    def _end(self, call: CallSpan, instance: Any) -> None:
+        call.is_over, span = True, call.span
+        if span.is_recording():
+            is_local = self._is_read and call.may_be_local and not call.requests
+            span.set_attribute("dynamokv.local", is_local)
+            if ring := _ring_name(self._owner.store(instance)):
+                span.set_attribute("db.namespace", ring)
+        span.end()
+
+
+def _batch_size(args: tuple[Any, ...]) -> int:
+    """0 if it is unknown: ``len`` would run a lazy query, and counting would use up an iterator."""
+    kind = type(args[0])
+    if kind is str:
+        return len(args)  # cachelib takes each key as an argument
+    return len(args[0]) if issubclass(kind, (list, tuple, set, frozenset, dict, KeysView)) else 0
+
+
+def _ring_name(store: Any) -> str:
+    with suppress(DynamoKVError):
+        if store is not None and store._session.opened:
+            return str(store._session.running().state.settings.cluster)
+    return ""
