@@ -141,6 +141,10 @@ class CopyTable(CopyReader, Protocol):
         """How many copies its readers have got, in all processes."""
         ...
 
+    def has(self, name: bytes) -> bool:
+        """Whether ``get`` would find a copy. It counts as no hit and no use. Any thread may ask."""
+        ...
+
     def put(self, name: bytes, copy: bytes) -> None:
         """Add or replace a copy. This one or others may be left out, for lack of room."""
         ...

@@ -28,6 +28,7 @@ WORKLOADS: Final = {
     "storage": "the LSM engine against RocksDB",
     "startup": "time to import, connect and restart",
     "listing": "write latency while a million keys are listed",
+    "inspecting": "how soon top names a hot key; the error of buckets; latency during both",
     "backup": "write latency during a backup; size of an incremental backup",
     "bulk": "speed of a listing, a backup and a restore, against Redis",
     "synced": "what fsync costs a put",

@@ -118,6 +118,29 @@ class AsyncStore(BaseStore, Generic[V]):
         """
         return await self._run(calls.read(self._scope, key, default, consistency, timeout))
 
+    async def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:
+        """Ask each owner of ``key`` what it holds. This needs no majority, repairs nothing, and
+        reads no value.
+
+        Args:
+            timeout: seconds to wait for a silent member; None waits for at most 2.
+
+        Returns:
+            A dict. ``partition`` is that of the key. Each of its ``owners`` has an ``address``, a
+                ``state``, a ``vector_clock``, and ``versions``: the siblings, with their ``bytes``
+                and the Unix times ``written`` and ``expires``. ``agree`` is False if two owners
+                differ, and otherwise None if one has not answered. ``hints`` are writes that wait
+                for an owner. ``read`` says whether a ``get`` here is ``local``, and ``why``.
+                ``unanswered`` has the reason for each member without an answer.
+
+        Raises:
+            ReadFailed: no member answered.
+            UpgradeRequired: the members that are up run an earlier release.
+        """
+        from dynamokv.api.inspection.explain import explain  # few applications need it
+
+        return await self._run(explain(self, key, timeout))
+
     async def wait(
         self,
         key: Key,

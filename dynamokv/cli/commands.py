@@ -5,8 +5,8 @@ Rules:
       that has no value, 1 for other errors.
     - Results go to stdout, which may be a pipe that the reader closes early.
     - Commands act on a ring only through public names of the library, so that an application can do
-      the same. The exceptions are ``inspect`` and ``abandon``, which open a member's files, and
-      ``drain``, which does what a close would do.
+      the same. The exceptions are ``inspect`` and ``abandon``, which open a member's files,
+      ``drain``, which does what a close would do, and ``buckets`` and ``top``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Sequence
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from dynamokv import DynamoKVError, UsageError, __version__
 from dynamokv.classes import NamedTuple
@@ -27,6 +27,7 @@ from dynamokv.cli import (
     demo,
     drain,
     export_import,
+    inspection,
     keygen,
     keys,
     member,
@@ -56,6 +57,17 @@ class Command(NamedTuple):
     help: str
     add_json: bool = True
 
+    def add_to(self, commands: Any) -> argparse.ArgumentParser:
+        """Add its parser to the subparsers of a program."""
+        own: argparse.ArgumentParser = commands.add_parser(
+            self.name, help=self.help, description=self.help
+        )
+        self.add_arguments(own)
+        if self.add_json:
+            own.add_argument("--json", action="store_true", help="print the result as JSON")
+        own.set_defaults(run=self.run)
+        return own
+
 
 COMMANDS: Final = (
     Command("demo", demo.add_arguments, demo.run,
@@ -74,6 +86,12 @@ COMMANDS: Final = (
             "delete a key", add_json=False),
     Command("keys", keys.keys_arguments, keys.keys,
             "list the keys that start with a prefix, in no particular order"),
+    Command("explain", inspection.explain_arguments, inspection.explain,
+            "show what each owner holds of a key, and whether a read of it is local"),
+    Command("buckets", inspection.buckets_arguments, inspection.buckets,
+            "show what fills the ring: each bucket's size, and its largest keys and prefixes"),
+    Command("top", inspection.top_arguments, inspection.top,
+            "show the most read and written keys, and what the latest slow calls waited for"),
     Command("status", status.status_arguments, status.show_status,
             "show the members of a running ring and their health"),
     Command("page", status.page_arguments, status.serve_page,
@@ -118,10 +136,15 @@ class _Parser(argparse.ArgumentParser):
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Returns its exit status."""
+    return run_parsed(lambda: _parser().parse_args(argv))
+
+
+def run_parsed(parse: Callable[[], argparse.Namespace]) -> int:
+    """Run the command whose arguments this returns, and report the errors of both."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # for names that the locale cannot show
     try:
-        arguments = _parser().parse_args(argv)
+        arguments = parse()
         require_posix()
         run: Callable[[argparse.Namespace], int] = arguments.run
         code = run(arguments)
@@ -147,11 +170,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--version", action="version", version=f"{PROGRAM} {__version__}")
     commands = parser.add_subparsers(metavar="COMMAND", required=True, parser_class=_Parser)
     for command in COMMANDS:
-        own = commands.add_parser(command.name, help=command.help, description=command.help)
-        command.add_arguments(own)
-        if command.add_json:
-            own.add_argument("--json", action="store_true", help="print the result as JSON")
-        own.set_defaults(run=command.run)
+        command.add_to(commands)
     return parser
 
 

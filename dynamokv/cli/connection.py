@@ -97,6 +97,8 @@ def connected(
     for name in _OPTIONS:
         if getattr(arguments, name) is not None:
             settings[name] = getattr(arguments, name)
+    if "site" in arguments:
+        return _of_site(arguments.site, settings, waits=waits, any_site=any_site)
     try:
         return _opened(ring, settings, waits=waits, any_site=any_site)
     except (dynamokv.ConfigError, dynamokv.JoinError) as error:
@@ -128,6 +130,8 @@ def directory_in(ring: Sequence[str]) -> Path | None:
 
 def with_ring(text: str, arguments: argparse.Namespace, ring: Sequence[str]) -> str:
     """A text whose commands name the ring as this command did, unless that shows a secret."""
+    if "site" in arguments:
+        return text
     words = [",".join(ring) or FROM_SETTINGS]
     if words[0] == environ.get("CACHE_URL") or re.search(r"(secrets?|key)=|@", words[0]):
         return text
@@ -163,9 +167,31 @@ def _opened(ring: Sequence[str], settings: dict[str, Any], *, waits: bool, any_s
         assert isinstance(member, dynamokv.NodeConfig)
         timeout = timeout or CONNECT_SECONDS
         if "seeds" in in_url and not _is_running(member, or_starting=waits):
-            client = client_of(member) if any_site else _own_client(member, timeout, waits=waits)
-            return dynamokv.connect(config=client, timeout=timeout)
+            return _of_seeds(member, timeout, waits=waits, any_site=any_site)
     return dynamokv.from_url(url, **settings).start()
+
+
+def _of_site(
+    config: dynamokv.ClientConfig | dynamokv.NodeConfig,
+    settings: dict[str, Any],
+    *,
+    waits: bool,
+    any_site: bool,
+) -> Store:
+    """``_opened`` for the finished settings of an application (``site.py``)."""
+    timeout = settings.pop("timeout", CONNECT_SECONDS)
+    settings.setdefault("serializer", None)  # the application's may unpickle
+    if isinstance(config, dynamokv.ClientConfig):
+        return dynamokv.connect(config=config, timeout=timeout, **settings)
+    member = replace(config, shared="attach", **settings)
+    if member.seeds and not _is_running(member, or_starting=waits):
+        return _of_seeds(member, timeout, waits=waits, any_site=any_site)
+    return dynamokv.join(config=member, timeout=timeout)
+
+
+def _of_seeds(member: dynamokv.NodeConfig, timeout: float, *, waits: bool, any_site: bool) -> Store:
+    client = client_of(member) if any_site else _own_client(member, timeout, waits=waits)
+    return dynamokv.connect(config=client, timeout=timeout)
 
 
 def _is_running(member: dynamokv.NodeConfig, *, or_starting: bool) -> bool:

@@ -20,6 +20,7 @@ from os import fsencode
 from typing import Any
 
 from dynamokv import Overloaded, QuorumError, SerializationError, UsageError
+from dynamokv.api import calls
 from dynamokv.api.calls import is_shown
 from dynamokv.api.listing import WILDCARD, not_a_pattern, shown
 from dynamokv.api.record_reads import read_records
@@ -28,6 +29,7 @@ from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, v
 from dynamokv.cli import connection
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import printable
+from dynamokv.wire.record import dots_of
 
 EXIT_ABSENT = 3
 """Exit status for a missing key, so that a script can tell it from an error."""
@@ -85,7 +87,19 @@ def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
     if arguments.bucket and not arguments.atomic:
         with suppress(SerializationError):  # the ordinary read says what is wrong, if anything
             return client.sets(fsencode(arguments.bucket)).get(key) or _ABSENT
-    return _bucket(client, arguments).get(key, _ABSENT)
+    if arguments.atomic:
+        return _bucket(client, arguments).get(key, _ABSENT)
+    bucket = _bucket(client, arguments)
+    scope, name = bucket._scope, bucket._scope.name(key)
+    record, _ = bucket._run(read_records(bucket._session, scope, [name], scope.level))[name]
+    value = calls.value_of(scope, record, _ABSENT, calls.NO_SEAL)
+    if record and (siblings := len(dots_of(record))) > 1:
+        print(
+            f"dynamokv: the key has {siblings} siblings from concurrent writes, of which the "
+            "newest counts here: the command explain lists them",
+            file=sys.stderr,
+        )
+    return value
 
 
 def _raw(value: object) -> bytes:
@@ -128,6 +142,8 @@ def put(arguments: argparse.Namespace) -> int:
         value, settings = _from_json(_text(word))
     else:
         value = _text(word)
+    if "stored_value" in arguments:  # the cache of a site has its own encoding
+        value = arguments.stored_value(value)
     with connection.connected(arguments, [arguments.ring], **settings) as client:
         _bucket(client, arguments).put(fsencode(arguments.key), value, ttl=arguments.ttl)
     return 0
@@ -204,7 +220,7 @@ def keys(arguments: argparse.Namespace) -> int:
         if not count:
             explain_miss(client, arguments, "no such keys" if arguments.prefix else "no keys")
     if not count and WILDCARD in arguments.prefix:
-        print(f"dynamokv: {not_a_pattern(arguments.prefix)}", file=sys.stderr)
+        print(printable(f"dynamokv: {not_a_pattern(arguments.prefix)}"), file=sys.stderr)
     return 0
 
 

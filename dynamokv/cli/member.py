@@ -260,7 +260,7 @@ async def _leave(node: dynamokv.AsyncNode) -> None:
     try:
         await node.leave()
     except dynamokv.ChangeError as error:
-        print(f"the member could not leave, and stays in the ring: {error}", flush=True)
+        print(printable(f"the member could not leave, and stays in the ring: {error}"), flush=True)
 
 
 def _settings(arguments: argparse.Namespace) -> tuple[dynamokv.NodeConfig, float]:

@@ -17,7 +17,7 @@ import dynamokv
 from dynamokv.cli import connection
 from dynamokv.cli.check import check, verdict
 from dynamokv.cli.http import serving
-from dynamokv.cli.text import duration, milliseconds, show, size, table
+from dynamokv.cli.text import duration, milliseconds, printable, show, size, table
 from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
 from dynamokv.runtime.status import health
@@ -178,7 +178,7 @@ def _metrics_of_ring(
             with dynamokv.connect(config=client_of(store.config), timeout=timeout) as client:
                 return metrics_of_members(client, status)
         except dynamokv.JoinError as error:
-            print(f"only the member of this host was asked: {error}", file=sys.stderr)
+            print(printable(f"only the member of this host was asked: {error}"), file=sys.stderr)
     return metrics_of_members(store, status)
 
 

@@ -11,6 +11,8 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import re
+import shlex
 import sys
 import time
 from collections.abc import Sequence
@@ -34,6 +36,15 @@ def printable(name: str | bytes, keep: str = "") -> str:
     if text.isprintable():
         return text
     return "".join(it if it.isprintable() or it in keep else ascii(it)[1:-1] for it in text)
+
+
+def quoted(name: str | bytes) -> str:
+    """A name as one word for a shell. If it is not printable, it is written as ``$'a\\x0ab'``."""
+    if isinstance(name, str) and name.isprintable():
+        return shlex.quote(name)
+    data = name.encode() if isinstance(name, str) else name
+    escaped = re.sub(rb"[^ -~]|['\\]", lambda it: b"\\x%02x" % ord(it[0]), data)
+    return f"$'{escaped.decode()}'"
 
 
 def milliseconds(seconds: float) -> str:

@@ -29,6 +29,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels.publisher import ChannelPublisher
 from dynamokv.protocol.clearing.forward import ClearForward
 from dynamokv.protocol.coordinator.forward import ForwardOp, route
+from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
@@ -45,6 +46,7 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.clears import ClearRequest
+from dynamokv.wire.inspection import Inspect, SampleReads
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having
 
@@ -52,7 +54,7 @@ _new: Final = tuple.__new__
 
 _CALLS: Final = having(Trait.CALL)
 
-_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest}
+_SPECIAL: Final = FEED_REQUESTS | PAGE_REQUESTS | {ClearRequest, Inspect}
 """Requests that are not simply forwarded. All others pay for one check of this set."""
 
 LINK_SECONDS: Final = 1.0
@@ -185,6 +187,8 @@ class ClientNode:
     def _special_request(self, ticket: int, message: Any) -> list[Effect]:
         if type(message) in FEED_REQUESTS:
             return self.feeds.begin(ticket, message)
+        if type(message) is Inspect:
+            return inspect(self.pending, Origin(e.LOCAL, ticket), message)
         now = self.state.clock.monotonic()
         deadline = now + message.budget_ms / 1000
         origin = Origin(e.LOCAL, ticket)
@@ -251,6 +255,8 @@ class ClientNode:
             return self._on_stranger(peer)
         if type(message) is m.Identified:
             return self._on_moved(NodeId(message.node_id), self._seeds.get(peer))
+        if type(message) is SampleReads:
+            return [e.Observe(Origin(peer, 0), message)]
         self.state.counters["unexpected_messages"] += 1
         return []
 

@@ -386,6 +386,13 @@ class Describe(NamedTuple):
     id: int
 
 
+class Observe(NamedTuple):
+    """Act on a message of ``wire.inspection``, which changes nothing in the core."""
+
+    origin: Origin
+    message: Any
+
+
 class Ready(NamedTuple):
     """This node is in the ring, and holds the data that it needs to serve."""
 
@@ -482,6 +489,7 @@ Effect: TypeAlias = (
     | Connect
     | Disconnect
     | Describe
+    | Observe
     | Ready
     | NewRing
     | AskAnyRing

@@ -28,6 +28,7 @@ from dynamokv.protocol.clearing.dispatch import Clearing
 from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath, FastPut
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
+from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.retries import FailedCall
@@ -66,6 +67,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import READ
 from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
+from dynamokv.wire.inspection import Inspect, ReadSample, SlowCall
 from dynamokv.wire.probes import PROBES
 from dynamokv.wire.read_leases import Invalidate
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having, is_write
@@ -89,6 +91,10 @@ _COPY_ANSWERS: Final = frozenset(
 )
 
 _OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
+
+
+def _observe(peer: bytes, message: Any) -> list[Effect]:
+    return [e.Observe(Origin(peer, getattr(message, "id", 0)), message)]
 
 
 class MemberNode:
@@ -227,9 +233,7 @@ class MemberNode:
             m.ChangeRequest: lambda peer, message: life.join_server.on_change_request(
                 Origin(peer, message.id), message
             ),
-            m.ManageRequest: lambda peer, message: life.manager.begin(
-                Origin(peer, message.id), message
-            ),
+            m.ManageRequest: lambda peer, it: life.manager.begin(Origin(peer, it.id), it),
             stops.StopNotice: life.hand_over.on_notice,
             stops.CopyProgress: life.hand_over.on_progress,
             stops.Absence: life.changes.removals.on_absence,
@@ -270,6 +274,7 @@ class MemberNode:
             rounds.Agreed: collector.on_agreed,
             rounds.Horizons: collector.gossip.on_horizons,
             m.WrongCluster: self._on_other_ring,
+            **dict.fromkeys((Inspect, ReadSample, SlowCall), _observe),
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
             **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _COPY_ANSWERS, self._on_reply),
             **dict.fromkeys(PROBES, self.reach.on_message),
@@ -483,6 +488,8 @@ class MemberNode:
             return self.scans.begin(origin, request)
         if type(request) is ClearRequest:
             return self.clearing.calls.begin(origin, request)
+        if type(request) is Inspect:
+            return inspect(self.pending, origin, request)
         if type(request) is m.Poll:
             return self.feeds.on_poll(origin, request)
         if type(request) is m.Publish:

@@ -41,6 +41,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.features import Feature
+from dynamokv.wire.inspection import Inspect, SampleReads
 from dynamokv.wire.schema import CALL_ANSWERS, code_if_applied, code_without_answer, is_write
 
 MEMBER: Final = b"member"
@@ -67,7 +68,11 @@ class LostRequest(NamedTuple):
 
 
 _ALWAYS_WAIT: Final = (LostRequest, m.ManageRequest, m.StatusRequest, m.Poll)
-_OF_LATER_RELEASES: Final = frozenset({m.ReadPage, ClearRequest})
+_OF_LATER_RELEASES: Final = {
+    m.ReadPage: Feature.PAGES,
+    ClearRequest: Feature.CLEARS,
+    Inspect: Feature.INSPECTION,
+}
 
 
 class _Call:
@@ -208,6 +213,8 @@ class WorkerNode:
             return self._on_topology(message)
         if type(message) is m.Identified:
             self.member = NodeId(message.node_id)
+        elif type(message) is SampleReads:
+            return [e.Observe(e.Origin(peer, 0), message)]
         elif type(message) is m.Features:
             return self._send_waiting()
         elif type(message) is m.Refused and message.detail == m.CLOSING:
@@ -242,7 +249,7 @@ class WorkerNode:
         features = self.state.features
         if type(request) is m.ReadPage:
             return [Send(MEMBER, understood(self.state, MEMBER, request))]
-        if features.lacks(MEMBER, Feature.CLEARS):
+        if features.lacks(MEMBER, _OF_LATER_RELEASES[type(request)]):
             failed = m.Failed.because(0, m.FailedCode.UNSUPPORTED, EARLIER_RELEASE)
             return self._reply(request.id, call, failed)
         return [Send(MEMBER, request)] if MEMBER in features.levels else self._pause(call)

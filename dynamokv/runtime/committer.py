@@ -83,6 +83,11 @@ class Committer(CommitQueue):
         weakref.finalize(self, self._stream_jobs.put, None).atexit = False
         loop.add_reader(self._answers.readable, self._answered)
 
+    @property
+    def job(self) -> object:
+        """What identifies the job that the thread is working on; None while it is idle."""
+        return self._on_result
+
     async def wait_idle(self) -> None:
         """Return when no write is queued or in progress."""
         while not self.idle:

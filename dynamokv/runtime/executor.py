@@ -31,6 +31,7 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.fast_codec import encode_stamp
 from dynamokv.wire.frame import HEAD, HEAD_BYTES, NO_TAG, encode_single, encode_timed
+from dynamokv.wire.inspection import ReadSample, SlowCall
 from dynamokv.wire.loans import LoanReturned, Recalled
 from dynamokv.wire.message_size import chunks
 from dynamokv.wire.messages import Message, Stamp
@@ -128,7 +129,13 @@ _ON_ITS_CONNECTION = frozenset({m.JoinRequest, m.Identify})
 and the address of a member may have another process."""
 
 _CALLS: Final = having(Trait.CALL)
-_OF_CLIENTS: Final = having(Trait.OPEN_TO_CLIENTS) | {m.Stamp, LoanReturned, Recalled}
+_OF_CLIENTS: Final = having(Trait.OPEN_TO_CLIENTS) | {
+    m.Stamp,
+    LoanReturned,
+    Recalled,
+    ReadSample,
+    SlowCall,
+}
 """What the key of a client may send. Changes of the ring need the key of a member."""
 
 _NEEDS_MEMBER_KEY: Final = "a client key may not change the members of the ring: use a member key"
@@ -193,6 +200,7 @@ class Executor:
             e.Describe: lambda effect: self._send(
                 effect.peer, m.StatusReply(effect.id, listener.describe())
             ),
+            e.Observe: lambda _: None,  # until an observer handles it
             e.Ready: lambda _: listener.on_ready(),
             e.NewRing: self._on_new_ring,
             e.AskAnyRing: lambda effect: self._send_untagged(*effect),

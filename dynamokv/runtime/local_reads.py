@@ -15,7 +15,7 @@ from dynamokv.protocol.lease_state.loans import NEWCOMERS
 from dynamokv.protocol.read_leases.borrower import Borrower
 from dynamokv.protocol.read_leases.replies import MISS_CAUSES
 from dynamokv.runtime.owners import RunningProcess
-from dynamokv.wire.keys import END_OF_DATA, is_lease_row
+from dynamokv.wire.keys import END_OF_DATA, is_lease_row, partition_of
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
@@ -51,6 +51,37 @@ def with_own_reads(document: dict[str, Any], process: RunningProcess) -> dict[st
         hits, why_not = borrower.table_hits, borrower.why_not
         misses["not_borrowed"] = borrower.demand.misses
     return {**document, "local_reads": _reads(hits, misses, borrower, why_not)}
+
+
+def local_read_of(core: MemberNode, name: bytes) -> dict[str, Any]:
+    """Whether a quorum read of one key is ``local`` at this member now, and ``why``."""
+    state, copies = core.state, core.state.copies
+    key, owners = state.locate(name)
+    if [*owners] == [state.node_id]:
+        return {"local": True, "why": "this member is the only owner"}
+    if is_lease_row(key):
+        why = "locks always ask a majority"
+    elif copies.table is None or core.read_leases.holder is None:
+        why = _why_no_leases(core)
+    elif state.node_id not in owners:
+        return borrowed_read_of(core.read_leases.borrower, name, "this member")
+    elif copies.seconds_left() <= 0 or partition_of(key) not in copies.partitions:
+        why = f"no read lease: {_why_no_leases(core) or 'it has run out, or the partition moves'}"
+    elif copies.table.has(name) or key in copies.settled:
+        return {"local": True, "why": "this member holds read leases, and its copy is current"}
+    else:
+        why = "no quorum has confirmed this copy since the last write or the start of the leases"
+    return {"local": False, "why": why}
+
+
+def borrowed_read_of(borrower: Borrower | None, name: bytes, who: str) -> dict[str, Any]:
+    """``local_read_of`` for a process that does not own the key. Any thread may call."""
+    if borrower is None:
+        return {"local": False, "why": f"{who} is no owner, and {NO_LOANS}"}
+    if borrower.has(name):
+        return {"local": True, "why": f"{who} has borrowed the key"}
+    why = borrower.why_not or "it is read too seldom here, or was just written"
+    return {"local": False, "why": f"{who} has not borrowed the key: {why}"}
 
 
 def _reads(

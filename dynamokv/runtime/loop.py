@@ -19,6 +19,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
+from dynamokv.runtime.inspection.observer import CallObserver
 from dynamokv.runtime.startup.readiness import Starting, Startup
 from dynamokv.runtime.startup.seeds import SeedLookUps
 from dynamokv.runtime.thread import in_thread
@@ -62,6 +63,7 @@ class Runtime:
         on_place_lost: called if the ring has removed this member while it was away.
         on_ring_lost: called if the ring was founded again, and this process follows the new one.
         client: runs the calls of a member that has left (``forwarding``).
+        observer: notes slow calls, and samples keys for ``top``.
         keys_error: why a changed key file was rejected; empty if there is no error.
     """
 
@@ -86,6 +88,7 @@ class Runtime:
         self.has_lost_place = False
         self.before_close: BeforeClose | None = None
         self.keys_error = ""
+        self.observer = CallObserver()
         self.client: Runtime | None = None
         self._describe = describe
         self.startup = Startup(loop, core, member=committer is not None, refusal=self._why_refused)
@@ -159,6 +162,7 @@ class Runtime:
         if self.closed:
             return
         self.closed = True
+        self.observer.close()
         self._leave_table()
         deadline = self.loop.time() + limits.CLOSE_SECONDS_MAX * 0.75
         self.calls.close()
@@ -255,6 +259,7 @@ class Runtime:
         """A link works, or broke."""
         if self.closed:
             return
+        self.observer.on_link(peer)
         self.executor.step(e.PeerUp(peer) if up else e.PeerDown(peer))
         self.startup.recheck()
         self.flush()

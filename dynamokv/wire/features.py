@@ -23,6 +23,7 @@ class Feature(IntEnum):
     HAND_OVER = YIELDING = VITALS = INVALIDATION = 6
     CACHE_ROOM = READ_COUNTS = CLEARS = 7
     PARTIAL_LEASES = SUMMARIES = LOANS = 8
+    INSPECTION = 9
 
 
 FEATURE_LEVEL: Final = max(Feature).value

@@ -105,6 +105,12 @@ def atomic_name(bucket: bytes, key: bytes) -> bytes:
     return bytes((_ATOMIC + len(bucket),)) + bucket + key
 
 
+def split_name(name: bytes) -> tuple[bytes, bytes]:
+    """The bucket and the key of an ordinary or an atomic name."""
+    end = 1 + name[0] % _ATOMIC
+    return name[1:end], name[end:]
+
+
 def row_key(partition: int, name: bytes) -> bytes:
     return partition.to_bytes(2) + b"\x01" + name
 

@@ -14,6 +14,7 @@ from dynamokv.merkle.messages import Branches, Compared, CompareKeys, CompareLea
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll
 from dynamokv.wire.blocks import BlockFetched, ChangesFetched
+from dynamokv.wire.inspection import ReadSample
 from dynamokv.wire.loans import LoanGranted, LoanRequest, Recall
 from dynamokv.wire.messages import Message
 from dynamokv.wire.read_leases import DropCopies, Invalidate, StoreSummary, WritesSettled
@@ -53,6 +54,7 @@ _LISTS: Final[dict[type[Any], tuple[str, str]]] = {
     StoreSummary: ("branches", "terms"),
     LoanRequest: ("wanted", "used"),
     LoanGranted: ("names", "copies"),
+    ReadSample: ("names", "names"),
     Recall: ("names", "names"),
     BusyRound: ("roots", "keys"),
     AskUses: ("keys", "keys"),

@@ -38,6 +38,8 @@ from dynamokv.wire.channels import Publish as Publish
 from dynamokv.wire.channels import Published as Published
 from dynamokv.wire.clears import ClearMessage, ClearRequest
 from dynamokv.wire.features import Features as Features
+from dynamokv.wire.inspection import Inspect as Inspect
+from dynamokv.wire.inspection import InspectionMessage
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.loans import LoanMessage
 from dynamokv.wire.marks import MarkMessage
@@ -549,6 +551,7 @@ CallRequest: TypeAlias = (
     | ClearRequest
     | Touch
     | StatusRequest
+    | Inspect
     | ManageRequest
     | AtomicRequest
     | AtomicBatch
@@ -634,6 +637,7 @@ Message: TypeAlias = (
     | LeaseMessage
     | LoanMessage
     | ClearMessage
+    | InspectionMessage
 )
 
 

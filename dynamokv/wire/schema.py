@@ -32,6 +32,7 @@ from dynamokv.wire import (
     atomic,
     blocks,
     clears,
+    inspection,
     loans,
     marks,
     pages,
@@ -63,6 +64,7 @@ from dynamokv.wire.uses import AskUses, Reads, Uses
 from dynamokv.wire.vitals import CacheRoom, ClockLead, Vitals
 from dynamokv.wire.votes import Accept, Prepare
 
+U48_MAX = (1 << 48) - 1
 U64_MAX = (1 << 64) - 1
 
 
@@ -207,6 +209,11 @@ CACHE_PREFIX = FieldKind(bytes, _is_cache_prefix)
 LENGTHS = FieldKind(
     list, lambda it: len(it) <= limits.CLEAR_LENGTHS_MAX and _numbers(it, limits.KEY_BYTES_MAX)
 )
+
+ANY_NAME = FieldKind(bytes, row_keys.is_any_name)
+COUNT = FieldKind(int, lambda value: value <= U48_MAX)
+COUNTS = FieldKind(list, _numbers_to(U48_MAX))
+"""Numbers whose sums are sent on, and have to fit into 64 bits."""
 
 YIELD_STEP = FieldKind(int, lambda value: min(YieldStep) <= value <= max(YieldStep))
 PAGE_CONTENT = FieldKind(int, lambda value: min(pages.Content) <= value <= max(pages.Content))
@@ -356,6 +363,14 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (127, loans.Recall, (NUMBER, TOPICS)),
     (128, loans.Recalled, (NUMBER,)),
     (129, loans.Recalling, (NUMBER,)),
+    (
+        130,
+        inspection.Inspect,
+        (NUMBER, NUMBER, DURATION, NODE_ID, NUMBER, NUMBER, POSITION, NUMBER, NUMBER),
+    ),
+    (131, inspection.SampleReads, (DURATION,)),
+    (132, inspection.ReadSample, (COUNT, TOPICS, COUNTS)),
+    (133, inspection.SlowCall, (TEXT, TEXT, ANY_NAME, NUMBER, COUNT, DURATION, NUMBER)),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}
@@ -393,6 +408,7 @@ _PARALLEL: dict[type[Any], tuple[str, ...]] = {
     read_leases.WritesSettled: ("keys", "record_digests"),
     read_leases.StoreSummary: ("branches", "busy", "decided", "terms", "promised"),
     loans.LoanRequest: ("wanted", "spans_ms"),
+    inspection.ReadSample: ("names", "counts"),
     loans.LoanGranted: ("names", "copies"),
     read_leases.TakeTerms: ("partitions", "terms"),
     read_leases.PromiseTerms: ("partitions", "terms"),
@@ -546,6 +562,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     m.Scan: _DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
     m.ReadPage: _DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
     m.StatusRequest: _CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
+    inspection.Inspect: _CALL | Trait.OPEN_TO_CLIENTS,
     m.ManageRequest: _CALL | Trait.FOR_ANY_MEMBER,
     # It waits at its member, so it takes no credit, and its latency says nothing.
     m.Poll: _DATA_CALL,

@@ -17,6 +17,7 @@ from dynamokv.wire import (
     clears,
     codec,
     frame,
+    inspection,
     loans,
     marks,
     probes,
@@ -179,6 +180,10 @@ MESSAGES: tuple[Message, ...] = (
     loans.Recall(239, [b"\0name"]),
     loans.Recalled(240),
     loans.Recalling(241),
+    inspection.Inspect(242, 243, 244, b"m" * 16, 245, 4, b"\0name", 246, 247),
+    inspection.SampleReads(248),
+    inspection.ReadSample(250, [b"\0name"], [249]),
+    inspection.SlowCall("web1/17", "put", b"\0name", 251, 252, 253, 254),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -174,6 +174,10 @@ TAGS = [
     (127, "Recall", "id names"),
     (128, "Recalled", "id"),
     (129, "Recalling", "id"),
+    (130, "Inspect", "id epoch budget_ms member known_epoch topic subject since_ms until_ms"),
+    (131, "SampleReads", "duration_ms"),
+    (132, "ReadSample", "total names counts"),
+    (133, "SlowCall", "process action name keys since_ms duration_ms cpu_ms"),
 ]
 
 

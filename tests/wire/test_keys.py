@@ -165,3 +165,8 @@ def test_only_names_in_the_atomic_bucket_of_locks_are_leases():
     assert keys.is_lease_name(keys.atomic_name(bucket, b"job"))
     assert not keys.is_lease_name(keys.atomic_name(bucket + b"2", b"job"))
     assert not keys.is_lease_name(bytes((len(bucket),)) + bucket + b"job")
+
+
+def test_a_name_splits_into_its_bucket_and_key():
+    assert keys.split_name(keys.name_of(b"", b"ada")) == (b"", b"ada")
+    assert keys.split_name(keys.atomic_name(b"carts", b"ada")) == (b"carts", b"ada")

@@ -450,6 +450,7 @@ NOTICES = {
     *("Rival", "Yield", "Absence", "WantClear", "Swept"),
     *("Vitals", "ClockLead", "CacheRoom"),
     *("PartialLeaseRequest", "TakeTerms", "PromiseTerms", "LoanReturned", "Recalling"),
+    *("SampleReads", "ReadSample", "SlowCall"),
 }
 
 LOCK = atomic_name(LEASE_BUCKET.encode(), b"job")
@@ -482,7 +483,7 @@ def test_every_message_has_a_row_or_is_an_answer_or_a_notice():
 def test_every_request_with_a_time_budget_is_answered_at_close():
     with_budget = {kind for kind in TAG_OF if "budget_ms" in kind._fields}
     assert having(Trait.ANSWERED_AT_CLOSE) >= with_budget
-    assert having(Trait.TIMED) == with_budget - {m.StatusRequest, m.ManageRequest}
+    assert having(Trait.TIMED) == with_budget - {m.StatusRequest, m.ManageRequest, m.Inspect}
 
 
 def test_the_calls_are_those_that_can_be_forwarded():
@@ -570,3 +571,7 @@ def test_requests_that_any_member_takes_name_no_keys() -> None:
     """The queue of calls weighs a request by its names."""
     scan = m.Scan(1, 2, 3, False, ROWS[0], 8, b"prefix")
     assert not any(it.names for it in (TOUCH, scan, ClearRequest(1, 2, 3, b"\x81c", [], 0)))
+
+
+def test_an_inspection_counts_as_the_use_of_no_key():
+    assert BY_NAME["Inspect"].names == ()

@@ -110,6 +110,13 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
         return await self._run(calls.read(self._scope, key, default, timeout))
 
+    async def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:
+        """Ask each owner of ``key`` what it holds, and repair nothing. Arguments, result and errors
+        are those of ``explain`` on a member or client."""
+        from dynamokv.api.inspection.explain import explain  # few applications need it
+
+        return await self._run(explain(self, key, timeout))
+
     async def wait(
         self,
         key: Key,

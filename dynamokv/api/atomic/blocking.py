@@ -111,6 +111,13 @@ class AtomicBucket(BaseStore, Generic[V]):
         ``version`` to pass to ``compare_and_set``. Arguments and errors are those of ``get``."""
         return self._run(calls.read(self._scope, key, default, timeout))
 
+    def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:
+        """Ask each owner of ``key`` what it holds, and repair nothing. Arguments, result and errors
+        are those of ``explain`` on a member or client."""
+        from dynamokv.api.inspection.explain import explain  # few applications need it
+
+        return self._run(explain(self, key, timeout))
+
     def wait(
         self,
         key: Key,

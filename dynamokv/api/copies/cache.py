@@ -121,6 +121,14 @@ class LocalCopies:
             self.hits += 1
         return state
 
+    def has(self, name: bytes, max_stale: float) -> bool:
+        """Whether ``find`` would return a state. It counts as no hit and no use."""
+        copy = self._copies.get(name)
+        if copy is None or copy.state is None or (subscription := copy.subscription) is None:
+            return False
+        oldest = max(self._trusted_from, self._now() + CLOCK_STEP_SECONDS - max_stale)
+        return subscription.confirmed >= oldest and (not copy.doubts or copy.settle())
+
     def read(
         self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
     ) -> Call[CopyState]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
+from time import monotonic
 from typing import Any, cast
 
 from dynamokv.api.replies import error_without_answer
@@ -28,6 +29,7 @@ from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.sessions.session import ProcessSession, ViewSession
 from dynamokv.errors import ClosedError
 from dynamokv.interrupts import raise_interrupt
+from dynamokv.runtime.inspection.observer import SLOW_SECONDS
 from dynamokv.runtime.loop import Runtime
 
 
@@ -88,6 +90,7 @@ class AnyLoopSession(Access):
             return local
         futures = [scheduler.new_future() for _ in messages]
         tickets: list[int] = []
+        began = monotonic()
         try:
             scheduler.post(partial(_submit, runtime, messages, futures, tickets))
             return [
@@ -105,6 +108,9 @@ class AnyLoopSession(Access):
                 raise_interrupt(error)
                 raise error_without_answer(messages, STUCK) from None
             raise
+        finally:
+            if monotonic() - began > SLOW_SECONDS:
+                runtime.observer.note_slow(messages, began)
 
 
 def _submit(

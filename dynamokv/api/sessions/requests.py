@@ -15,6 +15,7 @@ from dynamokv.interrupts import raise_interrupt
 from dynamokv.protocol.read_leases.replies import READS, reply_from
 from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.greenlets import is_patched
+from dynamokv.runtime.inspection.observer import SLOW_SECONDS
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.thread import LoopThread, ThreadFuture
 from dynamokv.wire.schema import is_repeated_write, is_write
@@ -58,6 +59,17 @@ def call_all_on(
         if is_patched():
             time.sleep(0)  # lets the other greenlets run
         return local
+    began, cpu = time.monotonic(), time.process_time()
+    try:
+        return _ask_all(loop, runtime, messages)
+    finally:
+        if time.monotonic() - began > SLOW_SECONDS:
+            runtime.observer.note_slow(messages, began, time.process_time() - cpu)
+
+
+def _ask_all(
+    loop: LoopThread | ApplicationLoop, runtime: Runtime, messages: list[Any]
+) -> list[Any]:
     unfinished = None
     if isinstance(runtime, DirectRuntime) and len(messages) == 1:
         reply = runtime.call_directly(messages[0])

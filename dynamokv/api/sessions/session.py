@@ -13,12 +13,13 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
-import time
 from collections.abc import Callable, Coroutine
 from functools import partial
+from time import monotonic
 from typing import Any, Final, TypeVar
 
 from dynamokv import forks
+from dynamokv.api.calls import Copies
 from dynamokv.api.sessions.access import BlockingAccess, ViewAccess
 from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
 from dynamokv.api.sessions.opener import Life, Opener
@@ -36,6 +37,7 @@ from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed,
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime import switch_interval
 from dynamokv.runtime.greenlets import is_patched
+from dynamokv.runtime.inspection.observer import SLOW_SECONDS
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
 from dynamokv.runtime.thread import CLOSED, LoopThread
@@ -279,6 +281,7 @@ class ProcessSession(BlockingAccess):
             switch_interval.lower(self, self._switch_interval)
             self._scheduler = self._scheduler or LoopScheduler(runtime, self.thread)
             self._scheduler.runtime = runtime
+            runtime.observer.local_copies = partial(self._scheduler.parts.get, Copies)
             self._runtime = runtime  # after the scheduler, because other threads read it
             if self._again is not None:
                 runtime.when_place_is_lost(self._on_place_lost)
@@ -347,6 +350,7 @@ class ProcessSession(BlockingAccess):
             await asyncio.sleep(0)
             return reply
         future: asyncio.Future[m.Message] = runtime.loop.create_future()
+        began = monotonic()
         ticket = runtime.calls.submit(message, future)
         try:
             return await future
@@ -355,6 +359,9 @@ class ProcessSession(BlockingAccess):
             raise
         except ClosedError as error:
             raise closed_error(error, [message], [ticket]) from None
+        finally:
+            if monotonic() - began > SLOW_SECONDS:
+                runtime.observer.note_slow([message], began)
 
     async def requests(self, messages: list[Any]) -> list[Any]:
         runtime = before_sending(messages, self.here)
@@ -362,6 +369,7 @@ class ProcessSession(BlockingAccess):
             await asyncio.sleep(0)
             return local
         futures: list[asyncio.Future[m.Message]] = [runtime.loop.create_future() for _ in messages]
+        began = monotonic()
         tickets = [runtime.calls.submit(*pair) for pair in zip(messages, futures, strict=True)]
         try:
             replies = await asyncio.gather(*futures, return_exceptions=True)
@@ -369,6 +377,9 @@ class ProcessSession(BlockingAccess):
             for ticket in tickets:
                 runtime.calls.forget(ticket)
             raise
+        finally:
+            if monotonic() - began > SLOW_SECONDS:
+                runtime.observer.note_slow(messages, began)
         for reply in replies:
             if isinstance(reply, ClosedError):
                 raise closed_error(reply, messages, tickets)
@@ -431,7 +442,7 @@ def _end_started() -> None:
         is_opening = session.life in (Life.NEW, Life.OPENING) and not session._origin.is_parent
         if is_opening and session.opener.persists and is_web_server():
             with contextlib.suppress(DynamoKVError):
-                left = session.opener.made_at + OPEN_SECONDS - time.monotonic()
+                left = session.opener.made_at + OPEN_SECONDS - monotonic()
                 session.opener.wait(max(0.0, left))
         session.note_exit()
         # A session that fails to close must not keep the others open.

@@ -45,6 +45,13 @@ class AsyncSetBucket(BaseStore):
         """
         return await self._run(calls.get(self._scope, key, consistency, timeout))
 
+    async def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:
+        """Ask each owner of ``key`` what it holds, and repair nothing. Arguments, result and errors
+        are those of ``explain`` on a member or client."""
+        from dynamokv.api.inspection.explain import explain  # few applications need it
+
+        return await self._run(explain(self, key, timeout))
+
     async def add(
         self,
         key: Key,

@@ -52,6 +52,13 @@ class SetBucket(BaseStore):
         """
         return self._run(calls.get(self._scope, key, consistency, timeout))
 
+    def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:
+        """Ask each owner of ``key`` what it holds, and repair nothing. Arguments, result and errors
+        are those of ``explain`` on a member or client."""
+        from dynamokv.api.inspection.explain import explain  # few applications need it
+
+        return self._run(explain(self, key, timeout))
+
     def add(
         self,
         key: Key,

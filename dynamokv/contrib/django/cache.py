@@ -555,10 +555,15 @@ def _fitted(name: str, most: int) -> str:
     return name if len(data) <= most else sha256(data).hexdigest()
 
 
+def bucket_name(key_prefix: str) -> str:
+    """The name of the atomic bucket of a ``KEY_PREFIX``."""
+    return _fitted(f"{BUCKET}:{key_prefix}" if key_prefix else BUCKET, limits.BUCKET_NAME_BYTES_MAX)
+
+
 def _bucket_of(store: BlockingStore, key_prefix: str, splits: bool | None = None) -> LargeBucket:
     """The bucket of a ``KEY_PREFIX``. The serializer and the ttl of a handle that the application
     lends do not count."""
-    name = _fitted(f"{BUCKET}:{key_prefix}" if key_prefix else BUCKET, limits.BUCKET_NAME_BYTES_MAX)
+    name = bucket_name(key_prefix)
     scope = store._scope.atomic(name, None, None)._replace(serializer=CBOR, ttl_ms=0)
     bucket = AtomicBucket[Any](store._run, scope, store._session)
     return LargeBucket(bucket, lambda: is_upgraded(store) if splits is None else splits)

@@ -14,6 +14,7 @@ from __future__ import annotations
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any, Final, cast
 
 from django.utils.module_loading import import_string
@@ -27,7 +28,7 @@ from dynamokv.api.handles import ThreadHandle
 from dynamokv.api.host import member_of_host
 from dynamokv.api.node import Node
 from dynamokv.api.sessions.lazy import LazySession
-from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.config import ClientConfig, NodeConfig, client_of
 from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot
 from dynamokv.contrib.django import process
@@ -86,6 +87,16 @@ class Source(ABC):
         """The status of the store, for a probe. Raises why the store is not open."""
         return cast("Client | Node", self.store(hurried=lambda: True)).status()
 
+    def config(self) -> ClientConfig | NodeConfig:
+        """The settings with which a command reaches the ring, as a client or by attaching."""
+        handle = self._ring_of_tests() if self._is_isolated() else self._handle()
+        if isinstance(handle, Node) and not handle.config.shared:
+            return client_of(replace(handle.config, seeds=(handle.address,)))
+        return handle.config
+
+    @abstractmethod
+    def _handle(self) -> Client | Node: ...
+
     @abstractmethod
     def _start(self) -> None: ...
 
@@ -119,6 +130,9 @@ class Lent(Source):
 
     def _is_open(self) -> bool:
         return self._was_found  # The first import of its module may join a ring.
+
+    def _handle(self) -> Client | Node:
+        return cast("Client | Node", self._store(lambda: False))
 
     def _found(self) -> object:
         return import_string(self._lent) if isinstance(self._lent, str) else self._lent
@@ -160,6 +174,9 @@ class Configured(Source):
         self._lacks_entry = has_peers and process.lacks_entry()
         if self._lacks_entry:
             log.warning(NO_ENTRY)
+
+    def _handle(self) -> Client | Node:
+        return self.handle
 
     def _start(self) -> None:
         self._began.get()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Final
 
@@ -107,6 +107,11 @@ class Eviction:
     def is_passed_over(self) -> bool:
         """Whether this member has no room, and leaves the writes to the other owners."""
         return self._budget is not None and self._budget.is_passed_over
+
+    @property
+    def waiting_writes(self) -> Sequence[Any]:
+        """The writes that wait for room, each with its ``origin`` and ``message``."""
+        return () if self._near is None else self._near[1].writes
 
     def status(self) -> dict[str, Any]:
         limit_bytes = inf if self._budget is None else self._budget.limit_bytes

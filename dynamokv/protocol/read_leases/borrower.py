@@ -141,6 +141,10 @@ class Borrower:
                 return f"{state.address_of(peer)} runs an earlier release"
         return "" if any(loan.names for loan in self.loans.copy().values()) else TOO_FEW_READS
 
+    def has(self, name: bytes) -> bool:
+        """Whether a read of this key would find a copy. Any thread may ask."""
+        return self._table.has(name)
+
     def tick(self, now: float) -> list[Effect]:
         """Begin and renew the loans that pay, and return the others."""
         if self._state.topology is None:

@@ -176,6 +176,16 @@ class ReadTable(TableReader):
     def hits(self) -> int:
         return sum(self._counters)
 
+    def has(self, name: bytes) -> bool:
+        _, until, until_ns, seed, _ = self._read_gate()
+        memory, tag = self._memory, xxh3_64_intdigest(name, seed)
+        bucket = self._index_at + tag % self._buckets * _BUCKET_BYTES
+        slot = memory.find(_pack_tag(tag), bucket, bucket + _BUCKET_BYTES)
+        if slot < 0 or monotonic() >= until or time_ns() >= until_ns:
+            return False
+        checksum, start, end = _unpack_slot(memory, slot)
+        return bool(xxh3_64_intdigest(memory[start:end], tag ^ len(name)) == checksum)
+
     def put(self, name: bytes, copy: bytes) -> None:
         self.drop(name)
         memory, entry = self._memory, name + copy

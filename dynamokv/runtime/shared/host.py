@@ -23,8 +23,9 @@ from dynamokv import resources
 from dynamokv.config import NodeConfig
 from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageError
 from dynamokv.logs import get_logger
-from dynamokv.protocol.worker import WorkerNode
+from dynamokv.protocol.worker import MEMBER, WorkerNode
 from dynamokv.runtime import forked, hand_over
+from dynamokv.runtime.inspection.reporter import CallReporter
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.direct_worker import DirectWorker
 from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, SharedDirectory, Start
@@ -507,6 +508,7 @@ def _worker(config: NodeConfig, directory: SharedDirectory, host: Host) -> Worke
     forked.watch(transport)
     runtime = WorkerRuntime(loop, core, transport, directory.direct_socket)
     runtime.host, runtime.document, runtime.limits = host, {}, {}
+    runtime.observer = CallReporter(runtime, lambda: [MEMBER] * core.linked)
     host.follow()
     runtime.startup.progress = host.progress
     return runtime

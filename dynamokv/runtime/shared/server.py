@@ -30,12 +30,14 @@ from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
+from dynamokv.wire.inspection import ReadSample, SlowCall
 from dynamokv.wire.message_size import chunks
 from dynamokv.wire.record import fitting
 from dynamokv.wire.schema import Trait, having
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
+    from dynamokv.runtime.inspection.member import MemberObserver
     from dynamokv.runtime.loop import Runtime
 
 log = get_logger("dynamokv.runtime")
@@ -159,6 +161,8 @@ class Workers(Watched):
         elif type(message) is m.Identify:
             state = runtime.state
             self._send(route, m.Identified(message.id, state.node_id, state.epoch))
+        elif isinstance(message, (ReadSample, SlowCall)):
+            cast("MemberObserver", runtime.observer).on_report(route, message, self._send)
         elif type(message) not in _SERVED:
             log.warning("ignored a %s of a worker", type(message).__name__)
         elif self._closing:

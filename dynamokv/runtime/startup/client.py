@@ -17,6 +17,7 @@ from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.runtime import forked
 from dynamokv.runtime.client import ClientRuntime
 from dynamokv.runtime.clocks import SystemClock, SystemRng
+from dynamokv.runtime.inspection.reporter import CallReporter
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.read_table.table import private_table
@@ -43,6 +44,7 @@ async def open_client(config: ClientConfig, timeout: float) -> Runtime:
         forked.watch(transport)
         runtime = ClientRuntime(loop, core, transport)
         runtime.table = table and table.reader()
+        runtime.observer = CallReporter(runtime, lambda: core.state.up)
         if keys is not None:
             keys.follow(runtime)
         return await arrived(runtime, timeout)

@@ -25,6 +25,7 @@ from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.committer import Committer
 from dynamokv.runtime.directory_guard import DirectoryGuard
 from dynamokv.runtime.forwarding import forward_after_leaving
+from dynamokv.runtime.inspection.member import MemberObserver
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.leaving import Exit
 from dynamokv.runtime.loop import Runtime
@@ -230,6 +231,7 @@ async def _member(
         loop, node, transport, committer, lambda running: metrics.document(running, config)
     )
     runtime.member_table, runtime.table = copies, copies.table and copies.table.reader()
+    runtime.observer = MemberObserver(runtime)
     copied = runtime.startup.progress
     runtime.startup.progress = lambda: (copied(), node.life.copies.steps)
     _follow_space(runtime, committer, is_new=known.topology is None)

@@ -30,12 +30,14 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Bound, Bounded, StorageEngine
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import After, Effect, Event
+from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.protocol.read_leases.replies import READS, reply_from
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.commit_queue import text_of
 from dynamokv.runtime.executor import Core, Executor
+from dynamokv.runtime.inspection import stored
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.simulation.committer import SimulatedCommitter
 from dynamokv.testing.simulation.machine import Machine
@@ -163,6 +165,7 @@ class Process:
         listener = _ProcessListener(self)
         self.watched = _WatchedCore(self, core)
         self.executor = Executor(self.watched, endpoint, self.committer, listener, on_bug=raised)
+        self.executor.handle(e.Observe, self._inspect)
         self.calls = SimulatedCalls(self, listener.answer)
         self.do(lambda: self.executor.perform(self.executor.core.start()))
 
@@ -281,6 +284,11 @@ class Process:
         self._arrive(action, self.do)
 
     # --- inside -----------------------------------------------------------------------------------
+
+    def _inspect(self, asked: e.Observe) -> None:
+        topics = stored.topics(cast("MemberNode", self.core))
+        reply = stored.reply_to(self.member_state, topics, asked.origin.id, asked.message)
+        self.executor.perform([e.answer(asked.origin, reply)])
 
     def _on_full(self, bound: Bound | None) -> None:
         self.state.memory_full = bound and memory_full(self.address, bound)

@@ -30,6 +30,9 @@ class DictTable:
             self._uses[name] = counted(self._uses.get(name, 0), self._clock.wall_ms())
         return copy
 
+    def has(self, name: bytes) -> bool:
+        return self.is_open and name in self.copies
+
     def put(self, name: bytes, copy: bytes) -> None:
         self.copies[name] = copy
 

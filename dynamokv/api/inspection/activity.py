@@ -1,0 +1,132 @@
+"""The hot keys and slow calls of a whole ring, joined from the answers of its members.
+
+Rules:
+    - A question makes a member ask its workers and clients, whose counts are in its next answer.
+      So each round has two questions.
+    - A call that waited for a peer is followed there: the peer may have waited for its disk. The
+      call of a client is followed to the owners of its key.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from typing import Any, Final
+
+from dynamokv.api.calls import Call
+from dynamokv.api.handles import BaseStore
+from dynamokv.api.inspection.questions import Inquiry, key_fields
+from dynamokv.runtime.inspection.observer import cause_in_caller
+from dynamokv.runtime.inspection.sampling import KeyCounts
+from dynamokv.wire.inspection import InspectTopic, SlowCall
+
+ROUND_SECONDS: Final = 1.0
+"""The longest time between two questions, which keep the members sampling."""
+
+REPORT_SECONDS: Final = 0.1
+"""The time that workers and clients get to send their counts."""
+
+
+class RingActivity:
+    """One look at a ring. ``limit``: of the rows in each list."""
+
+    def __init__(self, store: BaseStore, limit: int) -> None:
+        state = store._session.running().state
+        self._inquiry, self._now = Inquiry(state), state.clock.monotonic
+        self._id, self._limit = os.urandom(8), limit
+        self._counts = defaultdict[str, KeyCounts](KeyCounts)
+        self._since = 0.0
+        self._unanswered: dict[str, str] = {}
+        self._slow: dict[SlowCall, tuple[str, list[bytes]]] = {}
+        self._described: dict[SlowCall, dict[str, Any]] = {}
+
+    def begin(self) -> Call[None]:
+        """Switch the sampling on. Raises if no member answers."""
+        self._since = yield from self._collect()
+        if not self._counts:
+            raise self._inquiry.error()
+        self._counts.clear()
+
+    def measure(self, seconds: float) -> Call[dict[str, Any]]:
+        """The rates in these seconds since ``begin`` or the last result, and the slow calls."""
+        while (left := self._since + seconds - REPORT_SECONDS - self._now()) > ROUND_SECONDS:
+            yield ROUND_SECONDS
+            yield from self._poll()
+        yield left
+        since, self._since = self._since, (yield from self._collect())
+        counts, self._counts = self._counts, defaultdict(KeyCounts)
+        unanswered, self._unanswered = self._unanswered, {}
+        known, self._described = self._described, {}
+        for call, blame in self._slow.items():
+            self._described[call] = known.get(call) or (yield from self._describe(call, *blame))
+        return self._rates(counts, self._since - since) | {
+            "slow_calls": [*self._described.values()],
+            "unanswered": unanswered,
+        }
+
+    def _collect(self) -> Call[float]:
+        """Fetch all counts, and return the time up to which they go."""
+        yield from self._poll()
+        yield REPORT_SECONDS
+        until = self._now()
+        yield from self._poll()
+        return until
+
+    def _poll(self) -> Call[None]:
+        answers = yield from self._inquiry.ask_all(InspectTopic.ACTIVITY, self._id)
+        self._unanswered |= self._inquiry.unanswered()
+        for answer in answers.values():
+            for kind, counts in answer["counts"].items():
+                self._counts[kind].add(*counts)
+            self._slow |= {SlowCall(*call): blame for call, blame in answer["slow_calls"]}
+        latest = sorted(self._slow, key=lambda it: -it.since_ms - it.duration_ms)[: self._limit]
+        self._slow = {call: self._slow[call] for call in latest}
+
+    def _rates(self, counts: dict[str, KeyCounts], seconds: float) -> dict[str, Any]:
+        local, asked, writes = counts["local"], counts["reads"], counts["writes"]
+        reads = local.total + asked.total
+
+        def row(name: bytes, count: int, total: int) -> dict[str, Any]:
+            return key_fields(name) | {"per_second": count / seconds, "share": count / total}
+
+        return {
+            "seconds": seconds,
+            "reads_per_second": reads / seconds,
+            "writes_per_second": writes.total / seconds,
+            "reads": [
+                row(name, count, max(count, reads)) | {"local_share": local.by_name[name] / count}
+                for name, count in (local.by_name + asked.by_name).most_common(self._limit)
+            ],
+            "writes": [row(*it, writes.total) for it in writes.by_name.most_common(self._limit)],
+        }
+
+    def _describe(self, call: SlowCall, cause: str, members: list[bytes]) -> Call[dict[str, Any]]:
+        cause, members = yield from self._follow(call, cause, members)
+        return key_fields(call.name) | {
+            "began": call.since_ms / 1000,
+            "seconds": call.duration_ms / 1000,
+            "action": call.action,
+            "keys": call.keys,
+            "process": call.process,
+            "waited_for": cause,
+            "at": [*map(self._inquiry.address_of, members)],
+        }
+
+    def _follow(
+        self, call: SlowCall, cause: str, members: list[bytes]
+    ) -> Call[tuple[str, list[bytes]]]:
+        """The cause at the end of a chain of members that have waited for each other."""
+        inquiry, asked = self._inquiry, set[bytes]()
+        span_ms = call.since_ms, call.since_ms + call.duration_ms
+        while cause in ("peer", "ring") and not asked.issuperset(members):
+            if cause == "peer":
+                asked.update(members)
+            present = [it for it in members if it not in inquiry.failures]
+            answers = yield from inquiry.ask(present, InspectTopic.WAITS, call.name, span_ms)
+            if blames := [it["blame"] for it in answers.values() if it["blame"]]:
+                cause, members = blames[0]
+            elif cause == "ring":
+                absent = [it for it in members if it not in answers]
+                own = cause_in_caller(call)
+                return ("peer", absent) if absent and own == "unknown" else (own, [])
+        return cause, members

@@ -1,0 +1,72 @@
+"""What each owner holds of a key. All members are asked: any may have hints."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.api.calls import Call, Copies, Key
+from dynamokv.api.handles import BaseStore
+from dynamokv.api.inspection.questions import ANSWER_MS, Inquiry, key_fields
+from dynamokv.durations import Duration
+from dynamokv.protocol.client import ClientNode
+from dynamokv.runtime.local_reads import borrowed_read_of
+from dynamokv.types import Consistency, replicas_needed
+from dynamokv.wire.inspection import InspectTopic
+from dynamokv.wire.keys import is_atomic_name
+
+
+def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[str, Any]]:
+    """The result of ``explain`` on a handle or a bucket."""
+    scope, name = store._scope, store._scope.name(key)
+    budget_ms = min(scope.budget_ms, ANSWER_MS) if timeout is None else scope.budget_of(timeout)
+    inquiry = Inquiry(store._session.running().state, budget_ms)
+    answers = yield from inquiry.ask_all(InspectTopic.KEY, name)
+    if not answers:
+        raise inquiry.error()
+    newest = max(answers.values(), key=lambda it: it["epoch"])
+    owners = newest["owners"]
+    digests = [answers[it]["digest"] for it in owners if it in answers]
+    return {
+        **key_fields(name),
+        "partition": newest["partition"],
+        "owners": [
+            {"node_id": it.hex(), "address": inquiry.address_of(it)}
+            | (answers[it]["copy"] if it in answers else _unknown_copy())
+            for it in owners
+        ],
+        "agree": False if len(set(digests)) > 1 else len(digests) == len(owners) or None,
+        "hints": [
+            {"at": inquiry.address_of(member), "for": inquiry.address_of(target), "since": since}
+            for member, answer in answers.items()
+            for target, since in answer["hints"].items()
+        ],
+        "read": _read_here(store, name, owners, answers),
+        "unanswered": inquiry.unanswered(),
+    }
+
+
+def _unknown_copy() -> dict[str, Any]:
+    return {"state": "unknown", "vector_clock": {}, "versions": [], "warning": "", "read": None}
+
+
+def _read_here(
+    store: BaseStore, name: bytes, owners: list[bytes], answers: dict[bytes, Any]
+) -> dict[str, Any]:
+    """Whether a ``get`` of this store would send no message to another host, and why."""
+    scope, process = store._scope, store._session.running()
+    level = Consistency.QUORUM if is_atomic_name(name) else scope.level
+    if max_stale := getattr(store, "_max_stale", None):
+        copies = store._session.parts().get(Copies)
+        if copies is not None and copies.has(name, max_stale):
+            return {"local": True, "why": "this process has a copy within max_stale"}
+        level = level if level == Consistency.ALL else Consistency.QUORUM
+    member = getattr(process.core, "member", process.state.node_id)
+    needed = replicas_needed(level, len(owners))
+    copy = answers[member]["copy"] if member in answers else None
+    if needed == 1 and member in owners and copy and not copy["warning"]:
+        return {"local": True, "why": "this member owns the key, and one copy is enough"}
+    if level == Consistency.ALL or needed > len(owners) // 2 + 1:
+        return {"local": False, "why": "the consistency level needs more than a majority"}
+    if isinstance(process.core, ClientNode):
+        return borrowed_read_of(process.core.borrower, name, "this client")
+    return dict(copy["read"]) if copy else {"local": False, "why": "this member has not answered"}

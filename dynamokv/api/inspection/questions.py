@@ -1,0 +1,84 @@
+"""Scatter and gather: questions to single members, each of which may fail to answer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from dynamokv.api.calls import Call
+from dynamokv.api.listing import shown
+from dynamokv.errors import ReadFailed, UpgradeRequired
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.wire import codec
+from dynamokv.wire import messages as m
+from dynamokv.wire.inspection import Inspect, InspectTopic
+from dynamokv.wire.keys import is_atomic_name, split_name
+
+ANSWER_MS: Final = 2000
+"""The default wait for a member. No other can answer for it, so a frozen one costs all of it."""
+
+
+class Inquiry:
+    """The questions of one command or call.
+
+    Attributes:
+        addresses: of the members, by the newest topology that any answer has named.
+        failures: of each member whose last question has failed.
+    """
+
+    def __init__(self, state: ProcessState, budget_ms: int = ANSWER_MS) -> None:
+        members = state.topology.members if state.topology else ()
+        self.addresses: dict[bytes, str] = {it.node_id: it.address for it in members}
+        self.failures: dict[bytes, m.Failed] = {}
+        self._epoch, self._budget_ms = state.epoch, budget_ms
+
+    def ask(
+        self,
+        members: Iterable[bytes],
+        topic: InspectTopic,
+        subject: bytes,
+        span_ms: tuple[int, int] = (0, 0),
+    ) -> Call[dict[bytes, Any]]:
+        """The documents of those members that answer."""
+        question = (self._epoch, int(topic), subject, *span_ms)
+        requests = [Inspect(0, 0, self._budget_ms, member, *question) for member in members]
+        documents = {}
+        for request, reply in zip(requests, (yield requests) if requests else (), strict=True):
+            if type(reply) is not m.StatusReply:
+                self.failures[request.member] = reply
+                continue
+            self.failures.pop(request.member, None)
+            document = documents[request.member] = codec.decode(reply.document)
+            if document["epoch"] > self._epoch:
+                self._epoch, self.addresses = document["epoch"], document["members"]
+        return documents
+
+    def ask_all(self, topic: InspectTopic, subject: bytes) -> Call[dict[bytes, Any]]:
+        """``ask`` every member, also those that an idle process has not heard of."""
+        documents, asked = dict[bytes, Any](), set[bytes]()
+        while others := [it for it in self.addresses if it not in asked]:
+            asked.update(others)
+            documents |= yield from self.ask(others, topic, subject)
+        return documents
+
+    def address_of(self, member: bytes) -> str:
+        """The address of a member, or the start of the id of a former one."""
+        return self.addresses.get(member, member.hex()[:8])
+
+    def unanswered(self) -> dict[str, str]:
+        """Why each member has not answered, by its address."""
+        failures = self.failures
+        return {at: failures[it].detail for it, at in self.addresses.items() if it in failures}
+
+    def error(self) -> Exception:
+        """The error for a question that no member has answered."""
+        reasons = ", ".join(f"{address} ({why})" for address, why in self.unanswered().items())
+        if any(it.code == m.FailedCode.UNSUPPORTED for it in self.failures.values()):
+            return UpgradeRequired(f"no member can be inspected: {reasons}. Upgrade them first")
+        return ReadFailed(1, 0, (), f"no member has answered: {reasons}")
+
+
+def key_fields(name: bytes) -> dict[str, Any]:
+    """A storage name as the user knows it."""
+    bucket, key = split_name(name)
+    return {"bucket": shown(bucket), "atomic": is_atomic_name(name), "key": shown(key)}

@@ -1,0 +1,224 @@
+"""Commands that look inside a ring: ``buckets``, ``top`` and ``explain``.
+
+Rules:
+    - They show keys, so they connect as ``get`` does, and never as a second site.
+    - A key is printed as the arguments that name it, ready to be pasted after ``explain``.
+    - A member that has not answered is named.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import sys
+import time
+from collections.abc import Sequence
+from math import inf
+from os import fsencode
+from typing import Any, Final
+
+from dynamokv.api.inspection.activity import RingActivity
+from dynamokv.api.inspection.census import SAMPLE_ROWS, census
+from dynamokv.backup.plain_values import JSON_TYPES, plain
+from dynamokv.cli import connection
+from dynamokv.cli.keys import _add_key, _bucket, _count
+from dynamokv.cli.other_buckets import explain_miss
+from dynamokv.cli.text import ProgressBar, duration, printable, quoted, size, table
+from dynamokv.runtime.inspection.observer import SLOW_SECONDS
+
+REFRESH_SECONDS: Final = 2.0
+"""The time that each screen of a live ``top`` covers."""
+
+_CLEAR_SCREEN: Final = "\x1b[H\x1b[J"
+
+_AGREEMENT: Final = {
+    True: "the owners agree",
+    False: "the owners differ: a write is under way, or has yet to reach one of them",
+    None: "not all owners have answered, and no difference was seen",
+}
+
+
+def buckets_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_ring(parser, 5, "largest keys and prefixes of each bucket")
+    parser.add_argument(
+        "--all",
+        action="store_true",
+        help=f"read every key (default: estimate from about {SAMPLE_ROWS:,} keys)",
+    )
+
+
+def buckets(arguments: argparse.Namespace) -> int:
+    with connection.connected(arguments, arguments.addresses) as kv, ProgressBar(sys.stderr) as bar:
+
+        def show_progress(done: float, rows: int) -> None:
+            bar.show(done, f"{rows:,} keys read")
+
+        rows = inf if arguments.all else SAMPLE_ROWS
+        found = kv._run(census(kv, rows, arguments.limit, show_progress))
+    _print(arguments, _bucket_lines(found), found)
+    return 0
+
+
+def _bucket_lines(found: dict[str, Any]) -> list[str]:
+    about = "~" if found["estimate"] else ""
+    totals, prefixes, keys = [], list[Sequence[str]](), list[Sequence[str]]()
+
+    def amounts(it: dict[str, Any]) -> tuple[str, str]:
+        return f"{about}{it['keys']:,}", about + size(it["bytes"])
+
+    for bucket in found["buckets"]:
+        name = quoted(bucket["bucket"]) if bucket["bucket"] else "(none)"
+        rest = f"{about}{bucket['evictable_share']:.0%}", about + size(bucket["dead_bytes"])
+        totals.append((name, bucket["kind"], *amounts(bucket), *rest))
+        if bucket["kind"] != "parts":
+            for it in bucket["largest_prefixes"]:
+                prefixes.append((*amounts(it), _named(bucket | {"key": it["prefix"]})))
+            keys += [(size(it["bytes"]), _named(bucket | it)) for it in bucket["largest_keys"]]
+    lines = _section(("bucket", "kind", "keys", "size", "evictable", "dead"), totals)[1:]
+    if any(it["kind"] == "parts" for it in found["buckets"]):
+        lines.append("the parts of large entries also count in the buckets of those entries")
+    if about:
+        lines.append(
+            f"~ estimated from {found['partitions_read']} of {found['partitions']} partitions; "
+            "the others may have larger keys (--all reads all that have an owner up)"
+        )
+    return [
+        *(lines or ["the ring has no keys"]),
+        *_section(("keys", "size", "largest prefixes"), prefixes),
+        *_section(("size", "largest keys"), keys),
+    ]
+
+
+def top_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_ring(parser, 10, "rows of each table")
+    parser.add_argument(
+        "--seconds",
+        type=connection.seconds,
+        metavar="N",
+        help="sample for this long, print once, and exit (default: refresh until Ctrl-C)",
+    )
+
+
+def top(arguments: argparse.Namespace) -> int:
+    with connection.connected(arguments, arguments.addresses) as kv:
+        activity = RingActivity(kv, arguments.limit)
+        kv._run(activity.begin())
+        if arguments.seconds:
+            found = kv._run(activity.measure(arguments.seconds))
+            _print(arguments, _top_lines(found), found)
+            return 0
+        with contextlib.suppress(KeyboardInterrupt):
+            while True:
+                found = kv._run(activity.measure(REFRESH_SECONDS))
+                if not arguments.json:
+                    print(end=_CLEAR_SCREEN if sys.stdout.isatty() else "\n")
+                _print(arguments, _top_lines(found), found)
+    return 0
+
+
+def _top_lines(found: dict[str, Any]) -> list[str]:
+    def rate(it: dict[str, Any]) -> tuple[str, str]:
+        return f"{it['per_second']:,.1f}", f"{it['share']:.0%}"
+
+    reads = [(*rate(it), f"{it['local_share']:.0%}", _named(it)) for it in found["reads"]]
+    writes = [(*rate(it), _named(it)) for it in found["writes"]]
+    slow = [
+        (
+            it["action"] + (f" of {it['keys']} keys" if it["keys"] > 1 else ""),
+            _when(it["began"]),
+            f"{it['seconds'] * 1000:,.0f} ms",
+            " at ".join(filter(None, (it["waited_for"], ",".join(it["at"])))),
+            it["process"],
+            _named(it),
+        )
+        for it in found["slow_calls"]
+    ]
+    return [
+        f"{found['reads_per_second']:,.0f} reads/s and {found['writes_per_second']:,.0f} writes/s, "
+        f"sampled for {duration(found['seconds'])}",
+        *_section(("reads/s", "share", "local", "key"), reads),
+        *_section(("writes/s", "share", "key"), writes),
+        *_section(("slow call", "began", "took", "waited for", "caller", "key"), slow),
+        *([] if slow else ["", f"no call of over {SLOW_SECONDS * 1000:.0f} ms is logged"]),
+    ]
+
+
+def explain_arguments(parser: argparse.ArgumentParser) -> None:
+    _add_key(parser)
+
+
+def explain(arguments: argparse.Namespace) -> int:
+    with connection.connected(arguments, [arguments.ring]) as kv:
+        found = _bucket(kv, arguments).explain(fsencode(arguments.key))
+        _print(arguments, _explain_lines(found), found)
+        if all(owner["state"] == "missing" for owner in found["owners"]):
+            explain_miss(kv, arguments, "no such key")
+    return 0
+
+
+def _explain_lines(found: dict[str, Any]) -> list[str]:
+    owners = found["owners"]
+    headings = ("owner", "holds", "size", "written", "expires", "vector clock")
+    reads = [("here", found["read"]), *((it["address"], it["read"]) for it in owners)]
+    return [
+        f"{_named(found)} is in partition {found['partition']}; {_AGREEMENT[found['agree']]}",
+        *_section(headings, [row for owner in owners for row in _copy_rows(owner)]),
+        *(f"{it['address']}: {it['warning']}" for it in owners if it["warning"]),
+        *(
+            f"{it['at']} keeps a hint for {it['for']}, which missed a write {_when(it['since'])}"
+            for it in found["hints"]
+        ),
+        *_section(
+            ("a read", "is local", "because"),
+            [(at, "yes" if it["local"] else "no", it["why"]) for at, it in reads if it],
+        ),
+    ]
+
+
+def _copy_rows(owner: dict[str, Any]) -> list[Sequence[str]]:
+    clock = " ".join(f"{actor[:6]}:{time}" for actor, time in owner["vector_clock"].items())
+    rows: list[Sequence[str]] = [
+        (
+            "  sibling" if number else owner["address"],
+            it["state"] + (", evictable" if it["evictable"] else ""),
+            size(it["bytes"]),
+            _when(it["written"]),
+            "-" if it["expires"] is None else _when(it["expires"]),
+            "" if number else clock,
+        )
+        for number, it in enumerate(owner["versions"])
+    ]
+    return rows or [(owner["address"], owner["state"], "-", "-", "-", "-")]
+
+
+def _add_ring(parser: argparse.ArgumentParser, limit: int, of: str) -> None:
+    parser.add_argument("addresses", nargs="*", metavar="RING", help=connection.RING)
+    connection.add_arguments(parser)
+    parser.add_argument(
+        "--limit", type=_count, default=limit, metavar="N", help=f"{of} (default: {limit})"
+    )
+
+
+def _named(it: dict[str, Any]) -> str:
+    """The arguments that name a key."""
+    key = quoted(it["key"])
+    words = [f"--bucket={quoted(it['bucket'])}", *["--atomic"] * it["atomic"]]
+    return " ".join([*words, "--", key] if it["key"][:1] in ("-", b"-") else [*words, key])
+
+
+def _when(moment: float) -> str:
+    ago = time.time() - moment
+    return f"{duration(ago)} ago" if ago >= 0 else f"in {duration(-ago)}"
+
+
+def _section(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
+    return ["", *table([headings, *rows])] if rows else []
+
+
+def _print(arguments: argparse.Namespace, lines: list[str], found: dict[str, Any]) -> None:
+    if arguments.json:
+        print(json.dumps(found, default=lambda name: plain(name, JSON_TYPES)), flush=True)
+    else:
+        absent = _section(("no answer from", "because"), [*found["unanswered"].items()])
+        print("\n".join(map(printable, lines + absent)), flush=True)

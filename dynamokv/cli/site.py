@@ -1,0 +1,99 @@
+"""The command line within a site, as ``manage.py dynamokv`` runs it.
+
+Rules:
+    - The site's settings name the ring, so no command has that argument.
+    - A key is what the site passes to its cache. With ``--bucket`` or ``--atomic`` it is a stored
+      key instead, as ``top`` and ``buckets`` print it.
+"""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable, Sequence
+from functools import partial
+from os import fsencode
+from typing import Any, Final, TypeAlias
+from urllib.parse import quote
+
+from dynamokv.classes import NamedTuple
+from dynamokv.cli import connection
+from dynamokv.cli.commands import COMMANDS, _Parser, run_parsed
+from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.errors import UsageError
+
+_WITHOUT_RING: Final = (
+    "demo",
+    "member",
+    "drain",
+    "backups",
+    "verify",
+    "keygen",
+    "inspect",
+    "abandon",
+)
+_OF_KEYS: Final = ("get", "watch", "put", "delete", "keys", "explain")
+
+SITE_COMMANDS: Final = tuple(it for it in COMMANDS if it.name not in _WITHOUT_RING)
+
+
+class SiteCache(NamedTuple):
+    """How a site reaches its ring, and stores the entries of one cache in an atomic bucket."""
+
+    config: ClientConfig | NodeConfig
+    bucket: str
+    stored_key: Callable[[str], str]
+    stored_value: Callable[[Any], Any]
+
+
+CacheOf: TypeAlias = Callable[[str | None, bool, int | None], SiteCache]
+"""Finds a cache by the options ``--cache``, ``--session`` and ``--version``."""
+
+
+class _SiteParser(_Parser):
+    """Leaves out the arguments that name a ring."""
+
+    def add_argument(self, *names: Any, **options: Any) -> Any:
+        if options.get("help") == connection.RING or names == ("--config",):
+            return None
+        return super().add_argument(*names, **options)
+
+
+def main(argv: Sequence[str], cache_of: CacheOf) -> int:
+    """Run one command. Returns its exit status."""
+    return run_parsed(partial(_parse, argv, cache_of))
+
+
+def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
+    arguments = _site_parser().parse_args(argv)
+    cache = cache_of(arguments.cache, arguments.session, arguments.version)
+    directory = getattr(cache.config, "data_dir", None)
+    ring = f"dynamokv://{quote(fsencode(directory.absolute()))}" if directory else "-"
+    vars(arguments).update(ring=ring, address=ring, addresses=[ring])
+    vars(arguments).update(config=None, site=cache.config)
+    if arguments.command not in _OF_KEYS:
+        return arguments
+    if arguments.bucket is None and not arguments.atomic:
+        name = "prefix" if arguments.command == "keys" else "key"
+        setattr(arguments, name, cache.stored_key(getattr(arguments, name)))
+        vars(arguments).update(bucket=cache.bucket, atomic=True, stored_value=cache.stored_value)
+    elif arguments.session or arguments.version is not None:
+        raise UsageError("--bucket and --atomic name a stored key: omit --session and --version")
+    arguments.bucket = arguments.bucket or ""
+    return arguments
+
+
+def _site_parser() -> argparse.ArgumentParser:
+    parser = _Parser(prog="manage.py dynamokv")
+    parser.set_defaults(session=False, version=None)
+    commands = parser.add_subparsers(
+        dest="command", metavar="COMMAND", required=True, parser_class=_SiteParser
+    )
+    for command in SITE_COMMANDS:
+        own = command.add_to(commands)
+        own.add_argument("--cache", metavar="ALIAS", help="the name of the cache in CACHES")
+        own.add_argument("--settings", "--pythonpath", help=argparse.SUPPRESS)  # Django's own
+        if command.name in _OF_KEYS:
+            own.set_defaults(bucket=None)
+            own.add_argument("--version", type=int, metavar="N", help="as for cache.get")
+            own.add_argument("--session", action="store_true", help="the key is a session id")
+    return parser

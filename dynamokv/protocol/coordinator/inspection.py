@@ -1,0 +1,72 @@
+"""Forwarding of an ``Inspect`` to the one member that it names.
+
+It is neither retried nor sent elsewhere: that the member is down is an answer too.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.effects import Effect, Observe, Origin, Send, answer
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.types import NodeId
+from dynamokv.wire.features import Feature
+from dynamokv.wire.inspection import Inspect
+from dynamokv.wire.messages import Failed, FailedCode, TopologyRequest
+
+CHECK_SECONDS: Final = 0.005
+"""Time between two checks whether the member is linked, and has named its release."""
+
+TOPOLOGY_SECONDS: Final = 0.1
+"""The wait for a newer topology, for which two members are asked, in case one is frozen."""
+
+
+def inspect(pending: PendingRequests[Any], origin: Origin, request: Inspect) -> list[Effect]:
+    """Let the runtime answer, or ask the other member."""
+    state = pending.state
+    if request.member == state.node_id:
+        return [Observe(origin, request)]
+    now = state.clock.monotonic()
+    deadline = now + request.budget_ms / 1000
+    return pending.start(InspectForward(state.new_id(), origin, request, deadline), now)
+
+
+class InspectForward(ForwardOp):
+    """One forwarded ``Inspect``."""
+
+    request: Inspect
+
+    def start(self, state: ProcessState) -> list[Effect]:
+        member, now = NodeId(self.request.member), state.clock.monotonic()
+        self.turn = now + CHECK_SECONDS
+        if not state.is_member(member) and self.request.known_epoch > state.epoch:
+            # An idle client has not heard that it has joined.
+            self.turn = now + TOPOLOGY_SECONDS
+            question = TopologyRequest(0, state.settings.cluster)
+            return [Send(peer, question) for peer in sorted(state.up - {state.node_id})[:2]]
+        if member not in state.up:
+            return [] if state.connecting.get(member, now) > now else self._fail("down")
+        if state.features.lacks(member, Feature.INSPECTION):
+            return self._fail("runs an earlier release", FailedCode.UNSUPPORTED)
+        if not state.features.supports(member, Feature.INSPECTION):
+            return state.features.ask([member], now)
+        self.asked, self.turn = [member], self.deadline
+        return [Send(member, self.request._replace(id=self.id))]
+
+    def on_reply(self, state: ProcessState, peer: bytes, message: Any) -> list[Effect]:
+        self.done = True
+        return [answer(self.origin, message._replace(id=self.origin.id))]
+
+    def on_failure(
+        self, state: ProcessState, peer: bytes, reason: str, *, untouched: bool
+    ) -> list[Effect]:
+        return self._fail(reason)
+
+    def on_timer(self, state: ProcessState, now: float) -> list[Effect]:
+        return self.start(state) if now < self.deadline else self._fail("no answer in time")
+
+    def _fail(self, why: str, code: FailedCode = FailedCode.READ_FAILED) -> list[Effect]:
+        self.done = True
+        return [answer(self.origin, Failed.because(self.origin.id, code, why))]

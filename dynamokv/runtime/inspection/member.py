@@ -1,0 +1,186 @@
+"""The hot keys and the slow log of a member, its workers, and the clients that report to it.
+
+Rules:
+    - A request counts at the member where it enters the ring, and a local read in its own process.
+      So nothing counts twice.
+    - Each asker has its own counts, and has to ask again within ``LOOK_SECONDS``. Without askers,
+      no key is sampled.
+    - A slow call gets its cause when it arrives, because the log of waits is soon overwritten. That
+      of a client gets the cause ``ring``, for the asker to look up at the owners.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from dynamokv.protocol.effects import Observe, Send, answer
+from dynamokv.runtime.inspection import stored
+from dynamokv.runtime.inspection.observer import (
+    SLOW_CALLS_MAX,
+    CallObserver,
+    cause_in_caller,
+    names_of,
+)
+from dynamokv.runtime.inspection.reporter import GREETING_SECONDS
+from dynamokv.runtime.inspection.sampling import KeyCounts, KeySample
+from dynamokv.runtime.inspection.waits import SAMPLE_SECONDS, Blame, WaitLog
+from dynamokv.runtime.loop import Runtime
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import READ
+from dynamokv.wire.inspection import Inspect, InspectTopic, ReadSample, SampleReads, SlowCall
+from dynamokv.wire.keys import partition_of
+from dynamokv.wire.schema import is_write
+
+LOOK_SECONDS = 5.0
+"""Sampling lasts this long after a question: longer than an asker waits for a silent member."""
+
+ASKERS_MAX: Final = 16
+REPORTERS_MAX: Final = 4096
+
+BLAMES_PER_SAMPLE: Final = 8
+"""Slow calls that get their cause in one round of the loop, which is busy when there are many."""
+
+
+class _Asker:
+    """What one ``top`` has not been told yet. ``slow_calls``: how many were logged before those."""
+
+    def __init__(self, until: float, slow_calls: int) -> None:
+        self.until, self.slow_calls = until, slow_calls
+        self.counts = {kind: KeyCounts() for kind in ("local", "reads", "writes")}
+
+
+class MemberObserver(CallObserver):
+    """The observer of a member. It answers each ``Inspect``."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        super().__init__()
+        self._runtime = runtime
+        self._waits = WaitLog(runtime)
+        self._samples = {"local": self._local_reads, "reads": KeySample(), "writes": KeySample()}
+        self._askers: dict[bytes, _Asker] = {}
+        # By route, and whether it is a client: when it last spoke, and what sends to it.
+        self._reporters = OrderedDict[tuple[bytes, bool], tuple[float, Callable[[Any], None]]]()
+        self._slow: deque[tuple[SlowCall, Blame]] = deque(maxlen=SLOW_CALLS_MAX)
+        self._logged = 0
+        self._topics = {
+            **stored.topics(runtime.member),
+            InspectTopic.ACTIVITY: self._activity,
+            InspectTopic.WAITS: self._waited_for,
+        }
+        runtime.executor.handle(Observe, self._on_message)
+        runtime.background.every("waits", SAMPLE_SECONDS, self._tick)
+
+    def on_report(
+        self,
+        route: bytes,
+        report: ReadSample | SlowCall,
+        send: Callable[[bytes, Any], None],
+        *,
+        of_client: bool = False,
+    ) -> None:
+        """Take the report of a worker, or of a client."""
+        if isinstance(report, SlowCall):
+            if not of_client:
+                self._unreported.append(report)
+            elif self._runtime.state.owners:
+                state = self._runtime.state
+                owners = state.owners[partition_of(state.locate(report.name)[0])]
+                self._log(report, Blame("ring", owners))
+            return
+        self._reporters[route, of_client] = self._runtime.loop.time(), partial(send, route)
+        self._reporters.move_to_end((route, of_client))
+        if len(self._reporters) > REPORTERS_MAX:
+            self._reporters.popitem(last=False)
+        for asker in self._askers.values():
+            asker.counts["local"].add(*report)
+
+    def _on_message(self, effect: Observe) -> None:
+        origin, message = effect
+        if type(message) is Inspect:
+            reply = stored.reply_to(self._runtime.member.state, self._topics, origin.id, message)
+            self._runtime.executor.perform([answer(origin, reply)])
+        else:
+            self.on_report(origin.peer, message, self._send, of_client=True)
+
+    def _send(self, peer: bytes, message: m.Message) -> None:
+        self._runtime.executor.perform([Send(peer, message)])
+
+    def _tick(self) -> None:
+        self._waits.sample()
+        for _ in range(min(len(self._unreported), BLAMES_PER_SAMPLE)):
+            call = self._unreported.popleft()
+            self._log(call, self._blame(call))
+        if self._askers:
+            now = self._runtime.loop.time()
+            self._askers = {id: it for id, it in self._askers.items() if it.until > now}
+            if not self._askers:
+                self._taps.remove()
+                self._share_samples()
+
+    # --- slow calls -------------------------------------------------------------------------------
+
+    def _blame(self, call: SlowCall) -> Blame:
+        """The cause of a call of this host. What the member has not seen was in the caller."""
+        since, until = call.since_ms / 1000, (call.since_ms + call.duration_ms) / 1000
+        return self._waits.blame(call.name, since, until) or Blame(cause_in_caller(call), ())
+
+    def _log(self, call: SlowCall, blame: Blame) -> None:
+        self._slow.append((call, blame))
+        self._logged += 1
+
+    def _waited_for(self, request: Inspect) -> dict[str, Any]:
+        since, until = request.since_ms / 1000, request.until_ms / 1000
+        return {"blame": self._waits.blame(request.subject, since, until)}
+
+    # --- hot keys ---------------------------------------------------------------------------------
+
+    def _activity(self, request: Inspect) -> dict[str, Any]:
+        if request.subject not in self._askers and len(self._askers) >= ASKERS_MAX:
+            raise ValueError(f"{ASKERS_MAX} others run top already: end one of them")
+        self._share_samples()
+        now = self._runtime.loop.time()
+        asker = self._askers.get(request.subject) or _Asker(now, 0)
+        self._askers[request.subject] = _Asker(now + LOOK_SECONDS, self._logged)
+        self._keep_sampling(now)
+        known = max(0, len(self._slow) - (self._logged - asker.slow_calls))
+        return {
+            "counts": {kind: counts.hottest() for kind, counts in asker.counts.items()},
+            "slow_calls": [*self._slow][known:],
+        }
+
+    def _share_samples(self) -> None:
+        for kind, sample in self._samples.items():
+            taken = sample.take()
+            for asker in self._askers.values():
+                asker.counts[kind].add(*taken)
+
+    def _keep_sampling(self, now: float) -> None:
+        runtime = self._runtime
+        self._tap_local_reads(runtime.table)
+        self._taps.set(runtime.state, "read_here", self._local_reads.add_hit)
+        self._taps.set(runtime.calls, "submit", self._on_submit)
+        self._taps.set(runtime.core, "receive", self._on_receive)
+        for heard, send in self._reporters.values():
+            if now < heard + 2 * GREETING_SECONDS:
+                send(SampleReads(round(LOOK_SECONDS * 1000)))
+
+    def _on_submit(self, submit: Callable[..., Any], request: Any, waiter: Any) -> Any:
+        self._count(request)
+        return submit(request, waiter)
+
+    def _on_receive(self, receive: Callable[..., Any], peer: bytes, message: Any) -> Any:
+        if names_of(message) and not self._runtime.state.is_member(peer):
+            self._count(message)
+        return receive(peer, message)
+
+    def _count(self, request: Any) -> None:
+        if type(request) is m.AtomicBatch:
+            for name, call in zip(request.names, request.calls, strict=True):
+                self._samples["reads" if call[0] == READ else "writes"].add(name)
+            return
+        sample = self._samples["writes" if is_write(request) else "reads"]
+        for name in names_of(request):
+            sample.add(name)

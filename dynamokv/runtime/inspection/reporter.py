@@ -1,0 +1,80 @@
+"""What a worker or client reports to one member: its slow calls, and on request its local reads.
+
+Rules:
+    - The reporter speaks first. A member does not know the releases of its workers and clients, so
+      it sends ``SampleReads`` only to those that have sent it a ``ReadSample``.
+    - Slow calls are sent without being asked for, so that they outlive a worker that is recycled.
+    - Sampling ends by itself, unless the member asks again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from math import inf
+from typing import Final
+
+from dynamokv.protocol.effects import Observe, Send
+from dynamokv.runtime.inspection.observer import CallObserver
+from dynamokv.runtime.loop import Runtime
+from dynamokv.wire.features import Feature
+from dynamokv.wire.inspection import ReadSample
+from dynamokv.wire.messages import Message
+
+REPORT_SECONDS: Final = 0.5
+"""Time between two checks for something to report."""
+
+GREETING_SECONDS: Final = 30.0
+"""Time between two reminders that this process is still there."""
+
+
+class CallReporter(CallObserver):
+    """The observer of a worker or a client. ``members`` returns those that it can reach."""
+
+    def __init__(self, runtime: Runtime, members: Callable[[], Collection[bytes]]) -> None:
+        super().__init__()
+        self._runtime, self._members = runtime, members
+        self._member = b""
+        self._greets_at = self._samples_until = -inf
+        runtime.executor.handle(Observe, self._on_asked)
+        runtime.background.every("reports", REPORT_SECONDS, self._report)
+
+    def on_link(self, peer: bytes) -> None:
+        if peer == self._member:
+            self._member = b""
+
+    def close(self) -> None:
+        if self._member:
+            self._send(self._take_slow())
+        super().close()
+
+    def _report(self) -> None:
+        now = self._runtime.loop.time()
+        if self._taps and now > self._samples_until:
+            self._taps.remove()
+            self._local_reads.take()
+        if self._member not in self._members():
+            self._member, self._greets_at = self._choose_member(), -inf
+        if self._member and (self._unreported or now >= self._greets_at):
+            self._greets_at = now + GREETING_SECONDS
+            self._send([ReadSample(0, [], []), *self._take_slow()])
+
+    def _choose_member(self) -> bytes:
+        """A member that takes reports; empty until one is known."""
+        runtime, features = self._runtime, self._runtime.state.features
+        members = [it for it in self._members() if not features.lacks(it, Feature.INSPECTION)]
+        if able := [it for it in members if features.supports(it, Feature.INSPECTION)]:
+            return able[int(runtime.state.rng.random() * len(able))]
+        runtime.executor.perform(features.ask(members, runtime.state.clock.monotonic()))
+        runtime.flush()
+        return b""
+
+    def _on_asked(self, asked: Observe) -> None:
+        runtime = self._runtime
+        if asked.origin.peer == self._member and not runtime.closed:
+            self._samples_until = runtime.loop.time() + asked.message.duration_ms / 1000
+            self._tap_local_reads(runtime.table)
+            runtime.executor.perform([Send(self._member, ReadSample(*self._local_reads.take()))])
+
+    def _send(self, messages: Iterable[Message]) -> None:
+        self._runtime.executor.perform([Send(self._member, it) for it in messages])
+        self._runtime.flush()

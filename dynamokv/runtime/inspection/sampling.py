@@ -1,0 +1,93 @@
+"""Bernoulli sampling of keys, in bounded memory, and at no cost while nobody looks.
+
+A *tap* shadows a method of one object with a function that also notes the key. Without taps, the
+paths of calls have no instruction for sampling.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+SAMPLE_MAX: Final = 2048
+"""Fewer calls are counted exactly. Among more, a key with a fifth of them is off by about 6 %."""
+
+HOT_KEYS_MAX: Final = 200
+"""The most frequent keys, which are passed on."""
+
+
+class KeyCounts:
+    """The number of calls, and of those for the most frequent names."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self.by_name = Counter[bytes]()
+
+    def add(self, total: int, names: list[bytes], counts: list[int]) -> None:
+        """Add the ``hottest`` of other calls."""
+        self.total += total
+        self.by_name.update(dict(zip(names, counts, strict=True)))
+        if len(self.by_name) > 2 * SAMPLE_MAX:
+            self.by_name = Counter(dict(self.by_name.most_common(SAMPLE_MAX)))
+
+    def hottest(self) -> tuple[int, list[bytes], list[int]]:
+        """The total, the most frequent names, and their counts."""
+        hot = dict(self.by_name.most_common(HOT_KEYS_MAX))
+        return self.total, [*hot], [*hot.values()]
+
+
+class KeySample:
+    """A uniform sample of names. Any thread may add, without a lock: a race miscounts a little."""
+
+    def __init__(self) -> None:
+        self._random = Random().random  # its own, because the application may seed the global one
+        self._kept: tuple[list[bytes], int] = [], 1
+
+    def add(self, name: bytes) -> None:
+        names, weight = self._kept
+        if self._random() * weight < 1:
+            names.append(name)
+            if len(names) >= SAMPLE_MAX:
+                self._kept = [it for it in names if self._random() * 2 < 1], weight * 2
+
+    def add_hit(self, look_up: Callable[..., Any], name: bytes, *arguments: Any) -> Any:
+        """The tap of a method that returns None for a miss."""
+        found = look_up(name, *arguments)
+        if found is not None:
+            self.add(name)
+        return found
+
+    def take(self) -> tuple[int, list[bytes], list[int]]:
+        """``KeyCounts.hottest``, as an estimate. The next sample begins."""
+        (names, weight), self._kept = self._kept, ([], 1)
+        hot = dict(Counter(names.copy()).most_common(HOT_KEYS_MAX))
+        return len(names) * weight, [*hot], [count * weight for count in hot.values()]
+
+
+class Taps:
+    """The methods that are shadowed, by their names."""
+
+    def __init__(self) -> None:
+        self._targets: dict[str, object] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._targets)
+
+    def set(self, target: object, method: str, tap: Callable[..., Any]) -> None:
+        """Call ``tap`` instead of a method, with that as its first argument. An earlier target,
+        such as the table of a member that has ended, is released."""
+        if self._targets.get(method) is target:
+            return
+        if method in self._targets:
+            delattr(self._targets.pop(method), method)
+        if target is not None:
+            setattr(target, method, partial(tap, getattr(target, method)))
+            self._targets[method] = target
+
+    def remove(self) -> None:
+        while self._targets:
+            method, target = self._targets.popitem()
+            delattr(target, method)

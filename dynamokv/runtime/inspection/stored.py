@@ -1,0 +1,163 @@
+"""What a member's own store holds: of one key, and the sizes of a page of rows.
+
+Rules:
+    - Rows are read past the coordinator and the table of copies. So nothing is repaired, and no key
+      counts as used for eviction.
+    - No value is decoded or sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.causality.vector_clock import Version
+from dynamokv.errors import StorageError
+from dynamokv.limits import TEXT_BYTES_MAX, MiB
+from dynamokv.protocol import standing
+from dynamokv.protocol.cleared import has_cleared_value
+from dynamokv.protocol.node import MemberNode
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.stored.hint_store import StoredHint
+from dynamokv.ring.record import holders_of
+from dynamokv.runtime.local_reads import local_read_of
+from dynamokv.wire import codec, evictable
+from dynamokv.wire import keys as row_keys
+from dynamokv.wire import messages as m
+from dynamokv.wire import record as records
+from dynamokv.wire.inspection import Inspect, InspectTopic, RowKind
+from dynamokv.wire.part_names import HEAD_KINDS, PART_BYTES, parts_beside, parts_of
+from dynamokv.wire.registers import latest
+from dynamokv.wire.set_values import SET_HEADER
+
+PAGE_ROWS: Final = 128
+PAGE_BYTES: Final = MiB // 2
+"""The rows of one page, which keep the event loop busy for about a millisecond."""
+
+Topics: TypeAlias = Mapping[int, Callable[[Inspect], dict[str, Any]]]
+
+
+def topics(core: MemberNode) -> Topics:
+    """The questions that need only the core, so that a simulated member answers them too."""
+    return {InspectTopic.KEY: partial(_key, core), InspectTopic.SIZES: partial(_sizes, core.state)}
+
+
+def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Message:
+    """The answer to a question, or why there is none."""
+    if request.topic not in known:
+        return m.Failed.because(id, m.FailedCode.UNSUPPORTED, "runs an earlier release")
+    if state.topology is None or request.member != state.node_id:
+        return m.Failed.because(id, m.FailedCode.READ_FAILED, "is not in the ring")
+    try:
+        document = known[request.topic](request) | {"epoch": state.epoch}
+    except (StorageError, ValueError) as error:
+        return m.Failed.because(id, m.FailedCode.READ_FAILED, str(error)[: TEXT_BYTES_MAX // 2])
+    if request.known_epoch < state.epoch:
+        document["members"] = {it.node_id: it.address for it in state.topology.members}
+    return m.StatusReply(id, codec.encode(document))
+
+
+def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
+    if not row_keys.is_any_name(request.subject):
+        raise ValueError("the question names no key")
+    state = core.state
+    key, owners = state.locate(request.subject)
+    partition, record = row_keys.partition_of(key), state.reader.visible(key) or b""
+    versions = _versions(state, key, record) if record else []
+    unfit = standing.why_not(state, standing.COUNT, (partition,))
+    read, held = (
+        local_read_of(core, request.subject),
+        versions[0]["state"] if versions else "missing",
+    )
+    if held in ("expired", "cleared") and row_keys.is_atomic_row(key) and len(owners) > 1:
+        read = {"local": False, "why": "a majority has to decide that the value has ended"}
+    clock = records.context_of(record) if record else {}
+    return {
+        "partition": partition,
+        "owners": [*dict.fromkeys((*state.owners[partition], *holders_of(owners)))],
+        "digest": records.digest(record),
+        "hints": _hints(state, key),
+        "copy": {
+            "state": held,
+            "vector_clock": {actor.hex(): time for actor, time in clock.items()},
+            "versions": versions,
+            "warning": unfit.text if unfit else "",
+            "read": read,
+        },
+    }
+
+
+def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any]]:
+    """The siblings of a record, newest first. Of an atomic key, only one counts."""
+    versions, now_ms = records.newest_first(record), state.clock.wall_ms()
+    register = latest(record) if row_keys.is_atomic_row(key) else None
+    if register is None:
+        return [_described(it, now_ms) for it in versions]
+    content, dot = register.content, versions[0].dot
+    dot = dot._replace(time=register.version or dot.time)
+    found = _described(Version(dot, content[1:], not content, register.expires_ms), now_ms)
+    found["evictable"] = content.startswith(evictable.KINDS)
+    found["bytes"] += _bytes_of_parts(record)
+    return [found | {"state": "cleared"} if has_cleared_value(state.clears, key, record) else found]
+
+
+def _described(version: Version, now_ms: int) -> dict[str, Any]:
+    is_alive, is_deleted = version.alive(now_ms), version.tombstone
+    return {
+        "state": "value" if is_alive else "deleted" if is_deleted else "expired",
+        "written": wall_ms_of(version.dot.time) / 1000,
+        "expires": version.expires_ms / 1000 if version.expires_ms and not is_deleted else None,
+        "bytes": len(version.value),
+        "evictable": version.value.startswith(evictable.HEADER),
+    }
+
+
+def _hints(state: NodeState, key: bytes) -> dict[bytes, float]:
+    """By the member that has missed a write of this key: since when."""
+    rows = (row_keys.hint_row(target, key) for target in state.hints.by_target)
+    hints = [StoredHint.read(at, row) for at in rows if (row := state.reader.visible(at))]
+    return {hint.target: hint.since_ms / 1000 for hint in hints}
+
+
+def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
+    """The name, the bytes and the ``RowKind`` of each row, and where the next page begins."""
+    partition = int.from_bytes(request.subject[:2])
+    first, end = row_keys.partition_range(min(partition, len(state.owners)))
+    if state.node_id not in state.owners_of(partition):
+        raise ValueError("does not own the partition any more")
+    if unfit := standing.why_not(state, standing.LIST, (partition,)):
+        raise ValueError(unfit.text)
+    rows, room, now_ms = list[tuple[bytes, int, int]](), PAGE_BYTES, state.clock.wall_ms()
+    for key, record in state.reader.scan_visible(max(first, request.subject), end):
+        kind, in_parts = _kind_of(state, key, record, now_ms)
+        size = len(key) + len(record) + in_parts
+        rows.append((key[row_keys.ROW_PREFIX_BYTES :], size, int(kind)))
+        room -= len(record)
+        if len(rows) == PAGE_ROWS or room <= 0:
+            return {"rows": rows, "following": key + b"\0"}
+    return {"rows": rows, "following": b""}
+
+
+def _kind_of(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple[RowKind, int]:
+    """What a row holds, and the bytes of its parts if it is a large entry."""
+    if not row_keys.is_atomic_row(key):
+        if not (values := records.live_values(record, now_ms)):
+            return RowKind.DEAD, 0
+        if values[0].startswith(SET_HEADER):
+            return RowKind.SET, 0
+        return RowKind.EVICTABLE if values[0].startswith(evictable.HEADER) else RowKind.KEPT, 0
+    register = latest(record)
+    if register is None or not register.content or 0 < register.expires_ms <= now_ms:
+        return RowKind.DEAD, 0
+    if state.clears and has_cleared_value(state.clears, key, record):
+        return RowKind.DEAD, 0
+    kind = RowKind.EVICTABLE if register.content.startswith(evictable.KINDS) else RowKind.KEPT
+    return kind, _bytes_of_parts(record) if register.content.startswith(HEAD_KINDS) else 0
+
+
+def _bytes_of_parts(record: bytes) -> int:
+    """The names of an earlier release's parts do not tell their sizes."""
+    parts = parts_of(record)
+    return (sum(parts_beside(parts[0]).values()) or len(parts) * PART_BYTES) if parts else 0

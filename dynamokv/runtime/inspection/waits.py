@@ -1,0 +1,164 @@
+"""Wait sampling: a timer notes what the requests of a member wait for, so requests pay nothing.
+
+Rules:
+    - A wait is logged once two samples in a row have seen it. So fast requests leave no trace.
+    - If the timer itself is late, the event loop could not run. That time counts for the GIL if
+      other threads computed meanwhile, and otherwise as a stall. It counts for no other wait,
+      because an answer may have been there all along.
+    - Times are those of the wall clock, in seconds, because other processes ask about them.
+"""
+
+from __future__ import annotations
+
+import time
+from array import array
+from collections import defaultdict, deque
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice, takewhile
+from typing import Any, Final, TypeAlias
+from zlib import crc32
+
+from dynamokv.classes import NamedTuple
+from dynamokv.gil import HAS_GIL
+from dynamokv.protocol.coordinator.pending import FastOperation
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import holders_of
+from dynamokv.runtime.inspection.observer import SHARE_MIN, SLOW_SECONDS, names_of
+from dynamokv.runtime.loop import Runtime
+from dynamokv.wire.keys import ROW_PREFIX_BYTES
+
+SAMPLE_SECONDS: Final = SLOW_SECONDS / 2
+
+LATE_SECONDS: Final = 0.008
+"""A timer that is less late has waited for the GIL once, or for an ordinary round of the loop."""
+
+SPANS_MAX: Final = 1024
+REQUESTS_MAX: Final = 32
+NAMES_MAX: Final = 256
+"""The waits that are kept, the oldest requests of each kind in a sample, and the names of each."""
+
+
+class Blame(NamedTuple):
+    """What was waited for, and at which members."""
+
+    cause: str
+    members: tuple[bytes, ...]
+
+
+@dataclass(slots=True)
+class _WaitSpan:
+    """``names``: their checksums; none if any request may have waited."""
+
+    blame: Blame
+    since: float
+    until: float
+    names: Sequence[int] = ()
+
+    def within(self, since: float, until: float) -> float:
+        return max(0.0, min(until, self.until) - max(since, self.since))
+
+
+_Sighting: TypeAlias = tuple[Hashable, Blame, Any]
+"""What tells a wait from the next one, its cause, and its message if it has one."""
+
+
+class WaitLog:
+    """The recent waits of one member."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._spans: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
+        self._stalls: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
+        self._seen: dict[Hashable, _WaitSpan | None] = {}
+        self._started = self._sampled = time.time()
+        self._cpu = _cpu_of_others()
+
+    def sample(self) -> None:
+        """To be called every ``SAMPLE_SECONDS``."""
+        now, cpu, last = time.time(), _cpu_of_others(), self._sampled
+        if (late := now - last - SAMPLE_SECONDS) > LATE_SECONDS:
+            cause = "gil" if HAS_GIL and cpu - self._cpu > late * SHARE_MIN else "stall"
+            # It has begun before the timer was due.
+            since = max(last, now - 2 * late)
+            self._stalls.append(_WaitSpan(Blame(cause, (self._runtime.node_id,)), since, now))
+        self._sampled, self._cpu = now, cpu
+        before, self._seen = self._seen, {}
+        for identity, blame, message in _waits(self._runtime):
+            span = before.get(key := (identity, blame))
+            if span is None and key in before:
+                span = _WaitSpan(blame, last - SAMPLE_SECONDS / 2, now, _checksums(message))
+                self._spans.append(span)
+            if span is not None:
+                span.until = now + SAMPLE_SECONDS / 2
+            self._seen[key] = span
+
+    def blame(self, name: bytes, since: float, until: float) -> Blame | None:
+        """What a request for this name waited for longest in this time, if that is known."""
+        if since < self._started < until:
+            return Blame("start", (self._runtime.node_id,))
+        recent = takewhile(lambda it: it.until > since, reversed(self._stalls))
+        stalls = [it for it in recent if it.since < until]
+        spans = [it for it in self._spans if it.until > since and it.since < until]
+        checksum = crc32(name)
+        own = [it for it in spans if checksum in it.names]
+        seconds = _durations(own or [it for it in spans if not it.names], stalls, since, until)
+        is_known = seconds and sum(seconds.values()) > (until - since) * SHARE_MIN
+        return max(seconds, key=seconds.__getitem__) if is_known else None
+
+
+def _durations(
+    waits: Iterable[_WaitSpan], stalls: list[_WaitSpan], since: float, until: float
+) -> dict[Blame, float]:
+    """Waits that overlap, as those of two requests for one key, count once."""
+    seconds, counted = defaultdict[Blame, float](float), dict[Blame, float]()
+    for stall in stalls:
+        seconds[stall.blame] += stall.within(since, until)
+    for wait in waits:
+        start, end = max(wait.since, counted.get(wait.blame, since)), min(wait.until, until)
+        if start < end:
+            counted[wait.blame] = end
+            seconds[wait.blame] += end - start - sum(it.within(start, end) for it in stalls)
+    return seconds
+
+
+def _cpu_of_others() -> float:
+    return time.process_time() - time.thread_time()
+
+
+def _checksums(message: Any) -> Sequence[int]:
+    names = names_of(message) or (key[ROW_PREFIX_BYTES:] for key in getattr(message, "keys", ()))
+    return array("L", map(crc32, islice(names, NAMES_MAX)))
+
+
+def _waits(runtime: Runtime) -> Iterator[_Sighting]:
+    core, state = runtime.member, runtime.member.state
+    here = (state.node_id,)
+    for id, operation in islice(core.pending.operations.items(), REQUESTS_MAX):
+        if names_of(operation.request) and (awaited := _awaited(state, operation)):
+            blame = Blame("disk", here) if state.node_id in awaited else Blame("peer", awaited)
+            yield id, blame, operation.request
+    for id, held in islice(state.answers.held.items(), REQUESTS_MAX):
+        yield id, Blame("lease", tuple(held.leases)), held.operation.request
+    for write in core.eviction.waiting_writes[:REQUESTS_MAX]:
+        yield write.origin, Blame("room", here), write.message
+    for ticket, call in islice(core.pending.retries.waiting.items(), REQUESTS_MAX):
+        if names := names_of(call.request):
+            absent = tuple([it for it in state.locate(names[0])[1] if it not in state.up])
+            yield ticket, Blame("peer", absent), call.request
+    if runtime.committer is not None and runtime.committer.job is not None:
+        yield runtime.committer.job, Blame("disk", here), None
+    if not runtime.startup.over:
+        yield None, Blame("start", here), None
+    if runtime.calls.queue:
+        yield None, Blame("queue", here), None
+
+
+def _awaited(state: NodeState, operation: Any) -> tuple[bytes, ...]:
+    """The members whose answers the caller of an operation waits for, this one included."""
+    if isinstance(operation, FastOperation):
+        return tuple([it for it in (state.node_id, *operation.asked) if it not in operation.yes])
+    if operation.replied:
+        return ()
+    owners = holders_of(state.locate(names_of(operation.request)[0])[1])
+    return tuple(filter(operation.waits_for, owners))

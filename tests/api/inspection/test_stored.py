@@ -1,0 +1,149 @@
+"""``explain`` and the census of buckets, in virtual time."""
+
+import asyncio
+from math import inf
+
+import pytest
+
+import dynamokv
+from dynamokv.api.inspection.census import census
+from dynamokv.testing import Ring
+from dynamokv.wire.features import Feature
+
+
+@pytest.fixture
+def ring():
+    with Ring(partitions=16) as ring:
+        yield ring
+
+
+def states(found):
+    return sorted(owner["state"] for owner in found["owners"])
+
+
+def counted(kv, rows=inf, on_progress=lambda *_: None):
+    return kv._run(census(kv, rows, 3, on_progress))
+
+
+@pytest.mark.parametrize("kind", ["bucket", "atomic"])
+def test_explain_follows_the_life_of_a_key(ring, kind):
+    bucket = getattr(ring.client(), kind)("b", evict=True)
+    assert states(bucket.explain("k")) == ["missing"] * 3
+    bucket.put("k", "secret" * 100, ttl=1)
+    ring.advance(0.1)
+    found = bucket.explain("k")
+    assert (states(found), found["agree"]) == (["value"] * 3, True)
+    owners = ring[0].ring()["owners"][found["partition"]]
+    assert [it["node_id"] for it in found["owners"]] == owners
+    [version] = found["owners"][0]["versions"]
+    assert version["evictable"]
+    assert 600 < version["bytes"] < 630
+    assert version["expires"] - version["written"] == pytest.approx(1, abs=0.1)
+    assert "secret" not in repr(found)
+    ring.advance(1)
+    assert states(bucket.explain("k")) == ["expired"] * 3
+    bucket.put("k", 1)
+    bucket.delete("k")
+    ring.advance(0.1)
+    assert states(asyncio.run(bucket.asyncio.explain("k"))) == ["deleted"] * 3
+
+
+def test_explain_shows_hints_and_needs_no_majority(ring):
+    a, b, c = ring
+    absent = [b.address, c.address]
+    ring.crash(c)
+    ring.advance(3)
+    a.sets("s").add("k", 1)
+    ring.crash(b)
+    ring.advance(3)
+    found = a.sets("s").explain("k")
+    assert (states(found), found["agree"]) == (["unknown", "unknown", "value"], None)
+    assert found["unanswered"] == dict.fromkeys(absent, "down")
+    assert [(it["at"], it["for"]) for it in found["hints"]] == [(a.address, absent[1])]
+    assert [it["keys"] for it in counted(a)["buckets"]] == [1]
+
+
+def test_explain_shows_a_difference_and_repairs_nothing(ring):
+    ring[0].put("k", 1, consistency="all")
+    process = ring[1].session.process
+    process.engine.apply([(process.state.locate(b"\0k")[0], None)], sync=True)
+    for member in ring:
+        found = member.explain("k")
+        assert (states(found), found["agree"]) == (["missing", "value", "value"], False)
+
+
+def test_a_member_of_an_earlier_release_is_named(ring):
+    ring[0].session.process.state.features.levels[bytes.fromhex(ring[1].node_id)] = Feature.LOANS
+    assert ring[0].explain("k")["unanswered"] == {ring[1].address: "runs an earlier release"}
+
+
+def test_no_answer_at_all_is_an_error(ring):
+    client = ring.client()
+    for member in ring:
+        ring.crash(member)
+    with pytest.raises(dynamokv.ReadFailed):
+        client.explain("k")
+    with pytest.raises(dynamokv.ReadFailed):
+        counted(client)
+
+
+@pytest.mark.slow
+def test_an_idle_client_also_asks_a_new_member():
+    with Ring(2, partitions=4) as ring:
+        client = ring.client()
+        ring.add()
+        assert states(client.explain("k")) == ["missing"] * 3
+
+
+def test_the_census_tells_kinds_prefixes_and_what_may_be_evicted(ring):
+    kv = ring[0]
+    kv.atomic("c", evict=True).batch_put({f":1:page:{it}:html": "x" * 900 for it in range(9)})
+    kv.atomic("c").put(":1:big", "x" * 3000)
+    kv.sets("s").add("k", 1)
+    kv.delete("gone")
+    ring.advance(0.1)
+    cache, sets, plain = counted(kv)["buckets"]
+    assert [(it["kind"], it["keys"]) for it in (cache, sets, plain)] == [
+        *(("atomic", 10), ("sets", 1), ("ordinary", 0))
+    ]
+    assert cache["evictable_share"] == pytest.approx(0.75, abs=0.02)
+    assert cache["largest_keys"][0]["key"] == ":1:big"
+    assert [(it["prefix"], it["keys"]) for it in cache["largest_prefixes"]] == [(":1:page:", 9)]
+    assert plain["dead_bytes"] > plain["bytes"] == 0
+
+
+@pytest.mark.slow
+def test_a_sample_is_called_an_estimate_and_pages_are_paced(ring):
+    ring[0].batch_put({f"k{it}": it for it in range(4000)}, consistency="all")
+    shares, steps = [], []
+    sample = counted(ring[0], 1500, lambda share, _: shares.append(share))
+    assert sample["estimate"]
+    assert sample["buckets"][0]["keys"] == pytest.approx(4000, rel=0.1)
+    assert 0 < shares[0] < shares[-1] == 1
+
+    def noted(call, reply=None):
+        try:
+            while True:
+                steps.append(call.send(reply))
+                reply = yield steps[-1]
+        except StopIteration as done:
+            return done.value
+
+    client = ring.client()
+    whole = client._run(noted(census(client, inf, 1, lambda *_: None)))
+    assert (whole["estimate"], whole["buckets"][0]["keys"]) == (False, 4000)
+    assert sum(type(it) is float and it > 0 for it in steps) >= 32
+
+
+def test_looking_is_no_use_of_a_key(monkeypatch):
+    with dynamokv.join("127.0.0.1:0", memory_bytes_max=1 << 24) as kv:
+        cache, used = kv.atomic("c", evict=True), []
+        cache.put("k", "v")
+        core = kv._session.running().member
+        monkeypatch.setattr(core.eviction.uses, "note", used.extend)
+        monkeypatch.setattr(core.state, "note_reads", used.extend)
+        monkeypatch.setattr(core.state.copies.table, "get", used.append)
+        assert counted(kv)["buckets"][0]["keys"] == len(cache.explain("k")["owners"]) == 1
+        assert not used
+        cache.get("k")
+        assert used

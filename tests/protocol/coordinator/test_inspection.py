@@ -1,0 +1,88 @@
+"""The way of an ``Inspect`` to its member, and of reports to the runtime."""
+
+import pytest
+
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.worker import MEMBER
+from dynamokv.wire import messages as m
+from dynamokv.wire.features import Feature
+from dynamokv.wire.inspection import Inspect, InspectTopic, ReadSample, SampleReads
+from tests.protocol.single_client import MEMBERS, RING, Asking
+from tests.protocol.single_node import CLIENT, NAME, SingleNode, no_reply, reply, sent
+from tests.protocol.test_worker import Worker
+
+TARGET = MEMBERS[1]
+
+
+def question(member=TARGET):
+    return Inspect(0, 0, 1000, member, 0, InspectTopic.KEY, NAME, 0, 0)
+
+
+def asked(level):
+    client = Asking()
+    assert not sent(Inspect, client.step(e.Request(7, question())))
+    client.receive(TARGET, m.Features(level))
+    return client, client.after(0.01)
+
+
+def test_only_the_named_member_is_asked():
+    client, effects = asked(Feature.INSPECTION)
+    [(peer, request)] = sent(Inspect, effects).items()
+    assert peer == TARGET
+    assert reply(client.receive(peer, m.StatusReply(request.id, b"x"))) == (7, b"x")
+
+
+def test_an_earlier_release_is_not_sent_what_it_would_drop():
+    _, effects = asked(Feature.LOANS)
+    assert not sent(Inspect, effects)
+    assert reply(effects).code == m.FailedCode.UNSUPPORTED
+
+
+@pytest.mark.parametrize("is_silent", [True, False])
+def test_nobody_answers_for_a_member_that_fails(is_silent):
+    client, _ = asked(Feature.INSPECTION)
+    effects = client.after(1) if is_silent else client.step(e.PeerDown(TARGET))
+    assert reply(effects).code == m.FailedCode.READ_FAILED
+    assert not sent(Inspect, effects)
+
+
+def test_a_new_client_waits_for_its_link_before_it_calls_a_member_down():
+    client = Asking(known=False)
+    client.learn(RING)
+    assert no_reply(client.step(e.Request(7, question()._replace(budget_ms=5000))))
+    assert reply(client.after(1.1)).detail == "down"
+
+
+def test_a_client_fetches_the_topology_for_a_member_that_it_does_not_know():
+    effects = Asking().step(e.Request(7, question(b"n" * 16)._replace(known_epoch=RING.epoch + 1)))
+    assert no_reply(effects)
+    assert sent(m.TopologyRequest, effects)
+
+
+def test_a_member_leaves_questions_and_reports_to_its_runtime():
+    member, report = SingleNode(), ReadSample(0, [], [])
+    own = question(member.state.node_id)
+    assert member.step(e.Request(7, own)) == [e.Observe(e.Origin(e.LOCAL, 7), own)]
+    assert member.receive(CLIENT, report) == [e.Observe(e.Origin(CLIENT, 0), report)]
+    assert not member.node.eviction.waiting_writes
+
+
+def test_so_do_clients_and_workers():
+    order = SampleReads(5000)
+    assert Asking().receive(TARGET, order) == [e.Observe(e.Origin(TARGET, 0), order)]
+    assert Worker().receive(order) == [e.Observe(e.Origin(MEMBER, 0), order)]
+
+
+def test_a_worker_does_not_ask_a_member_of_an_earlier_release():
+    worker = Worker()
+    assert not sent(Inspect, worker.ask(question()))
+    assert reply(worker.receive(m.Features(Feature.LOANS))).code == m.FailedCode.UNSUPPORTED
+
+
+def test_asking_whether_a_key_is_borrowed_is_no_hit():
+    client = Asking(read_loans=True)
+    client.table.open_until(1e18, 1 << 62)
+    assert not client.client.borrower.has(NAME)
+    client.table.put(NAME, b"copy")
+    assert client.client.borrower.has(NAME)
+    assert not client.table.hits
