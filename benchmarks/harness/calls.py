@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from dynamokv import AsyncNode, DistributedKVStore, Overloaded
+from dynamokv import AsyncBucket, AsyncNode, DistributedKVStore, Overloaded
 from dynamokv.limits import VALUE_BYTES_MAX
 from dynamokv.runtime.latency import percentile
 
@@ -68,7 +68,9 @@ def random_key(among: int, prefix: str = "key") -> str:
 
 
 async def put_all(
-    store: AsyncNode | DistributedKVStore, items: Iterable[tuple[str, bytes]], batch: int = 1000
+    store: AsyncNode | DistributedKVStore | AsyncBucket,
+    items: Iterable[tuple[str, bytes]],
+    batch: int = 1000,
 ) -> None:
     """Write the items in batches, to prepare a measurement. An overloaded ring is asked again."""
     remaining = iter(items)
