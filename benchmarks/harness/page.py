@@ -13,7 +13,6 @@ from xml.sax.saxutils import escape
 
 from benchmarks.harness.child import ROOT
 
-README: Final = ROOT / "README.md"
 PERFORMANCE: Final = ROOT / "docs" / "reference" / "performance.md"
 
 # The layout of a chart, in pixels.

@@ -118,12 +118,9 @@ async def _round(ring: Cluster, redis: list[Child], counts: Counts, results: Res
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The rates on the performance page, and their rows in the README's table."""
+    """The rates on the performance page."""
     if "sustained.put.ratio" not in rows:
         return {}
     lines = [(label, *peers.cells(rows, f"sustained.{call}")) for call, label in CALLS.items()]
     table = page.table(("", "dynamokv", "Redis", "times as fast"), lines)
-    return {
-        page.PERFORMANCE: page.replaced(page.PERFORMANCE, "sustained", table, source),
-        page.README: page.with_rows(page.README, "headline", lines),
-    }
+    return {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "sustained", table, source)}

@@ -8,7 +8,7 @@ import pytest
 
 from benchmarks.harness import machine, page, report
 from benchmarks.harness.figures import Row
-from benchmarks.workloads import peers, services, sustained
+from benchmarks.workloads import peers, services
 
 
 def rows_of(figures, value=3.0):
@@ -44,24 +44,6 @@ def test_a_workload_replaces_its_table_and_names_its_source(name, line):
     )
 
 
-def test_three_workloads_share_the_table_of_the_readme(tmp_path, monkeypatch):
-    readme = tmp_path / "README.md"
-    readme.write_text("<!-- headline -->\n| | a | b | c |\n|---|--:|--:|--:|\n<!-- end -->\n")
-    monkeypatch.setattr(page, "README", readme)
-    for workload in (sustained, peers, services) * 2:
-        ours = {name: one for name, one in workload.FIGURES.items() if "redis.mean" not in name}
-        rows = rows_of(workload.FIGURES) | rows_of(ours, 6.0)
-        rows |= rows_of({name: one for name, one in ours.items() if name.endswith(".theirs")})
-        readme.write_text(workload.pages(rows, "")[readme])
-    assert readme.read_text().splitlines()[3:-1] == [
-        *(f"| {label} | 6.00 | 3.00 | 2.00 |" for label in sustained.CALLS.values()),
-        *(
-            f"| {label} | 6.00 | 3.00 | 0.50 |"
-            for label in (peers.HEADLINE, *services.HEADLINES.values())
-        ),
-    ]
-
-
 def test_free_threaded_python_adds_its_rows_and_leaves_the_others(monkeypatch):
     monkeypatch.setattr(machine, "is_free_threaded", lambda: True)
     text = services.pages(rows_of(services.FIGURES), "its source")[page.PERFORMANCE]
@@ -73,14 +55,13 @@ def test_free_threaded_python_adds_its_rows_and_leaves_the_others(monkeypatch):
 def test_stores_that_were_not_measured_are_left_out():
     figures = {name: figure for name, figure in peers.FIGURES.items() if ".pysyncobj." in name}
     files = peers.pages(rows_of(figures), "")
-    assert page.README not in files
     assert peers.PEERS["memcached"].title not in files[page.PERFORMANCE]
     assert peers.pages({}, "") == {}
 
 
 def test_a_page_without_the_marker_is_refused():
     with pytest.raises(ValueError, match="needs the lines <!-- unknown -->"):
-        page.replaced(page.README, "unknown", "text")
+        page.replaced(page.PERFORMANCE, "unknown", "text")
 
 
 def test_text_in_a_chart_stays_text():

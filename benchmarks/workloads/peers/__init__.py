@@ -160,9 +160,6 @@ TARGETS: Final = {
     )
 }
 
-HEADLINE: Final = "one read of the member's own copy (`ONE`), in microseconds"
-"""The label of this workload's row in the README's table."""
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
@@ -253,7 +250,7 @@ async def _compare(peer: str, sides: Mapping[str, Child], counts: Counts, result
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The table of the performance page. With Redis, also a row of the README's table."""
+    """The table of the performance page."""
     lines = []
     for name, peer in PEERS.items():
         title = f"{peer.title}, {peer.persistence}"
@@ -265,11 +262,7 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
     if not lines:
         return {}
     table = page.table(("against", "", *SIDES.values(), "times as fast"), lines, labels=2)
-    files = {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "peers", table, source)}
-    if "peers.redis.get.one.alone.ratio" in rows:
-        line = (HEADLINE, *cells(rows, "peers.redis.get.one.alone"))
-        files[page.README] = page.with_rows(page.README, "headline", [line])
-    return files
+    return {page.PERFORMANCE: page.replaced(page.PERFORMANCE, "peers", table, source)}
 
 
 def cells(rows: Rows, name: str) -> tuple[str, str, str]:

@@ -53,12 +53,6 @@ PARTS: Final = {
     "work.ratio": ("own work / that with Redis", "x"),
 }
 
-HEADLINES: Final = {
-    ("thread", "member"): "a get plus a put in a busy service, in milliseconds",
-    ("thread", "shared"): "the same with `shared=True`",
-}
-"""The shapes and stores that the README's table shows, with their labels."""
-
 
 def _runs(shape: Shape, store: str) -> bool:
     return store in (("redis", "shared", "postgres") if shape.gunicorn else ("redis", *OURS))
@@ -229,7 +223,7 @@ async def _take(children: Sequence[Child], turn: Turn) -> dict[str, float]:
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """A row of the performance page for each shape that was measured, and some of the README's.
+    """A row of the performance page for each shape that was measured.
 
     Free-threaded Python has rows of its own, and leaves the other rows and their source alone.
     """
@@ -249,15 +243,8 @@ def pages(rows: Rows, source: str) -> dict[Path, str]:
         (SHAPES[shape].title + suffix, *(cell(shape, store) for store in STORES))
         for shape in measured
     ]
-    headlines = [
-        (label + suffix, shown(ours.median), shown(redis.median), shown(redis.median / ours.median))
-        for (shape, store), label in HEADLINES.items()
-        if (ours := rows.get(f"services.{shape}.{store}.mean"))
-        and (redis := rows.get(f"services.{shape}.redis.mean"))
-    ]
     return {
         page.PERFORMANCE: page.with_rows(
             page.PERFORMANCE, "services", lines, "" if suffix else source
         ),
-        page.README: page.with_rows(page.README, "headline", headlines),
     }
