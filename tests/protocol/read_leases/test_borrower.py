@@ -4,7 +4,7 @@ import pytest
 
 from dynamokv.protocol.read_leases import demand
 from dynamokv.wire.context import SEAL_BYTES
-from dynamokv.wire.features import FEATURE_LEVEL
+from dynamokv.wire.features import FEATURE_LEVEL, Feature
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of
 from dynamokv.wire.loans import LoanGranted, LoanRequest, LoanReturned
 from tests.protocol.read_leases.leasing import NEW, OLD, TERM, Leasing
@@ -45,6 +45,15 @@ def test_a_watch_that_may_be_ahead_of_the_lender_drops_the_copy_for_two_terms(lo
     keys._show(watch, NEW, lone.state.clock.monotonic())
     assert not lone.has_copy(lone.foreign)
     assert [wanted(lone, lone.foreign, TERM) for _ in range(2)] == [[], [lone.foreign]]
+
+
+def test_no_key_is_wanted_while_no_member_can_lend(lone):
+    lone.state.features.levels.update(dict.fromkeys(lone.peers, Feature.LOANS - 1))
+    borrower = lone.node.read_leases.borrower
+    borrower.return_all()
+    borrower.demand.note([lone.foreign] * 3)
+    assert not sent(LoanRequest, borrower.tick(lone.state.clock.monotonic() + TERM))
+    assert not borrower.loans
 
 
 def test_borrowed_copies_end_with_their_topology(lone):
