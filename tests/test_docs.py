@@ -76,6 +76,12 @@ def test_pages_name_what_is_in_the_code(name: str) -> None:
     assert not named - words
 
 
+def test_the_manual_stays_short() -> None:
+    manual = [page for page in PAGES if page.parent.name not in ("adr", "api", "formats")]
+    pages = [page for page in manual if page.parent != ROOT or page.name == "README.md"]
+    assert sum(len(page.read_text("utf-8").split()) for page in pages) <= 40_000
+
+
 def test_counters_that_operators_watch_are_explained() -> None:
     text = (ROOT / "docs" / "reference" / "metrics.md").read_text("utf-8")
     assert not [name for name in WATCHED if f"`{name}`" not in text]
