@@ -66,19 +66,21 @@ class Background:
     Attributes:
         loop_lag: seconds by which the event loop was late at the last probe.
         failures: failed runs by job.
+        intervals: the seconds between two runs, by job. A job may change its own.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.loop_lag = 0.0
         self.failures: dict[str, int] = {}
+        self.intervals: dict[str, float] = {}
         self._failing: set[str] = set()
         self._timers: dict[str, asyncio.TimerHandle] = {}
 
     def every(self, name: str, seconds: float, job: Callable[[], None]) -> None:
         """Run a job periodically, each time ``seconds`` after its last run ended."""
-        self.failures[name] = 0
-        self._timers[name] = self.loop.call_later(seconds, self._run, name, seconds, job)
+        self.failures[name], self.intervals[name] = 0, seconds
+        self._timers[name] = self.loop.call_later(seconds, self._run, name, job)
 
     def watch_lag(self) -> None:
         """Measure ``loop_lag``. The loop belongs to the application, which may block it."""
@@ -101,7 +103,7 @@ class Background:
             timer.cancel()
         self._timers.clear()
 
-    def _run(self, name: str, seconds: float, job: Callable[[], None]) -> None:
+    def _run(self, name: str, job: Callable[[], None]) -> None:
         try:
             job()
             self._failing.discard(name)
@@ -110,4 +112,4 @@ class Background:
             self._failing.add(name)
             log.exception("background job %s failed", name)
         if name in self._timers:
-            self._timers[name] = self.loop.call_later(seconds, self._run, name, seconds, job)
+            self._timers[name] = self.loop.call_later(self.intervals[name], self._run, name, job)

@@ -21,7 +21,7 @@ def lines_of(client):
 
 
 def calls_through_loop(client):
-    return runtime_of(client).calls._ticket
+    return runtime_of(client).calls.last_ticket
 
 
 def open_lines(client, keys=1):

@@ -85,7 +85,7 @@ class Calls:
         self._admission = state.load.admission
         self._waiters: dict[int, tuple[ReplyFuture, float, Window]] = {}
         self._polls: dict[int, ReplyFuture] = {}
-        self._ticket = 0
+        self.last_ticket = 0
         self._closed = False
         self._state = state
         self._held: HeldCalls | None = None
@@ -116,7 +116,7 @@ class Calls:
         """Start or queue a call. ``waiter`` gets its reply. Returns the ticket for ``forget``."""
         if self._closed:
             return self._hold_or_refuse(request, waiter)
-        self._ticket = ticket = self._ticket + 1
+        self.last_ticket = ticket = self.last_ticket + 1
         waiters = self._waiters
         window = self._windows[type(request)] or (self.writes if is_write(request) else self.reads)
         waiters[ticket] = (waiter, perf_counter(), window)
@@ -147,7 +147,7 @@ class Calls:
         """A ticket for a call that bypasses the queue and the batches; 0 after ``close``."""
         if self._closed:
             return self._refuse_new(waiter)
-        self._ticket = ticket = self._ticket + 1
+        self.last_ticket = ticket = self.last_ticket + 1
         self._waiters[ticket] = (waiter, perf_counter(), Window())
         return ticket
 
@@ -157,7 +157,7 @@ class Calls:
         if self._closed:
             self._refuse_new(waiter)
             return
-        self._ticket = ticket = self._ticket + 1
+        self.last_ticket = ticket = self.last_ticket + 1
         self._polls[ticket] = waiter
         self._executor.request(ticket, request)
         self._flush_soon()
@@ -213,9 +213,9 @@ class Calls:
     def _hold_or_refuse(self, request: Any, waiter: ReplyFuture) -> int:
         if self._held is None:
             return self._refuse_new(waiter)
-        self._ticket += 1
-        self._held.add(self._ticket, request, waiter)
-        return self._ticket
+        self.last_ticket += 1
+        self._held.add(self.last_ticket, request, waiter)
+        return self.last_ticket
 
     def _refuse_new(self, waiter: ReplyFuture) -> int:
         if self._held is not None:

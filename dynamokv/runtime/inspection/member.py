@@ -109,7 +109,7 @@ class MemberObserver(CallObserver):
         self._runtime.executor.perform([Send(peer, message)])
 
     def _tick(self) -> None:
-        self._waits.sample()
+        self._runtime.background.intervals["waits"] = self._waits.sample()
         for _ in range(min(len(self._unreported), BLAMES_PER_SAMPLE)):
             call = self._unreported.popleft()
             self._log(call, self._blame(call))

@@ -5,6 +5,7 @@ Rules:
     - If the timer itself is late, the event loop could not run. That time counts for the GIL if
       other threads computed meanwhile, and otherwise as a stall. It counts for no other wait,
       because an answer may have been there all along.
+    - An idle member samples seldom, because these wake-ups would be most of its work.
     - Times are those of the wall clock, in seconds, because other processes ask about them.
 """
 
@@ -29,6 +30,13 @@ from dynamokv.runtime.loop import Runtime
 from dynamokv.wire.keys import ROW_PREFIX_BYTES
 
 SAMPLE_SECONDS: Final = SLOW_SECONDS / 2
+
+IDLE_AFTER_SECONDS: Final = 60.0
+IDLE_SAMPLE_SECONDS: Final = 1.0
+"""A member is idle after this long without work, and then samples at this interval."""
+
+IDLE_COMMITS: Final = 4
+"""Background jobs commit too: less than once a second, and at most this many times in a row."""
 
 LATE_SECONDS: Final = 0.008
 """A timer that is less late has waited for the GIL once, or for an ordinary round of the loop."""
@@ -71,13 +79,14 @@ class WaitLog:
         self._spans: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
         self._stalls: deque[_WaitSpan] = deque(maxlen=SPANS_MAX)
         self._seen: dict[Hashable, _WaitSpan | None] = {}
-        self._started = self._sampled = time.time()
+        self._started = self._sampled = self._worked = time.time()
+        self._work, self._commit_level, self._interval = (0, 0), 0.0, SAMPLE_SECONDS
         self._cpu = _cpu_of_others()
 
-    def sample(self) -> None:
-        """To be called every ``SAMPLE_SECONDS``."""
+    def sample(self) -> float:
+        """Note the present waits. Returns the seconds until the next sample is due."""
         now, cpu, last = time.time(), _cpu_of_others(), self._sampled
-        if (late := now - last - SAMPLE_SECONDS) > LATE_SECONDS:
+        if (late := now - last - self._interval) > LATE_SECONDS:
             cause = "gil" if HAS_GIL and cpu - self._cpu > late * SHARE_MIN else "stall"
             # It has begun before the timer was due.
             since = max(last, now - 2 * late)
@@ -92,6 +101,19 @@ class WaitLog:
             if span is not None:
                 span.until = now + SAMPLE_SECONDS / 2
             self._seen[key] = span
+        if self._has_worked(now - last) or any(self._seen.values()):
+            self._worked = now
+        is_idle = now > self._worked + IDLE_AFTER_SECONDS
+        self._interval = IDLE_SAMPLE_SECONDS if is_idle else SAMPLE_SECONDS
+        return self._interval
+
+    def _has_worked(self, seconds: float) -> bool:
+        """Whether this host has made a call, or its commits overflow a leaky bucket."""
+        (ticket, commits), committer = self._work, self._runtime.committer
+        self._work = self._runtime.calls.last_ticket, committer.commits if committer else 0
+        level = max(0.0, self._commit_level - seconds) + self._work[1] - commits
+        self._commit_level = min(level, IDLE_COMMITS)
+        return self._work[0] != ticket or level > IDLE_COMMITS
 
     def blame(self, name: bytes, since: float, until: float) -> Blame | None:
         """What a request for this name waited for longest in this time, if that is known."""

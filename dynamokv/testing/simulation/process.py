@@ -435,14 +435,14 @@ class SimulatedCalls(Calls):
         super().__init__(
             loop, process.state, process.executor, lambda: self.end_round(), self._end_soon
         )
-        self._ticket = TICKETS
+        self.last_ticket = TICKETS
         self._process = process
         self._ends = False
         self._hand_over = answer
 
     def begin(self, request: Message) -> int:
         """Submit a call. Returns its ticket."""
-        ticket = self._ticket + 1
+        ticket = self.last_ticket + 1
 
         def submit() -> None:
             waiter = _Waiter(partial(self._hand_over, ticket))

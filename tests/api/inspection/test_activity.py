@@ -14,6 +14,7 @@ from dynamokv.api.inspection.activity import RingActivity
 from dynamokv.gil import HAS_GIL
 from dynamokv.protocol.eviction.backpressure import WaitingWrites
 from dynamokv.runtime.inspection import member as observing
+from dynamokv.runtime.inspection import waits
 from dynamokv.runtime.inspection.sampling import SAMPLE_MAX, KeySample
 from tests.cli.commands import start_member
 from tests.waiting import pass_time, until
@@ -61,6 +62,15 @@ def make_local(bucket, key):
     until(
         lambda: [bucket.get(key) for _ in range(50)] and bucket.explain(key)["read"]["local"], key
     )
+
+
+def test_an_idle_member_samples_its_waits_seldom_until_it_is_called(ring, monkeypatch):
+    monkeypatch.setattr(waits, "IDLE_AFTER_SECONDS", 0.1)
+    monkeypatch.setattr(waits, "IDLE_SAMPLE_SECONDS", 0.1)
+    [member] = ring(1)
+    intervals = runtime_of(member).background.intervals
+    until(lambda: intervals["waits"] == 0.1, "it is idle")
+    until(lambda: member.put("key", 1) and intervals["waits"] == waits.SAMPLE_SECONDS, "it samples")
 
 
 def test_a_sample_is_bounded_and_finds_a_key_with_a_fifth_of_the_calls():

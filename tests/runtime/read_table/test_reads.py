@@ -189,11 +189,11 @@ def test_a_loop_of_hits_lets_other_tasks_run(tmp_path, shared):
             bucket, loop = kv.atomic("a"), asyncio.get_running_loop()
             for read in (kv.get, kv.read, bucket.get, lambda key: bucket.batch_get([key])):
                 await read("key")
-                ticket, others = runtime.calls._ticket, []
+                ticket, others = runtime.calls.last_ticket, []
                 loop.call_soon(others.append, 1)
                 for _ in range(HITS_IN_A_ROW):
                     await read("key")
-                assert (others, runtime.calls._ticket) == ([1], ticket)
+                assert (others, runtime.calls.last_ticket) == ([1], ticket)
 
     asyncio.run(main())
 
