@@ -61,7 +61,7 @@ def update(
             if isinstance(outcome, errors.Overloaded):
                 raise outcome
             raise errors.Overloaded(
-                f"the key {key!r} had too many concurrent writers for {seconds:g} s: nothing was "
+                f"the key had too many concurrent writers for {seconds:g} s: nothing was "
                 "written. Pass a longer timeout, or spread the writes over several keys"
             )
         return min(wait, left)

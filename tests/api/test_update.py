@@ -268,6 +268,6 @@ def test_an_update_that_is_always_refused_ends_without_a_write(timeout: float | 
             ring.advance(2)
             return "late"
 
-        with pytest.raises(Overloaded, match="'key'"):
+        with pytest.raises(Overloaded, match=r"^the key had"):  # which may be a secret
             kv.update("key", overtaken, timeout=timeout)
         assert kv.read("key").values == ["second", "first"]

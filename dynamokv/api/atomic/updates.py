@@ -187,7 +187,7 @@ class _Attempts:
         left = self._deadline - self._now()
         if left <= self._reserve:
             raise errors.Overloaded(
-                f"the timeout of {self._seconds:g} s passed before the key {self._key!r} could "
+                f"the timeout of {self._seconds:g} s passed before the key could "
                 f"be changed ({self._lost} attempts lost to other writers): nothing was written. "
                 "Pass a longer timeout, make the function quicker, or use incr() for a counter"
             )

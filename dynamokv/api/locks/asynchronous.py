@@ -85,9 +85,7 @@ class AsyncHolder(Holder):
                         log.warning("cannot take the lock %r, and will try again: %s", name, error)
         except TimeoutError as error:
             raise_interrupt(error)
-            raise JoinTimeout(
-                f"cannot acquire the lock {name!r}: no member answered in time"
-            ) from None
+            raise JoinTimeout("cannot acquire the lock: no member answered in time") from None
         return None if timeout is None else max(0.0, timeout - (time.monotonic() - began))
 
     async def _release(self, lease: Lease | None) -> None:

@@ -354,12 +354,12 @@ class Change:
     def _check_size(self, size: int, *, grows: bool) -> None:
         if grows and size > SET_BYTES_MAX:
             raise errors.ValueTooLarge(
-                f"the set {self._key!r} would have {size:,} bytes encoded, the limit is "
+                f"the set would have {size:,} bytes encoded, the limit is "
                 f"{SET_BYTES_MAX:,}: discard some items, or spread them over several keys"
             )
         if size > limits.VALUE_BYTES_MAX:
             raise errors.ValueTooLarge(
-                f"after concurrent adds, the set {self._key!r} would still have {size:,} bytes "
+                f"after concurrent adds, the set would still have {size:,} bytes "
                 f"encoded, and at most {limits.VALUE_BYTES_MAX:,} can be written: discard more "
                 "items in one call, or delete the key"
             )
@@ -372,7 +372,7 @@ class Change:
         # A write that is begun in the last moment would end as ``Indeterminate``.
         if self._deadline - now <= seconds / BUDGET_STEPS:
             raise errors.Overloaded(
-                f"the timeout of {seconds:g} s passed before the set {self._key!r} could be "
+                f"the timeout of {seconds:g} s passed before the set could be "
                 "changed: nothing was written. Pass a longer timeout, or many items in one call"
             )
         return self._deadline - now

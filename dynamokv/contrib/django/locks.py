@@ -128,7 +128,7 @@ class CacheLock:
 
     def __enter__(self) -> Self:
         if not self.acquire():
-            raise LockError(f"timed out waiting for the lock {self.name!r}, which is still held")
+            raise LockError("timed out waiting for the lock, which is still held")
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -148,7 +148,7 @@ class CacheLock:
         entry = self._bucket().read(self.name)
         if entry.value != self._token:
             raise LockNotOwnedError(
-                f"cannot {verb} the lock {self.name!r}: it has expired; give it a longer timeout"
+                f"cannot {verb} the lock: it has expired; give it a longer timeout"
             )
         return entry
 

@@ -129,8 +129,9 @@ def test_update_ends_at_its_timeout_and_backs_off_while_others_win(simulated, fa
         return "never"
 
     began = clock.monotonic()
-    with pytest.raises(dynamokv.Overloaded, match=r"timeout of 0\.5 s passed"):
+    with pytest.raises(dynamokv.Overloaded, match=r"timeout of 0\.5 s passed") as failure:
         face.update("key", beaten, timeout=0.5)
+    assert "'key'" not in str(failure.value)  # A framework's span would record it.
     assert 0.4 < clock.monotonic() - began <= 0.5
     assert other.get("key") == len(times)
     assert len(set(pauses)) >= len(times) - 2 > 5
