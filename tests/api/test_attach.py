@@ -21,6 +21,7 @@ def test_the_directory_is_the_only_setting_that_it_needs(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["ring", "long" * 30])
+@pytest.mark.slow
 def test_its_calls_wait_for_the_next_member_and_name_the_cure(tmp_path, name):
     folder = tmp_path / name
 

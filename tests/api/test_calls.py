@@ -69,6 +69,7 @@ def test_a_put_with_the_context_of_a_receipt_keeps_unread_siblings() -> None:
         assert sorted(kv.read("k").values) == ["mine again", "theirs"]
 
 
+@pytest.mark.slow
 def test_an_updated_value_still_expires() -> None:
     with Ring(3) as ring:
         node = ring[0]

@@ -73,6 +73,7 @@ def test_tasks_publish_in_the_order_of_their_calls(ring, kv):
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_a_second_subscriber_of_a_process_gets_no_earlier_message(ring, kv):
     with kv.subscribe("news") as first:
         for number in range(10):

@@ -24,6 +24,7 @@ def put_copy_back(directory, copy):
 
 
 @pytest.mark.parametrize("lose", [shorten_log, pytest.param(put_copy_back, marks=pytest.mark.slow)])
+@pytest.mark.slow
 def test_a_counter_does_not_go_back(tmp_path, caplog, capsys, lose):
     seeds = free_addresses(3)
     with ExitStack() as stack, ThreadPoolExecutor() as pool:

@@ -69,6 +69,7 @@ async def test_a_close_ends_the_join(tmp_path: Path) -> None:
         await again.put("k", 1)
 
 
+@pytest.mark.slow
 def test_the_copy_is_refused_and_not_the_original(tmp_path: Path) -> None:
     with dynamokv.join("127.0.0.1:0", data_dir=tmp_path / "a") as first:
         seeds = [first.address]

@@ -71,6 +71,7 @@ def test_documented_counters_exist_before_they_count(tmp_path: Path) -> None:
     assert documented("`status()`") <= status.keys() | status["trees"].keys()
 
 
+@pytest.mark.slow
 def test_what_was_deleted_goes_from_all_stores() -> None:
     seed = "127.0.0.1:0"
     first = dynamokv.join(seed, n=2, expect_members=1, tombstone_grace=0.2)
@@ -119,6 +120,7 @@ def test_a_long_error_text_does_not_cost_the_answer(tmp_path: Path) -> None:
         engine.error = None
 
 
+@pytest.mark.slow
 def test_a_member_is_healthy_again_after_a_full_disk(tmp_path: Path) -> None:
     engine = FailingEngine()
     with dynamokv.join(data_dir=tmp_path, engine=lambda _: engine) as kv:

@@ -160,6 +160,7 @@ def test_it_joins_again_under_the_same_handle() -> None:
         assert a.status()["members"].keys() == {a.node_id, b.node_id}
 
 
+@pytest.mark.slow
 def test_calls_wait_meanwhile() -> None:
     async def main() -> None:
         async with dynamokv.AsyncNode() as a, dynamokv.AsyncNode(seeds=[a.address]) as b:

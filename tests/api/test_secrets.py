@@ -175,6 +175,7 @@ def _works(kv: dynamokv.Client) -> bool:
     return True
 
 
+@pytest.mark.slow
 def test_a_list_that_cannot_be_read_any_more_changes_nothing(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

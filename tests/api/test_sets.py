@@ -323,6 +323,7 @@ class SharedWrite:
         self.put = self.first.send(self.session.call(next(self.first)))
 
 
+@pytest.mark.slow
 def test_a_change_is_not_acknowledged_by_fallback_replicas(key):
     with Ring(5) as ring:
         shared = SharedWrite(ring[0], key)

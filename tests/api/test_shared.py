@@ -166,6 +166,7 @@ def test_rate_limits_are_those_of_the_member(tmp_path: Path) -> None:
         kv.put("key", 1)
 
 
+@pytest.mark.slow
 def test_a_changed_rate_limit_survives_a_takeover(tmp_path: Path) -> None:
     with dynamokv.join(shared=True, data_dir=tmp_path) as first:
         second = dynamokv.join(shared=True, data_dir=tmp_path)
@@ -274,6 +275,7 @@ def test_a_start_that_is_cancelled_at_its_end_leaves_nothing_open(
         pass
 
 
+@pytest.mark.slow
 def test_a_socket_that_cannot_be_made_is_tried_again(tmp_path: Path) -> None:
     first = dynamokv.join(shared=True, data_dir=tmp_path)
     with dynamokv.join(shared=True, data_dir=tmp_path) as second:

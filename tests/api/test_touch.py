@@ -23,6 +23,7 @@ def kv(request: pytest.FixtureRequest, ring: Ring) -> Face:
     return face_of(ring, request.param)
 
 
+@pytest.mark.slow
 def test_a_value_lives_longer(ring: Ring, kv: Face) -> None:
     for store in (kv, kv.bucket("b")):
         store.put("k", 1, ttl=10)

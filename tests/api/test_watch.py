@@ -61,6 +61,7 @@ def test_a_timeout_beyond_all_floats_is_no_limit(ring):
 
 
 @KINDS
+@pytest.mark.slow
 def test_a_watch_shows_writes_deletes_and_expiry(ring, kv, kind):
     writer = bucket_of(ring[0], kind)
     with bucket_of(kv, kind).watch("k", "none") as watch:
@@ -78,6 +79,7 @@ def test_a_watch_shows_writes_deletes_and_expiry(ring, kv, kind):
 
 
 @KINDS
+@pytest.mark.slow
 def test_a_watch_goes_on_while_each_member_restarts_and_one_joins(ring, kind):
     writer, watch = bucket_of(ring.client(), kind), bucket_of(ring.client(), kind).watch("k")
     next(watch)
@@ -94,6 +96,7 @@ def test_a_watch_goes_on_while_each_member_restarts_and_one_joins(ring, kind):
 
 
 @KINDS
+@pytest.mark.slow
 def test_a_watch_without_a_majority_raises_and_continues_after_healing(ring, kind):
     watch = bucket_of(ring[1], kind).watch("k")
     next(watch)
@@ -173,6 +176,7 @@ def test_wait_never_returns_a_state_from_before_the_seen_one(ring):
     assert ring[1].wait("k", seen, timeout=2) is None
 
 
+@pytest.mark.slow
 def test_wait_raises_if_the_only_owner_of_the_seen_state_stays_away():
     with Ring(4) as ring:
         owner, other, _ = owners_of(ring, "k")

@@ -158,6 +158,7 @@ def test_a_manifest_is_gone_for_good_before_its_data(
     assert {path for path in old if path.name != "manifest"} in seen
 
 
+@pytest.mark.slow
 def test_the_space_of_old_data_is_freed(filled: Any, tmp_path: Path) -> None:
     """A data file with one value that is still needed would stay for ever."""
     create(filled, tmp_path)
@@ -169,6 +170,7 @@ def test_the_space_of_old_data_is_freed(filled: Any, tmp_path: Path) -> None:
     assert backup.verify(tmp_path)[1] == 300
 
 
+@pytest.mark.slow
 def test_a_backup_refers_to_fewer_others_than_a_restore_caches(kv, tmp_path, monkeypatch) -> None:
     assert 2 * earlier.REFERRED_MAX <= restoration.FRAMES_CACHED
     monkeypatch.setattr(earlier, "REFERRED_MAX", 4)
@@ -184,6 +186,7 @@ def test_a_backup_refers_to_fewer_others_than_a_restore_caches(kv, tmp_path, mon
 
 @pytest.mark.parametrize("kind", ["data", "list", "manifest"])
 @pytest.mark.parametrize("harm", ["flip", "cut", "delete"])
+@pytest.mark.slow
 def test_damage_is_found_and_repaired(filled: Any, tmp_path: Path, kind: str, harm: str) -> None:
     """Each file, in turn. Without the damaged file, a new backup has all keys again."""
     made = create(filled, tmp_path)
@@ -301,6 +304,7 @@ def test_share_is_a_part(kv: Any, tmp_path: Path, share: Any) -> None:
         backup.create(kv, tmp_path, share=share)
 
 
+@pytest.mark.slow
 def test_a_backup_waits_for_members_that_return(ring: Ring, filled: Any, tmp_path: Path) -> None:
     """Two of three members restart at once: no quorum for a while."""
     waits: list[float] = []

@@ -126,6 +126,7 @@ items = st.recursive(
 
 
 @given(items)
+@pytest.mark.slow
 def test_other_items_are_refused(item: Any) -> None:
     with pytest.raises(ValueError, match=r"\w"):
         list(lists.entries_in(item))

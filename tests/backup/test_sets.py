@@ -93,6 +93,7 @@ def test_a_restore_brings_back_what_the_same_ring_has_deleted(ring, kv, tmp_path
     assert carts.get("ada") == {"tea", "milk"}
 
 
+@pytest.mark.slow
 def test_an_interrupted_restore_of_an_oversized_set_is_completed(ring, kv, tmp_path, monkeypatch):
     items = [letter * (SET_BYTES_MAX - 1000) for letter in "abc"]
     for side, item in zip(sides_of(ring), items, strict=True):

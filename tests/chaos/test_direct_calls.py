@@ -5,6 +5,8 @@ from __future__ import annotations
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 import dynamokv
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.wire.keys import name_of
@@ -29,6 +31,7 @@ def is_avoided(runtime, member):
     return peer not in state.up or state.load.credit.is_silent(peer, state.clock.monotonic())
 
 
+@pytest.mark.slow
 def test_calls_leave_a_coordinator_that_freezes_dies_or_stops(tmp_path, monkeypatch):
     monkeypatch.setattr("dynamokv.transport.zeromq.SAFETY_SECONDS", 0.01)
     with (

@@ -64,6 +64,7 @@ def test_its_own_calls_end_after_it_was_frozen(tmp_path: Path) -> None:
         ring.assert_nothing_lost()
 
 
+@pytest.mark.slow
 def test_a_client_reads_past_a_frozen_member(tmp_path: Path) -> None:
     acked: dict[str, str] = {}
     with Ring(tmp_path) as ring, dynamokv.connect(ring.seeds) as client:

@@ -35,6 +35,7 @@ def assert_ring_knows(ring: Ring) -> None:
 
 @pytest.mark.parametrize("moved", [0, 1], ids=["founder", "other"])
 @pytest.mark.parametrize("killed", [True, False], ids=["killed", "closed"])
+@pytest.mark.slow
 def test_one_comes_back_at_another_port(tmp_path: Path, moved: int, killed: bool) -> None:
     with Ring(tmp_path) as ring:
         member = ring.members[moved]
@@ -73,6 +74,7 @@ def test_all_come_back_at_other_ports_at_once(tmp_path: Path) -> None:
         assert [member.ask("get", "kept") for member in ring.members] == ["yes"] * 3
 
 
+@pytest.mark.slow
 def test_a_client_survives_the_restart_of_all(tmp_path: Path) -> None:
     with Ring(tmp_path) as ring, dynamokv.connect(ring.seeds[:2]) as client:
         client.put("kept", 1)
@@ -113,6 +115,7 @@ def test_a_copy_of_a_living_member_is_refused(tmp_path: Path, original: int, por
         assert_ring_knows(ring)
 
 
+@pytest.mark.slow
 def test_its_original_directory_is_locked(tmp_path: Path) -> None:
     with Ring(tmp_path) as ring:
         options = ring.members[1].options | {"address": "127.0.0.1:0"}
@@ -123,6 +126,7 @@ def test_its_original_directory_is_locked(tmp_path: Path) -> None:
         assert_ring_knows(ring)
 
 
+@pytest.mark.slow
 def test_who_names_another_cluster_is_refused(tmp_path: Path) -> None:
     with Ring(tmp_path) as ring:
         options = {"address": "127.0.0.1:0", "seeds": ring.seeds, "cluster": "other"}

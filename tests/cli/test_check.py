@@ -51,6 +51,7 @@ def test_beside_a_dead_host_none_can_be_spared():
         assert b"dynamokv_write_copies 2.0" in exposition(kv.status(), kv.metrics())[1]
 
 
+@pytest.mark.slow
 def test_a_full_ring_does_not_claim_that_requests_succeed():
     with dynamokv.join(memory_bytes_max="1MiB", partitions=16) as kv:
         kv.put("key", bytes(1_048_500))

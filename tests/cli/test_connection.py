@@ -55,6 +55,7 @@ def ring(request, kv, secret_file, directory, tmp_path, monkeypatch):
     return "-"
 
 
+@pytest.mark.slow
 def test_commands_find_the_ring(ring, tmp_path, capsys):
     place, file = str(tmp_path / "backups"), str(tmp_path / "keys.jsonl")
     for command, *words in (

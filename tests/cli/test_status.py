@@ -164,6 +164,7 @@ def test_it_starts_with_what_a_newcomer_asks(
     assert len(lines) == 7
 
 
+@pytest.mark.slow
 def test_a_full_member_is_named(capsys: pytest.CaptureFixture[str]) -> None:
     with dynamokv.join(memory_bytes_max="1MiB", partitions=16) as kv:
         for is_full in (False, True):
@@ -220,6 +221,7 @@ def test_check_fails_until_the_seeds_have_joined(host, tmp_path, capsys) -> None
     assert "not all seeds" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_the_url_of_a_host_shows_every_version(ring, tmp_path, monkeypatch, capsys) -> None:
     """Attached to the member of its host, the command showed `-` for all others."""
     url = f"dynamokv://{tmp_path}/host?address={free_addresses(1)[0]}&seeds={ring[0].address}"

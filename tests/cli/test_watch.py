@@ -82,6 +82,7 @@ def test_a_set_is_printed_with_its_items(kv):
         assert next(lines) == "(missing)"
 
 
+@pytest.mark.slow
 def test_a_lost_majority_is_reported_once_and_the_watch_goes_on(capsys, monkeypatch):
     arguments = _parser().parse_args(["watch", "-", "k"])
     with Ring(3) as ring, closing(watch._values(ring[0], arguments)) as values:

@@ -124,6 +124,7 @@ async def test_a_wrong_setting_fails_the_start() -> None:
 
 
 @pytest.mark.asyncio
+@pytest.mark.slow
 async def test_a_late_timeout_is_tried_again_and_a_late_refusal_fails_liveness(
     seed: str, caplog: pytest.LogCaptureFixture
 ) -> None:

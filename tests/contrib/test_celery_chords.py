@@ -303,6 +303,7 @@ def releases(shop_of, url, old_scheme):
 @pytest.mark.parametrize("nested", [False, True])
 @pytest.mark.parametrize("names", list(product(["old", "new"], repeat=4)), ids="-".join)
 @since("celery", "5.5")
+@pytest.mark.slow
 def test_senders_and_workers_of_both_releases_share_a_chord(releases, names, nested):
     sender, *workers = (releases[name] for name in names)
     sender.app.set_current()

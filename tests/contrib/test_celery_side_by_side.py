@@ -182,6 +182,7 @@ HEADERS = {
 
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize("name", HEADERS)
+@pytest.mark.slow
 def test_the_body_gets_the_shape_of_the_header(shop, name, step):
     header, expected = HEADERS[name]
     chord(header(shop), shop.body.s(), app=shop.app)()

@@ -154,6 +154,7 @@ def test_a_def_handler_gets_unavailable_while_the_member_joins():
         http.post("/def")
 
 
+@pytest.mark.slow
 def test_concurrent_requests_under_uvicorn_lose_nothing(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     server = uvicorn.Server(uvicorn.Config(page["app"], port=0, log_config=None, ws="none"))

@@ -371,6 +371,7 @@ def test_remember_me_in_a_slow_request_does_not_undo_a_logout(browser):
 # --- failures -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_outage_is_an_error_and_logs_no_user_out():
     with Ring(3) as ring:
         app = application(Sessions(ring[0]))

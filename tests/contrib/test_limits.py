@@ -248,6 +248,7 @@ def test_a_wrong_option_is_a_configuration_error(open_storage, more, says):
 
 
 @pytest.mark.parametrize(("wrap", "error"), [(False, dynamokv.QuorumError), (True, StorageError)])
+@pytest.mark.slow
 def test_without_a_majority_calls_raise(simulated, open_storage, wrap, error):
     storage = open_storage(wrap_exceptions=wrap)
     assert storage.check()

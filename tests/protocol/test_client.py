@@ -373,6 +373,7 @@ def test_messages_that_are_none_of_a_clients_are_counted() -> None:
 # --- in a ring ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_it_finds_its_ring_after_every_member_has_moved() -> None:
     cluster = plain_cluster()
     members = cluster.ring(3)
@@ -393,6 +394,7 @@ def test_it_finds_its_ring_after_every_member_has_moved() -> None:
 NEW = (5, 6, 7)
 
 
+@pytest.mark.slow
 def test_a_client_asks_a_member_that_kept_its_address() -> None:
     cluster = plain_cluster()
     members = cluster.ring(4)

@@ -162,6 +162,7 @@ def test_a_loss_is_reported_until_it_is_acknowledged() -> None:
 
 
 @pytest.mark.parametrize("loss", [Kill(), PowerCut(contents=0.0, names=0.0)])
+@pytest.mark.slow
 def test_a_crash_at_any_disk_call_does_not_hide_the_loss(loss: Loss) -> None:
     cluster = Cluster()
     machine, actor = stopped(cluster)

@@ -161,6 +161,7 @@ def test_a_signal_handler_may_call_during_a_direct_call(client):
             assert client.get("k") == turn
 
 
+@pytest.mark.slow
 def test_a_signal_handler_may_close_during_a_direct_call(member, monkeypatch, caplog):
     monkeypatch.setattr(lines, "RETURN_SECONDS", 0.01)
 
@@ -177,6 +178,7 @@ def test_a_signal_handler_may_close_during_a_direct_call(member, monkeypatch, ca
     assert "closing continues" not in caplog.text
 
 
+@pytest.mark.slow
 def test_an_interrupt_at_any_moment_loses_no_line_and_mixes_up_no_answers(client):
     client.put("other", "other")
     for number in itertools.count():

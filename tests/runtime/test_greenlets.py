@@ -106,6 +106,7 @@ SCRIPTS = {
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
+@pytest.mark.slow
 def test_gevent(name: str) -> None:
     body = "\n".join(line[8:] for line in SCRIPTS[name].split("\n"))
     ended = subprocess.run(

@@ -154,6 +154,7 @@ async def test_a_member_binds_a_name_and_is_found_by_it(monkeypatch: pytest.Monk
 
 
 @pytest.mark.asyncio
+@pytest.mark.slow
 async def test_who_waits_says_so_once_and_never_after_it_gave_up(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -237,6 +238,7 @@ class SlowEngine(MemoryEngine):
 
 
 @pytest.mark.asyncio
+@pytest.mark.slow
 async def test_a_store_that_opens_too_late_is_closed_again(tmp_path: Path) -> None:
     opens, writes = threading.Event(), threading.Event()
     made: list[SlowEngine] = []

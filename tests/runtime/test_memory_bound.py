@@ -61,6 +61,7 @@ def test_a_full_ring_serves_reads_deletes_and_locks_and_then_writes_again():
         until(lambda: accepts(client), "there is room again")
 
 
+@pytest.mark.slow
 def test_expiry_makes_room():
     with dynamokv.join(memory_bytes_max="1MiB", tombstone_grace=0.1) as kv:
         fill(kv, os.urandom(600 * KiB), ttl=1)

@@ -135,6 +135,7 @@ def test_an_interrupted_write_passes_the_interrupt_on(
     engine.close()
 
 
+@pytest.mark.slow
 def test_writes_wait_while_rocksdb_holds_them_back(tmp_path: Path) -> None:
     def slow_disk(options: rocksdict.Options) -> None:
         options.set_ratelimiter(128 * KiB, 100_000, 10)
@@ -190,6 +191,7 @@ def test_a_closed_store_says_so(tmp_path: Path) -> None:
 # --- in a node ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_node_keeps_its_data_in_it(tmp_path: Path) -> None:
     config = NodeConfig(data_dir=tmp_path, engine=RocksDBEngine)
     for expected in (None, "value"):

@@ -188,6 +188,7 @@ engine.close()
 """
 
 
+@pytest.mark.slow
 def test_a_write_that_fails(tmp_path: Path) -> None:
     limit = (
         "import resource, signal; signal.signal(signal.SIGXFSZ, signal.SIG_IGN);"
@@ -225,6 +226,7 @@ def test_a_full_disk(tmp_path: Path) -> None:
     assert run.stdout.startswith(DiskFull.__name__)
 
 
+@pytest.mark.slow
 def test_without_rocksdict_the_error_says_what_to_install(tmp_path: Path) -> None:
     code = (
         "import sys; sys.modules['rocksdict'] = None\n"

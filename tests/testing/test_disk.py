@@ -319,6 +319,7 @@ class Session:
 
 
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.slow
 def test_random_calls(tmp_path: Path, seed: int) -> None:
     disk = SimulatedDisk()
     disk.make_dir(tmp_path)

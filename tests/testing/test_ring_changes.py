@@ -121,6 +121,7 @@ def test_the_last_member_cannot_leave() -> None:
             ring.client().leave("n1:1")
 
 
+@pytest.mark.slow
 def test_a_change_goes_on_after_its_timeout(ring: Ring) -> None:
     a, client = ring[0], ring.client(["n1"])
     ring.partition([a, client])

@@ -72,6 +72,7 @@ async def test_the_last_frames_still_leave(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.asyncio
+@pytest.mark.slow
 async def test_close_with_dead_peers() -> None:
     with peer_process() as (process, address):
         end = await busy(address)
@@ -83,6 +84,7 @@ async def test_close_with_dead_peers() -> None:
 
 
 @pytest.mark.asyncio
+@pytest.mark.slow
 async def test_close_with_a_frozen_peer() -> None:
     with peer_process() as (process, address):
         end = End()
@@ -157,6 +159,7 @@ def test_an_address_is_free_again_after_the_close() -> None:
         assert asyncio.run(once(address)) == address
 
 
+@pytest.mark.slow
 def test_one_that_nobody_closed_does_not_hang_the_process() -> None:
     """Its context waits for its sockets when it is collected first. Peers must see it go, too."""
     kept: list[End] = []

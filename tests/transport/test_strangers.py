@@ -145,6 +145,7 @@ async def test_a_frame_beyond_the_limit_costs_its_sender_the_connection() -> Non
 
 
 @pytest.mark.asyncio
+@pytest.mark.slow
 async def test_the_largest_frame_passes() -> None:
     with ends(2) as (a, b):
         a.transport.connect(b"b", b.transport.bind(LOOPBACK))

@@ -92,6 +92,7 @@ async def test_a_thousand_frames_arrive_after_one_edge(monkeypatch: pytest.Monke
 
 
 @pytest.mark.asyncio
+@pytest.mark.slow
 async def test_one_frame_for_each_edge_would_not_do(monkeypatch: pytest.MonkeyPatch) -> None:
     """The test above would notice: without the drain, what is there is never taken."""
 

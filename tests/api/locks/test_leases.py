@@ -60,6 +60,7 @@ def ring():
         yield simulated
 
 
+@pytest.mark.slow
 def test_a_lock_is_renewed_until_it_is_released(ring):
     with ring[0].lock("job", ttl=10) as lock:
         ring.advance(35)
@@ -77,6 +78,7 @@ def test_a_timeout_counts_virtual_time(ring):
 
 @pytest.mark.parametrize("phase", [0.01, 0.49, 0.99])
 @pytest.mark.parametrize("fault", ["holder paused", "holder cut off", "ring paused"])
+@pytest.mark.slow
 def test_a_lock_survives_an_outage_of_four_fifths_of_its_ttl(ring, fault, phase):
     lost, client = [], ring.client()
     with (client if fault == "ring paused" else ring[0]).lock(
@@ -148,6 +150,7 @@ def test_release_frees_the_lock_after_an_uncertain_renewal(ring):
     assert not ring[1].lock("job").locked()
 
 
+@pytest.mark.slow
 def test_release_continues_in_the_background_while_the_ring_is_unreachable(ring, caplog):
     with ring[0].lock("job", ttl=600):
         ring.partition([ring[0]])
@@ -198,6 +201,7 @@ def test_acquire_warns_and_fails_at_its_timeout_while_the_ring_is_unreachable(ri
         assert ring.seconds - began == pytest.approx(1.5, abs=0.01)
 
 
+@pytest.mark.slow
 def test_acquire_without_a_timeout_warns_and_waits_for_the_ring(ring, caplog):
     ring.partition([ring[0]])
     ring.cluster.schedule.after(15 * 10**9, ring.cluster.network.heal)

@@ -70,6 +70,7 @@ def busy(kv: dynamokv.Node) -> None:
 
 @pytest.mark.parametrize("name", CALLS)
 @pytest.mark.usefixtures("never_behind")
+@pytest.mark.slow
 def test_a_signal_handler_may_call_in_the_middle_of_a_call(
     name: str, kv: dynamokv.Node | dynamokv.Client
 ) -> None:
@@ -80,6 +81,7 @@ def test_a_signal_handler_may_call_in_the_middle_of_a_call(
             kv.status()
 
 
+@pytest.mark.slow
 def test_a_signal_handler_may_close_in_the_middle_of_a_call() -> None:
     for turn in range(20):
         kv = dynamokv.join(durability="os")

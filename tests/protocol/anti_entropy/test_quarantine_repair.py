@@ -23,6 +23,7 @@ WITHOUT_N2 = ("n1", "n2"), ("n2", "n3")
 NOWHERE = b"no owner has it"
 
 
+@pytest.mark.slow
 def test_an_answer_during_an_earlier_quarantine_does_not_count() -> None:
     ring = QuarantinedRing()
     disk = ring.disks[0]

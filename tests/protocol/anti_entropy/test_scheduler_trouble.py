@@ -33,6 +33,7 @@ FAR = NOW + (3600 * 1000 << 20)
         *("Fetch", "Fetched", "Replicate", "Replicated"),
     ],
 )
+@pytest.mark.slow
 def test_a_lost_message_is_made_up_for(kind: str) -> None:
     pair = Pair({**some(5), **some(5, 10)}, {**some(5), **some(5, 20)})
     lost: list[str] = []

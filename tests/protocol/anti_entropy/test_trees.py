@@ -90,6 +90,7 @@ def write(store: Store, *rows: tuple[bytes, bytes | None]) -> None:
 
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(40))
+@pytest.mark.slow
 def test_a_tree_is_the_one_that_is_built_from_the_store(seed: int) -> None:
     """Puts, deletions, batches with a key twice, refused batches; trees that are built and built
     anew in small pieces meanwhile."""
@@ -556,6 +557,7 @@ def test_what_is_on_its_way_when_a_member_stops_is_in_its_trees() -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.unmeasured
+@pytest.mark.slow
 def test_all_members_know_their_stores_whatever_ends_them(seed: int) -> None:
     cluster = Cluster(seed)
     cluster.ring(3)

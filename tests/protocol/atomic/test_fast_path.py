@@ -78,6 +78,7 @@ class AtomicTwins(Twins):
 
 
 @pytest.mark.parametrize("first", [0, 15, pytest.param(30, marks=pytest.mark.slow)])
+@pytest.mark.slow
 def test_both_ways_do_the_same(first):
     usual, held = Counter(), 0
     for seed in range(first, first + 15):

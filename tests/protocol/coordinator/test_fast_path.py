@@ -164,6 +164,7 @@ def phase_of(lone: SingleNode) -> tuple[Any, ...]:
 
 
 @pytest.mark.parametrize("seed", range(60))
+@pytest.mark.slow
 def test_both_ways_do_the_same(seed: int) -> None:
     twins = Twins(seed)
     often = (twins.put, twins.get, twins.answer, twins.answer, twins.answer, twins.disk, twins.disk)

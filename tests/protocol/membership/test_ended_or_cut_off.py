@@ -61,6 +61,7 @@ def logged(member: Process, text: str) -> int:
 @pytest.mark.parametrize(
     ("count", "ending"), [(3, slice(0, 2)), (3, slice(1, 3)), (5, slice(0, 3)), (5, slice(3, 5))]
 )
+@pytest.mark.slow
 def test_the_ring_serves_again_when_members_that_ended_together_are_back(
     count: int, ending: slice, how: str, elsewhere: bool
 ) -> None:

@@ -44,6 +44,7 @@ def known_to(process: Process) -> list[int]:
 
 
 @pytest.mark.unmeasured
+@pytest.mark.slow
 def test_a_former_member_is_forgotten() -> None:
     ring = ChangingRing(3)
     for number in range(3):

@@ -78,6 +78,7 @@ def test_they_start_one_after_the_other(order: tuple[int, ...]) -> None:
 
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.slow
 def test_they_learn_of_each_other_in_any_order(seed: int) -> None:
     cluster = Cluster(seed=seed, memory=True)
     members: list[Process] = []
@@ -107,6 +108,7 @@ def test_a_process_finds_itself_behind_the_name_though_its_own_address_is_a_name
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("pause", [0.0, 3.0, 7.0])
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+@pytest.mark.slow
 def test_hosts_with_the_same_settings_found_one_ring(order: tuple[int, ...], pause: float) -> None:
     """Each keeps the list that the name server had at its start, for a long time."""
     cluster = plain_cluster()

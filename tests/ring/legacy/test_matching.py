@@ -51,6 +51,7 @@ def test_bounds_that_cannot_be_met_are_our_own_bug() -> None:
 
 
 @given(st.lists(st.permutations(range(6)), min_size=1, max_size=12), st.integers(1, 6))
+@pytest.mark.slow
 def test_the_tightest_bounds_are_met(choices: list[list[int]], demand: int) -> None:
     """Bounds that add up to the demand, with no slack at all, as even as whole numbers are."""
     total = len(choices) * demand

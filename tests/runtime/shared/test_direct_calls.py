@@ -251,6 +251,7 @@ def test_a_put_that_waits_for_an_owner_goes_on_at_the_next_shared_member(tmp_pat
             assert call.result(60).acks == 2
 
 
+@pytest.mark.slow
 def test_writes_whose_member_is_lost_are_applied_once(tmp_path):
     with start(tmp_path) as host, attach(tmp_path) as worker, ThreadPoolExecutor(2) as threads:
         with unanswered(host) as replies:

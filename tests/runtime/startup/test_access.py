@@ -60,6 +60,7 @@ def test_a_url_of_a_directory_admits_no_other_user(tmp_path, caplog):
 
 @needs_root
 @pytest.mark.parametrize("settings", [{"address": "127.0.0.1:0"}, {"insecure": True}, {}])
+@pytest.mark.slow
 def test_an_address_admits_all_users_and_a_directory_its_owner(tmp_path, caplog, settings):
     caplog.set_level(logging.INFO, "dynamokv")
     if not settings:

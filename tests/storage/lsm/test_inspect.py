@@ -108,6 +108,7 @@ def test_every_file_of_a_store_is_sound(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["wal-00000001", "manifest-00000004", "table-00000007"])
+@pytest.mark.slow
 def test_flipped_bits_are_said(name: str, tmp_path: Path) -> None:
     data = (GOLDEN / f"{name.partition('-')[0]}-v1.bin").read_bytes()
     for bit in range(0, len(data) * 8, 3):

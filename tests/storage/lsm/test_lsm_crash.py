@@ -110,6 +110,7 @@ def test_a_disk_that_is_full_at_every_byte(full_error: int, patience: int) -> No
 
 
 @pytest.mark.parametrize("options", OPTIONS)
+@pytest.mark.slow
 def test_a_failure_of_every_call(options: str) -> None:
     every = 9 if options == "tiny" else 17
     report = fail_everywhere(script(3, 9, options=options), every=every)

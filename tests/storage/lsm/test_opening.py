@@ -310,6 +310,7 @@ def tables(directory: Path) -> list[Path]:
     return sorted(path for path in directory.glob("table-*") if not path.name.endswith(DAMAGED))
 
 
+@pytest.mark.slow
 def test_a_member_opens_without_a_lost_table(tmp_path: Path) -> None:
     ids = set()
     for turn in range(3):

@@ -59,6 +59,7 @@ def pause(engine):
 
 @pytest.mark.parametrize("options", [LEVELS, LSMOptions()], ids=["in tables", "in the log"])
 @pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.slow
 def test_space_returns_in_a_pause_and_then_nothing_is_read_or_written(options, restarts):
     disk = SimulatedDisk(tracing=False)
     engine = filled(disk, options)

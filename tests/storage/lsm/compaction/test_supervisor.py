@@ -209,6 +209,7 @@ def test_ctrl_c_is_not_for_the_child(worker: CompactionWorker, tmp_path: Path) -
         pytest.param("import os; os.read(0, 1)", id="silent"),
     ],
 )
+@pytest.mark.slow
 def test_where_no_child_can_be_started_the_work_is_done_here(
     program: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -281,6 +282,7 @@ os.read(0, 1)
         pytest.param("if os.fork(): os._exit(3)\nwhile os.read(0, 1 << 20): pass", id="forks"),
     ],
 )
+@pytest.mark.slow
 def test_a_child_that_speaks_in_riddles_is_ended(
     then: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -172,6 +172,7 @@ def test_it_ends_when_its_parent_is_another_process(tmp_path: Path) -> None:
         assert child.process.wait(20.0) == 0
 
 
+@pytest.mark.slow
 def test_it_ends_on_garbage(tmp_path: Path) -> None:
     for garbage in (b"GET / HTTP/1.1\r\n\r\n", b"dkvw\0\0\0\1x"):
         with child_of_this_process(tmp_path) as child:

@@ -72,6 +72,7 @@ def test_any_bytes_are_an_edit_or_an_error(payload: bytes) -> None:
 
 
 @given(EDITS, st.data())
+@pytest.mark.slow
 def test_bytes_in_the_wrong_place_are_an_edit_or_an_error(
     edit: TreeEdit, data: st.DataObject
 ) -> None:
