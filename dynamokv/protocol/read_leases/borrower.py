@@ -152,7 +152,8 @@ class Borrower:
         if now < self._not_before:
             return []
         self._not_before = now + self._period
-        if any(self._may_ask(peer, now) for peer in self._state.member_ids):
+        others = (it for it in self._state.member_ids if it != self._state.node_id)
+        if any(self._may_ask(peer, now) for peer in others):
             for name, seconds in self.demand.frequent(now):
                 self._want(name, seconds, now)
         effects = self._state.features.ask(self.loans, now)
