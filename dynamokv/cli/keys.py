@@ -201,13 +201,13 @@ def _is_missing(bucket: Any, key: bytes) -> bool:
 
 def keys_arguments(parser: argparse.ArgumentParser) -> None:
     connection.add_ring(parser)
+    # With nargs="?", Python 3.11 would refuse the prefix after an option.
     parser.add_argument(
         "prefix",
-        nargs="?",
         default="",
-        metavar="PREFIX",
+        metavar="[PREFIX]",
         help="literal key prefix, without wildcards (default: list all keys)",
-    )
+    ).required = False
     _add_bucket(parser)
     parser.add_argument("--limit", type=_count, metavar="N", help="stop after N keys")
 

@@ -57,4 +57,6 @@ def _options(prefix: bytes) -> str:
     """The options that select a bucket."""
     name = prefix[1:]
     bucket = f"--bucket {shlex.quote(fsdecode(name))}" if name else "no --bucket"
-    return f"{bucket} and --atomic" if prefix == atomic_name(name, b"") else bucket
+    if prefix != atomic_name(name, b""):
+        return bucket
+    return f"{bucket} --atomic" if name else "--atomic"

@@ -9,6 +9,8 @@ Rules:
 from __future__ import annotations
 
 import argparse
+import sys
+import warnings
 from collections.abc import Callable, Sequence
 from functools import partial
 from os import fsencode
@@ -18,6 +20,7 @@ from urllib.parse import quote
 from dynamokv.classes import NamedTuple
 from dynamokv.cli import connection
 from dynamokv.cli.commands import COMMANDS, _Parser, run_parsed
+from dynamokv.cli.text import printable
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import UsageError
 
@@ -74,12 +77,21 @@ def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
         return arguments
     if arguments.bucket is None and not arguments.atomic:
         name = "prefix" if arguments.command == "keys" else "key"
-        setattr(arguments, name, cache.stored_key(getattr(arguments, name)))
+        setattr(arguments, name, _stored_key(cache, getattr(arguments, name)))
         vars(arguments).update(bucket=cache.bucket, atomic=True, stored_value=cache.stored_value)
     elif arguments.session or arguments.version is not None:
         raise UsageError("--bucket and --atomic name a stored key: omit --session and --version")
     arguments.bucket = arguments.bucket or ""
     return arguments
+
+
+def _stored_key(cache: SiteCache, key: str) -> str:
+    with warnings.catch_warnings(action="ignore"):  # of keys that memcached would refuse
+        prefix, stored = cache.stored_key(""), cache.stored_key(key)
+    if prefix and key.startswith(prefix):
+        hint = f"dynamokv: the cache adds {prefix} itself: omit it, unless your key has it too"
+        print(printable(hint), file=sys.stderr)
+    return stored
 
 
 def _site_parser() -> argparse.ArgumentParser:

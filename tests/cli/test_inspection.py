@@ -44,6 +44,12 @@ def test_a_printed_key_stays_text_and_can_be_pasted_after_explain(kv, run, key):
     assert json.loads(run("buckets", "--json").out)["buckets"][0]["keys"] == 1
 
 
+def test_a_printed_prefix_can_be_pasted_after_keys(kv, run):
+    for key in ("a:1", "b:1"):
+        kv.atomic("pages").put(key, "x")
+    assert run("keys", "--bucket=pages", "--atomic", "a:").out == "a:1\n"
+
+
 def test_get_says_that_a_key_has_siblings_and_explain_lists_them(kv, run):
     context = kv.read("k").context
     kv.put("k", "a", context=context)
@@ -132,6 +138,7 @@ assert state("trap") == state("--session", session.session_key) == "value"
 assert state("k", "--cache", "other") == "missing"
 assert state("k", "--cache", "other", "--version", "7") == "value"
 assert state("--bucket=django:shop", "--atomic", "shop:7:k") == "value"
+assert state(":1:trap") == state("a b") == "missing"
 assert "$bytes" in run("get", "trap")
 assert run("keys", "tr") == ":1:trap\\n"
 assert "1.9 MiB" in next(it for it in run("buckets").splitlines() if it.endswith(":1:large"))
@@ -159,6 +166,8 @@ def test_manage_py_takes_keys_as_the_cache_does_and_unpickles_nothing(kv, tmp_pa
     done = in_site(tmp_path, url, "-c", SITE)
     assert done.stdout == "2\n", done.stderr
     assert "'nope'" in done.stderr
+    assert done.stderr.count("adds :1: itself") == 1
+    assert "CacheKeyWarning" not in done.stderr
     assert not (tmp_path / "unpickled").exists()
 
 

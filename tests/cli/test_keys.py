@@ -147,7 +147,7 @@ def test_a_miss_names_the_buckets_that_have_keys(capsys, options):
         for command, status in (("keys", 0), ("get", 3), ("delete", 0)):
             assert main([command, kv.address, "price", *options]) == status
             said = capsys.readouterr()
-            assert (said.out, said.err.endswith("--bucket django and --atomic\n")) == ("", True)
+            assert (said.out, said.err.endswith("--bucket django --atomic\n")) == ("", True)
         assert main(["put", kv.address, "price", "1", *options]) == 0
         assert main(["delete", kv.address, "price", *options]) == 0
         assert capsys.readouterr() == ("", "")

@@ -70,7 +70,7 @@ def test_a_key_that_is_missing_at_first_gets_a_hint(kv, capsys):
     kv.atomic("shop")["price"] = 12
     with lines_of(kv.address, "price") as lines:
         assert next(lines) == "(missing)"
-    assert "--bucket shop and --atomic" in capsys.readouterr().err
+    assert "--bucket shop --atomic" in capsys.readouterr().err
 
 
 def test_a_set_is_printed_with_its_items(kv):
