@@ -64,7 +64,7 @@ def described() -> set[str]:
     return {
         name
         for page, html in pages().items()
-        if page.parent.name == "reference"
+        if page.parent.name == "api"
         for name in re.findall(r'<h\d id="([^"]+)"', html)
     }
 
