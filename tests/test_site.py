@@ -37,6 +37,8 @@ INTERNAL: Final = frozenset(
         "extras",
         "local_channels",
         "flask_store",
+        "opentelemetry_calls",
+        "opentelemetry_spans",
         "prometheus.exposition",
         "prometheus.families",
         "ring_metrics",
