@@ -21,7 +21,7 @@ OPTIONS = {
     "granian": "web:app --workers=2 --host={host} --port={port} --respawn-failed-workers",
     "gunicorn": "web:app --workers=2 --bind={host}:{port} --no-control-socket --timeout=120",
     "hypercorn": "web:app --workers=2 --bind={host}:{port}",
-    "uvicorn": "web:app --workers=2 --host={host} --port={port} --timeout-worker-healthcheck=120",
+    "uvicorn": "web:app --workers=2 --host={host} --port={port} --timeout-worker-healthcheck=30",
     "uwsgi": "--module=web:app --processes=2 --http-socket={host}:{port} --virtualenv={prefix}"
     " --enable-threads --die-on-term --need-app",
 }
