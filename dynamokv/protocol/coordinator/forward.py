@@ -207,6 +207,8 @@ class ForwardOp:
         if self.waits_for_link:
             return self.start(state)
         if now < self.deadline:
+            if type(self.request) not in _HEDGED:
+                return []  # This is the timer of its wait for a link.
             self.turn = now + limits.FORWARD_LATE_SECONDS
             if not self.untried or not state.load.hedging.budget.spend(1):
                 return []

@@ -16,7 +16,7 @@ from dynamokv.wire.keys import partition_range
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.requests import increment, read
 from tests.protocol.cluster import plain_cluster
-from tests.protocol.single_client import RING, Asking
+from tests.protocol.single_client import MEMBERS, RING, Asking
 from tests.protocol.single_node import (
     NAME,
     SingleNode,
@@ -138,6 +138,17 @@ def test_a_put_that_may_have_been_applied_does_not_begin_again() -> None:
     effects = client.step(e.PeerDown(owner))
     assert not client.after(0.1)
     assert failed(effects) == FailedCode.INDETERMINATE
+
+
+def test_a_put_that_has_waited_for_its_link_is_not_hedged() -> None:
+    client = Asking(known=False)
+    client.learn(RING)
+    effects = client.step(e.Request(1, put_request()._replace(budget_ms=5000)))
+    for member in MEMBERS:
+        effects += client.step(e.PeerUp(member))
+    assert len(sent(m.PutRequest, effects)) == 1
+    assert not sent(m.PutRequest, client.after(1.1))
+    assert failed(client.after(4)) == FailedCode.INDETERMINATE
 
 
 def test_a_put_that_a_former_owner_has_refused_before_it_closed_goes_on_once() -> None:

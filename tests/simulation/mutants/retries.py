@@ -44,6 +44,12 @@ RETRIES: Final = (
         trial=shown_by(tests.test_a_put_that_may_have_been_applied_does_not_begin_again),
     ),
     Mutant(
+        "any timer hedges a put",
+        "a put that has waited for a link goes to one coordinator only",
+        (Edit(forward.ForwardOp.on_timer, "type(self.request) not in _HEDGED", "False"),),
+        trial=shown_by(tests.test_a_put_that_has_waited_for_its_link_is_not_hedged),
+    ),
+    Mutant(
         "a put ends with the owner that it needs",
         "a put under way waits for owners that restart",
         (Edit(PutOp._pause, "if not turn or", "if True or"),),
