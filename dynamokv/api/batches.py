@@ -304,7 +304,7 @@ def names_of(scope: Scope, keys: Iterable[Key], result: BatchResult[Any]) -> dic
             continue
         if key not in names and name in taken:
             result.errors[key] = errors.InvalidKey(
-                f"the key {key!r} is in this batch twice, as str and as bytes"
+                "the key is in this batch twice, as str and as bytes"
             )
             continue
         taken.add(name)

@@ -137,7 +137,7 @@ class Scope(NamedTuple):
             try:
                 key = key.encode()
             except UnicodeEncodeError:
-                raise errors.InvalidKey(f"the key {key!r} is not valid UTF-8: pass bytes") from None
+                raise errors.InvalidKey("the key is not valid UTF-8: pass bytes") from None
         elif not isinstance(key, bytes):
             raise errors.InvalidKey(
                 f"a key must be str or bytes, not {type(key).__name__}: convert the key, and check "

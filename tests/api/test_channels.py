@@ -152,7 +152,7 @@ def test_without_a_majority_both_calls_raise_and_go_on_after_healing(ring):
     messages = ring[1].subscribe("news")
     ring.partition([1])
     began = ring.seconds
-    with pytest.raises(dynamokv.Unavailable, match="'news' have not confirmed"):
+    with pytest.raises(dynamokv.Unavailable, match="owners of a channel have not confirmed"):
         next(messages)
     assert ring.seconds - began < 15
     for call in (

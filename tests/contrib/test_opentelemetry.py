@@ -19,6 +19,7 @@ from opentelemetry.trace import SpanKind, StatusCode
 
 import dynamokv
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.inspection.activity import RingActivity
 from dynamokv.contrib import channels
 from dynamokv.contrib.broadcast import Publisher
 from dynamokv.contrib.cachelib import DynamoKVCache
@@ -181,6 +182,18 @@ def test_reads_say_whether_they_were_local(kv, spans, method):
         spans.until_local(getattr(store, method), KEY)
     for store in (kv, kv.asyncio):
         assert spans.of(getattr(store, method), KEY, consistency="all").attributes[LOCAL] is False
+
+
+@pytest.mark.slow
+def test_a_read_is_both_traced_and_sampled_while_top_looks(kv, spans):
+    activity = RingActivity(kv, limit=1)
+    kv._run(activity.begin())
+    spans.until_local(kv.get, KEY)
+    for _ in range(100):
+        spans.of(kv.get, KEY)
+    found = kv._run(activity.measure(1))
+    assert [it["key"] for it in found["reads"]] == [KEY]
+    assert spans.take() == []
 
 
 def test_a_client_without_loans_reads_only_its_copies_locally(kv, spans):
@@ -351,6 +364,57 @@ def test_of_an_error_a_span_has_only_the_class(kv, spans):
         assert span.attributes["error.type"] == "dynamokv.errors.InvalidKey"
         assert (span.status.status_code, span.status.description) == (StatusCode.ERROR, None)
         assert (span.events, span.attributes[LOCAL]) == ((), False)
+
+
+def set_of_an_ordinary_value(kv):
+    kv.bucket("mixed").put(KEY, VALUE)
+    kv.sets("mixed").get(KEY)
+
+
+def counter_of_text(kv):
+    kv.atomic("mixed").put(KEY, VALUE)
+    kv.atomic("mixed").incr(KEY)
+
+
+def lock_taken_twice(kv):
+    lock = kv.lock(KEY)
+    with lock:
+        lock.acquire()
+
+
+def endless_lock_extended(kv):
+    with django_cache(kv).lock(KEY) as lock:
+        lock.extend(1)
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        lambda kv: kv.get(f"{KEY}\ud800"),
+        lambda kv: kv.get(KEY * 200),
+        lambda kv: kv.get((KEY,)),
+        lambda kv: kv.put(KEY, {OTHER: object()}),
+        lambda kv: kv.put(KEY, VALUE * 100_000),
+        lambda kv: kv.batch_get(KEY),
+        lambda kv: kv.batch_get([KEY, KEY.encode()]).raise_for_errors(),
+        lambda kv: kv.batch_put([KEY]),
+        lambda kv: kv.publish((KEY,), VALUE),
+        lambda kv: kv.watch((KEY,)),
+        lambda kv: list(kv.keys((KEY,))),
+        lambda kv: kv.lock((KEY,)),
+        lambda kv: kv.lock(KEY).release(),
+        lambda kv: django_cache(kv).lock(KEY).release(),
+        set_of_an_ordinary_value,
+        counter_of_text,
+        lock_taken_twice,
+        endless_lock_extended,
+    ],
+)
+def test_an_uncaught_error_puts_no_key_into_the_span_of_a_framework(kv, spans, mistake):
+    with pytest.raises(dynamokv.DynamoKVError), spans.parent("request") as request:
+        mistake(kv)
+    assert [event.name for event in request.events] == ["exception"]
+    assert SECRET not in request.to_json()
 
 
 @pytest.mark.slow

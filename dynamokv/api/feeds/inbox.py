@@ -33,7 +33,7 @@ BYTES_MAX: Final = 16 * limits.MiB
 
 CLOSED: Final = "this subscription was closed"
 
-SILENT: Final = "the owners of the channel {!r} have not confirmed the subscription for {:.1f} s"
+SILENT: Final = "the owners of a channel have not confirmed the subscription for {:.1f} s"
 
 
 class InboxChannel:
@@ -90,7 +90,7 @@ class InboxChannel:
         return self.error
 
     def _silent(self, seconds: float, why: str) -> DynamoKVError:
-        return Unavailable(1, 0, [why] if why else [], SILENT.format(self.channel, seconds))
+        return Unavailable(1, 0, [why] if why else [], SILENT.format(seconds))
 
 
 class Inbox:

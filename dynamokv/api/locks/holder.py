@@ -119,8 +119,8 @@ class Holder(Handle, abc.ABC):
                 current.release()
             elif timeout is None:
                 raise UsageError(
-                    f"the lock {self._terms.name!r} is held by this caller already, and is not "
-                    "reentrant: release() it first"
+                    "the lock is held by this caller already, and is not reentrant: "
+                    "release() it first"
                 )
         return lease
 
@@ -158,7 +158,7 @@ class Holder(Handle, abc.ABC):
         elif lease is None:
             last = self._lease
             if must_be_held and not (last is not None and (last.lost or last.inherited)):
-                raise UsageError(f"the lock {self._terms.name!r} is not held: acquire() it first")
+                raise UsageError("the lock is not held: acquire() it first")
         elif lease.lost:
             self._warn_of_loss()
         if lease is not None and (handled or (lease.lost and lease.owner is not caller)):

@@ -83,7 +83,9 @@ def terms_of(scope: Scope, name: Key, ttl: Duration) -> Terms:
     if ttl == math.inf:
         raise UsageError("a lock's ttl must be finite, or a crashed holder keeps the lock forever")
     if not isinstance(name, (str, bytes)):
-        raise InvalidKey(f"a lock's name must be str or bytes, not {name!r}: pass str(name)")
+        raise InvalidKey(
+            f"a lock's name must be str or bytes, not {type(name).__name__}: pass str(name)"
+        )
     ttl = milliseconds("ttl", ttl) / 1000
     timeout = min(scope.budget_ms / 1000, max(REPLY_SECONDS, ttl * REQUEST_TIMEOUT))
     scope = scope.atomic(LEASE_BUCKET, ttl, timeout)

@@ -86,14 +86,14 @@ def get(
     reply = yield m.GetRequest(0, 0, budget_ms, level, False, [scope.name(key)])
     if type(reply) is not m.GetDone:
         raise error_of(reply)
-    return items_of(_set_of(scope, key, reply.records[0]).state, scope.serializer)
+    return items_of(_set_of(scope, reply.records[0]).state, scope.serializer)
 
 
 def page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
     """The next keys of a listing whose sets are not empty. Only the merge shows that."""
     keys = yield from pages.keys(session)
     found = yield from read_records(session, scope, [*map(scope.name, keys)], scope.level)
-    states = [(key, _set_of(scope, key, found[scope.name(key)][0]).state) for key in keys]
+    states = [(key, _set_of(scope, found[scope.name(key)][0]).state) for key in keys]
     return [(key, state) for key, state in states if state.adds]
 
 
@@ -177,7 +177,6 @@ class Change:
         timeout: Duration | None,
     ) -> None:
         self._scope = scope
-        self._key = key
         self._name = scope.name(key)
         self._options = calls.writing(scope, ttl, consistency, False, timeout)
         self._added = encode_items(added, scope.serializer)
@@ -241,7 +240,7 @@ class Change:
 
     def _look_up(self, put: _Put, record: bytes, seal: bytes) -> None:
         """Make sure that a put whose outcome is unknown does not add its items a second time."""
-        found, ids = _set_of(self._scope, self._key, record), put.recent
+        found, ids = _set_of(self._scope, record), put.recent
         recent = found.state.recent
         if put.is_done or put.is_refused or not ids:
             return  # another caller has learnt more meanwhile
@@ -299,7 +298,7 @@ class Change:
 
     def _prepare(self, record: bytes, seal: bytes, others: list[Change]) -> None:
         """Make the write of this change, with as many of the others as possible."""
-        found, context = _set_of(self._scope, self._key, record), token_of(record, seal)
+        found, context = _set_of(self._scope, record), token_of(record, seal)
         changes = [self, *filter(self._can_include, others)]
         while self._needs_write:
             changes = [change for change in changes if change._needs_write]
@@ -383,11 +382,11 @@ class Change:
         return ceil(whole_ms * steps / BUDGET_STEPS)
 
 
-def _set_of(scope: Scope, key: Key, record: bytes) -> stored.StoredSet:
+def _set_of(scope: Scope, record: bytes) -> stored.StoredSet:
     found = stored.set_in(record, scope.clock.wall_ms())
     if found.others:
         raise errors.SerializationError(
-            f"the key {key!r} holds an ordinary value, not a set: read or delete it with "
+            "a key holds an ordinary value, not a set: read or delete it with "
             "kv.bucket(name), and give sets a bucket of their own"
         )
     return found

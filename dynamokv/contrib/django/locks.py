@@ -107,7 +107,7 @@ class CacheLock:
                 expired.
         """
         if not self.timeout:
-            raise LockError(f"cannot extend the lock {self.name!r}: it has no timeout")
+            raise LockError("cannot extend the lock: it has no timeout")
         while True:
             entry = self._own("extend")
             ttl = additional_time + (0 if replace_ttl else entry.ttl or 0)
@@ -144,7 +144,7 @@ class CacheLock:
     def _own(self, verb: str) -> AtomicEntry[Any]:
         """The key of the lock, which must hold this object's token."""
         if self._token is None:
-            raise LockError(f"cannot {verb} the lock {self.name!r}: it was not acquired")
+            raise LockError(f"cannot {verb} the lock: it was not acquired")
         entry = self._bucket().read(self.name)
         if entry.value != self._token:
             raise LockNotOwnedError(
