@@ -198,8 +198,9 @@ def worker_command(directory: Path, niceness: int = 10) -> list[str]:
     if python is None:
         return []
     # -P: modules in the working directory must not be imported.
+    # -S: nor a ``sitecustomize``, with which tracing tools load their SDK into each process.
     module = "dynamokv.storage.lsm.compaction.worker"
-    return [python, "-P", "-m", module, str(directory), str(os.getpid()), str(niceness)]
+    return [python, "-PS", "-m", module, str(directory), str(os.getpid()), str(niceness)]
 
 
 def _interpreter() -> str | None:

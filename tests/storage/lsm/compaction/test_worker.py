@@ -276,6 +276,13 @@ def test_it_imports_from_where_its_parent_does(
     assert Path(found.stdout.strip()) == ROOT / "dynamokv/storage/lsm/compaction/jobs.py"
 
 
+def test_it_runs_no_sitecustomize_of_a_tracing_tool(tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(f"open({str(tmp_path / 'ran')!r}, 'w').close()")
+    monkeypatch.syspath_prepend(tmp_path)
+    with child_of_this_process(tmp_path):
+        assert not (tmp_path / "ran").exists()
+
+
 def test_it_is_not_started_by_what_is_no_interpreter(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
