@@ -38,7 +38,8 @@ def create(arguments: argparse.Namespace) -> int:
         made = backup.create(
             client, arguments.target, keep=arguments.keep, share=arguments.share, progress=report
         )
-    text = f"{made.name}: {made.keys:,} keys, {size(made.copied)} copied of {size(made.size)}"
+    whole = max(made.size, made.copied)  # ``size`` leaves out the manifest and the files' headers
+    text = f"{made.name}: {made.keys:,} keys, {size(made.copied)} copied of {size(whole)}"
     if made.pruned:
         text += f"\ndeleted: {', '.join(made.pruned)}"
     show(arguments, text, made._asdict())

@@ -11,7 +11,6 @@ from typing import Any
 
 import dynamokv
 from dynamokv.cli import connection
-from dynamokv.protocol.membership.alerts import copies_text
 from dynamokv.runtime.status import health, member_faults, why_degraded
 from dynamokv.wire.features import Feature
 
@@ -29,8 +28,8 @@ def verdict(status: dict[str, Any]) -> list[str]:
         refusals = ("full", "disk_full", "clock_ahead")
         refuses = any(it.get(name) for it in (status, *members) for name in refusals)
         lines.append(f"{'reads' if refuses else 'requests'} succeed, but {degraded}")
-    elif 0 < status.get("write_copies", 0) < status.get("n", 0):
-        lines.append(copies_text(status["write_copies"], status["n"]))
+    elif 0 < (copies := status.get("write_copies", 0)) < status.get("n", 0):
+        lines.append(f"copies of each key: {copies} (up to {status['n']} with more members)")
     notices = (status.get(name, "") for name in ("majority_lost", "seeds_gone", "alone"))
     return lines + [notice for notice in notices if notice not in lines[-1]]
 

@@ -28,7 +28,7 @@ from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.cli import connection
 from dynamokv.cli.other_buckets import explain_miss
-from dynamokv.cli.text import printable
+from dynamokv.cli.text import printable, quoted
 from dynamokv.wire.record import dots_of
 
 EXIT_ABSENT = 3
@@ -225,9 +225,10 @@ def keys(arguments: argparse.Namespace) -> int:
 
 
 def _print_lines(names: Iterable[str | bytes]) -> int:
-    count = 0
+    """On a terminal, each name is written so that it can be pasted into the next command."""
+    count, as_text = 0, quoted if sys.stdout.isatty() else printable
     for name in names:
-        print(printable(name))
+        print(as_text(name))
         count += 1
     return count
 

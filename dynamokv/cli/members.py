@@ -113,7 +113,7 @@ def recover_arguments(parser: argparse.ArgumentParser) -> None:
         "lost",
         nargs="+",
         default=[],
-        metavar="MEMBER",
+        metavar="[MEMBER]",
         help="addresses or ids of the lost members (default: all that stay down)",
     ).required = False
     parser.add_argument(
@@ -130,8 +130,8 @@ def recover(arguments: argparse.Namespace) -> int:
                 store.recover([*lost], accept_loss=arguments.accept_loss, timeout=arguments.timeout)
             loss = " Writes that only they held are lost." if arguments.accept_loss else ""
             done = (
-                f"the ring has recovered without {', '.join(sorted(lost.values()))}.{loss} It is "
-                "rebuilding the lost copies: 'dynamokv status' shows the progress"
+                f"the ring has recovered without {', '.join(sorted(lost.values()))}.{loss} Start "
+                "empty hosts in their place: 'dynamokv status' shows when all copies are rebuilt"
             )
         show(arguments, done, {"done": done})
     return 0

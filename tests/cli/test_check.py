@@ -38,6 +38,7 @@ def test_a_whole_site_of_any_size_passes_and_is_told_what_a_stop_costs(hosts, n,
         passes, said = checked(ring["n1"])
         assert passes
         assert "is well" in said
+        assert (f"copies of each key: {hosts} (up to 3 " in said) == (hosts < n)
         assert said.endswith(end)
 
 

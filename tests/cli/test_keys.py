@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -109,6 +110,17 @@ def test_keys_are_listed_one_a_line_or_as_json(kv, capsys):
     assert sorted(found, key=str) == [names[1], names[0], {"$bytes": "dXNlcjr/"}]
     assert main([*words, "--limit", "2"]) == 0
     assert capsys.readouterr().out.splitlines() == lines[:2]
+
+
+def test_on_a_terminal_a_listed_key_can_be_pasted_into_a_shell(kv, capsys, monkeypatch):
+    names = [b"user:1", b"a b", b"$HOME's", b"\x1b[31m\n2", b"\xff", "é".encode()]
+    kv.bucket("pasted").batch_put(dict.fromkeys(names, 1))
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    assert main(["keys", kv.address, "--bucket", "pasted"]) == 0
+    words = " ".join(capsys.readouterr().out.splitlines())
+    assert words.isprintable()
+    pasted = subprocess.check_output(["bash", "-c", rf"printf '%s\0' {words}"])
+    assert sorted(pasted.split(b"\0")[:-1]) == sorted(names)
 
 
 def test_a_pattern_gets_a_hint_unless_keys_begin_with_it(kv, capsys):

@@ -55,7 +55,7 @@ def write_copies(state: NodeState) -> int:
 
 
 def copies_text(copies: int, n: int) -> str:
-    return f"a write gets {copies} of {n} copies"
+    return f"some keys are down to {copies} of {n} copies"
 
 
 def lacks_copies(state: NodeState) -> bool:

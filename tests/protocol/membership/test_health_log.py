@@ -32,7 +32,7 @@ def test_a_dead_member_is_one_warning_and_a_restart_is_none():
     third = ring.back(third)
     assert warnings(ring) == []
     ring.kill(third)
-    assert warnings(ring, 30) == ["member n3:1 is down: a write gets 2 of 3 copies"]
+    assert warnings(ring, 30) == ["member n3:1 is down: some keys are down to 2 of 3 copies"]
 
 
 def test_a_lost_majority_is_logged_with_its_cure():
@@ -46,7 +46,7 @@ def test_a_ring_of_two_is_degraded_only_if_it_should_have_three():
     assert warnings(ChangingRing(2)) == []
     ring = ChangingRing()
     ring.leave(ring.members[2])
-    assert warnings(ring) == ["the ring is degraded: a write gets 2 of 3 copies"]
+    assert warnings(ring) == ["the ring is degraded: some keys are down to 2 of 3 copies"]
 
 
 def test_seeds_that_are_all_gone_are_reported_and_make_no_host_unready():
