@@ -97,5 +97,14 @@ class OtherProcesses:
             return 0.0
         fields = (PROC / "stat").read_text("ascii").split("\n", 1)[0].split()[1:9]
         user, nice, system, _idle, _iowait, *interrupts_and_stolen = map(int, fields)
-        busy = (user + nice + system + sum(interrupts_and_stolen)) / os.sysconf("SC_CLK_TCK")
-        return busy - sum(os.times()[:4])
+        busy = user + nice + system + sum(interrupts_and_stolen) - _ticks_of_orphans()
+        return busy / os.sysconf("SC_CLK_TCK") - sum(os.times()[:4])
+
+
+def _ticks_of_orphans() -> int:
+    """The CPU time of the processes that init has reaped, such as a killed server's workers."""
+    try:
+        fields = (PROC / "1" / "stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:  # /proc may hide the processes of other users
+        return 0
+    return sum(map(int, fields[13:15]))
