@@ -577,9 +577,8 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
         "stalls": engine.write_stall.stalls,
         "stall_seconds": engine.write_stall.stall_seconds,
         "removal_failures": store.folder.removal_failures,
-        "quarantined": [
-            f"{lost.file}: {lost.start!r} to {lost.end!r}: {lost.reason}" for lost in view.lost
-        ],
+        # Without the ends of the ranges: they are keys, which may be secrets.
+        "quarantined": [f"{lost.file}: {lost.reason}" for lost in view.lost],
         "bytes_cut": engine.bytes_cut,
         "files_damaged": engine.files_damaged,
         "failed": int(log.failure is not None),

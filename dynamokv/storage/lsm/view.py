@@ -113,8 +113,8 @@ class View:
         for lost in self.lost:
             if lost.start < end and lost.end > start:
                 raise CorruptionError(
-                    f"the rows from key {lost.start!r} to {lost.end!r} were in a damaged part of "
-                    f"{lost.file} ({lost.reason}): they wait for repair from other members"
+                    f"the rows were in a damaged part of {lost.file} ({lost.reason}): "
+                    "they wait for repair from other members"
                 )
 
     def runs(self, start: bytes, end: bytes) -> list[list[Table]]:

@@ -85,13 +85,16 @@ def test_a_damaged_block_costs_its_own_keys_only(caplog: pytest.LogCaptureFixtur
     store.engine.write_stall.work_off()
     assert store.refused() == refused
     assert store.engine.stats()["salvages"] == 1
-    # Statistics and log say which file, which range and why.
+    # Statistics and log say which file and why. Only the log names keys.
     told = store.engine.stats()["quarantined"]
     logged = "\n".join(record.getMessage() for record in caplog.records)
     for text in (str(told), logged):
         assert path.name in text
-        assert repr(refused[-1])[1:-1] in text
         assert "checksum" in text
+    assert repr(refused[-1])[2:-1] in logged
+    with pytest.raises(CorruptionError) as refusal:
+        store.engine.get(refused[0])
+    assert repr(refused[-1])[2:-1] not in f"{told[0]} {refusal.value}"
     # The damaged file is kept, and the store does not depend on it.
     names = {found.name for found in store.disk.contents()}
     assert path.name + DAMAGED in names
