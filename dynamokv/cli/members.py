@@ -18,6 +18,7 @@ import dynamokv
 from dynamokv.cli import connection
 from dynamokv.cli.status import change_text, pace_text
 from dynamokv.cli.text import ProgressBar, show, table
+from dynamokv.wire.messages import Management
 
 POLL_SECONDS: Final = 0.5
 """Interval at which the progress bar polls the status."""
@@ -72,14 +73,11 @@ def leave(arguments: argparse.Namespace) -> int:
     member = arguments.member or arguments.address
 
     def request(store: connection.Store) -> None:
-        if not isinstance(store, dynamokv.Client):
-            if arguments.member:
-                raise dynamokv.UsageError(
-                    "when ADDRESS is a directory, only the shared member of that directory can "
-                    "leave: leave MEMBER out, or give a host:port as ADDRESS"
-                )
+        if arguments.member:  # a member's own ``leave`` takes no name
+            store._manage(Management.LEAVE, [member], arguments.timeout)
+        elif not isinstance(store, dynamokv.Client):
             store.leave(timeout=arguments.timeout)
-        elif arguments.member or len(connection.addresses_in([member])) == 1:
+        elif len(connection.addresses_in([member])) == 1:
             store.leave(member, timeout=arguments.timeout)
         else:
             raise dynamokv.UsageError(

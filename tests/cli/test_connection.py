@@ -97,7 +97,19 @@ def test_a_command_never_starts_a_shared_member(tmp_path, capsys):
 def test_the_member_of_a_directory_is_asked_to_leave(kv, directory, capsys):
     assert main(["leave", str(directory)]) == 1
     assert "ChangeRefused" in capsys.readouterr().err  # it is the last one
-    assert main(["leave", str(directory), "127.0.0.1:1"]) == 2
+    assert main(["leave", str(directory), "127.0.0.1:1"]) == 1
+    assert "no member has the address" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_the_url_of_a_running_host_serves_to_make_another_member_leave(tmp_path):
+    url = f"dynamokv://{tmp_path}?partitions=8"
+    with (
+        dynamokv.from_url(url).start() as here,
+        dynamokv.join(seeds=[here.address], partitions=8) as other,
+    ):
+        assert main(["leave", url, other.address]) == 0
+        assert [*here.status()["members"]] == [here.node_id]
 
 
 @pytest.mark.parametrize(
