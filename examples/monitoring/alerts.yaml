@@ -29,7 +29,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} refuses writes"
       - alert: DynamokvVolumeNearlyFull
-        expr: dynamokv_storage_used_ratio > 0.85
+        # A full cache stays at about 0.9. For a ring that evicts nothing, 0.85 warns earlier.
+        expr: dynamokv_storage_used_ratio > 0.97
         for: 10m
         labels: {severity: ticket}
         annotations:
