@@ -25,6 +25,7 @@ from dynamokv.cli import connection
 from dynamokv.cli.keys import _add_key, _bucket, _count
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import ProgressBar, duration, printable, quoted, size, table
+from dynamokv.errors import UsageError
 from dynamokv.runtime.inspection.observer import SLOW_SECONDS
 
 REFRESH_SECONDS: Final = 2.0
@@ -101,6 +102,8 @@ def top_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def top(arguments: argparse.Namespace) -> int:
+    if arguments.seconds == inf:
+        raise UsageError("--seconds inf would never print: omit it to refresh until Ctrl-C")
     with connection.connected(arguments, arguments.addresses) as kv:
         activity = RingActivity(kv, arguments.limit)
         kv._run(activity.begin())

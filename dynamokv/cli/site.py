@@ -20,7 +20,7 @@ from urllib.parse import quote
 from dynamokv.classes import NamedTuple
 from dynamokv.cli import connection
 from dynamokv.cli.commands import COMMANDS, _Parser, run_parsed
-from dynamokv.cli.text import printable
+from dynamokv.cli.text import printable, quoted
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import UsageError
 
@@ -76,8 +76,11 @@ def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
     if arguments.command not in _OF_KEYS:
         return arguments
     if arguments.bucket is None and not arguments.atomic:
-        name = "prefix" if arguments.command == "keys" else "key"
-        setattr(arguments, name, _stored_key(cache, getattr(arguments, name)))
+        with warnings.catch_warnings(action="ignore"):  # of keys that memcached would refuse
+            if arguments.command == "keys":
+                arguments.prefix = _stored_prefix(cache, arguments.prefix)
+            else:
+                arguments.key = _stored_key(cache, arguments.key)
         vars(arguments).update(bucket=cache.bucket, atomic=True, stored_value=cache.stored_value)
     elif arguments.session or arguments.version is not None:
         raise UsageError("--bucket and --atomic name a stored key: omit --session and --version")
@@ -86,11 +89,20 @@ def _parse(argv: Sequence[str], cache_of: CacheOf) -> argparse.Namespace:
 
 
 def _stored_key(cache: SiteCache, key: str) -> str:
-    with warnings.catch_warnings(action="ignore"):  # of keys that memcached would refuse
-        prefix, stored = cache.stored_key(""), cache.stored_key(key)
+    prefix, stored = cache.stored_key(""), cache.stored_key(key)
     if prefix and key.startswith(prefix):
         hint = f"dynamokv: the cache adds {prefix} itself: omit it, unless your key has it too"
         print(printable(hint), file=sys.stderr)
+    return stored
+
+
+def _stored_prefix(cache: SiteCache, prefix: str) -> str:
+    stored = _stored_key(cache, prefix)
+    if not cache.stored_key(prefix + "x").startswith(stored):
+        raise UsageError(
+            "the cache does not store these keys under a common prefix, as when its KEY_FUNCTION "
+            f"hashes them: list the stored keys with --bucket={quoted(cache.bucket)} --atomic"
+        )
     return stored
 
 

@@ -60,6 +60,11 @@ def test_get_says_that_a_key_has_siblings_and_explain_lists_them(kv, run):
     assert run("explain", "k").out.count(" sibling ") == 1
 
 
+def test_top_refuses_a_time_after_which_it_would_never_print(tmp_path, capsys):
+    assert main(["top", str(tmp_path / "ring"), "--seconds", "inf"]) == 2
+    assert "--seconds" in capsys.readouterr().err
+
+
 def test_an_estimate_is_marked(kv, run, monkeypatch):
     monkeypatch.setattr("dynamokv.cli.inspection.SAMPLE_ROWS", 20)
     kv.batch_put({f"k{it}": it for it in range(100)})
@@ -110,6 +115,7 @@ INSTALLED_APPS = ["dynamokv.contrib.django"]
 SESSION_ENGINE, SESSION_CACHE_ALIAS = "django.contrib.sessions.backends.cache", "other"
 _ONE = {"BACKEND": "dynamokv.contrib.django.DynamoCache", "LOCATION": %r}
 CACHES = {"default": _ONE, "other": _ONE | {"KEY_PREFIX": "shop", "VERSION": 3}}
+CACHES["hashed"] = _ONE | {"KEY_FUNCTION": lambda key, *_: str(hash(key))}
 """
 
 SITE = """
@@ -145,10 +151,11 @@ assert "1.9 MiB" in next(it for it in run("buckets").splitlines() if it.endswith
 assert "1 of 1" in run("status", "--check")
 run("put", "colour", "blue")
 assert cache.get("colour") == "blue"
-try:
-    run("top", "--cache", "nope")
-except CommandError as error:
-    print(error.returncode)
+for command, alias in (("top", "nope"), ("keys", "hashed")):
+    try:
+        run(command, "--cache", alias)
+    except CommandError as error:
+        print(error.returncode)
 """
 
 
@@ -164,7 +171,8 @@ def in_site(folder, url, *words):
 def test_manage_py_takes_keys_as_the_cache_does_and_unpickles_nothing(kv, tmp_path, is_client):
     url = f"dynamokv://{kv.address if is_client else tmp_path / 'ring'}"
     done = in_site(tmp_path, url, "-c", SITE)
-    assert done.stdout == "2\n", done.stderr
+    assert done.stdout == "2\n2\n", done.stderr
+    assert "KEY_FUNCTION" in done.stderr
     assert "'nope'" in done.stderr
     assert done.stderr.count("adds :1: itself") == 1
     assert "CacheKeyWarning" not in done.stderr
