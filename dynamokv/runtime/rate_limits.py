@@ -16,6 +16,8 @@ Rules:
       uses its whole allowance would lose its lock. If their batch is refused because of its other
       calls, the sender repeats each call alone.
     - A watch or a subscription counts as one call when it begins. Waiting takes no tokens.
+    - A question of ``explain`` or ``buckets`` reads the store, and counts as a call. Those of
+      ``top`` do not count, because it has to show what uses the limit up.
     - With a limit of the member or of a bucket, callers do not read the table of copies themselves.
     - Without limits, requests go to the core directly and pay nothing.
 """
@@ -38,6 +40,7 @@ from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import decode_call
 from dynamokv.wire.clears import ClearRequest
+from dynamokv.wire.inspection import InspectTopic
 from dynamokv.wire.keys import is_lease_name
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_of_lease_holder
@@ -219,6 +222,8 @@ def _limited_part(message: Any) -> Any:
     """The request without its calls that are exempt from limits; None if all are."""
     if type(message) is m.Poll:
         return message if message.names else None
+    if type(message) is m.Inspect:
+        return None if message.topic in (InspectTopic.ACTIVITY, InspectTopic.WAITS) else message
     if type(message) is m.AtomicRequest:
         # A repeated request was allowed before, and may have been applied.
         return None if message.again or is_of_lease_holder(message) else message
@@ -236,6 +241,8 @@ def _names_of(message: Any) -> Sequence[bytes]:
     """The names that a request counts for: at least one."""
     if type(message) in (m.Scan, m.ReadPage, ClearRequest):
         return (message.prefix,)
+    if type(message) is m.Inspect and message.topic == InspectTopic.KEY:
+        return (message.subject,)
     return message.names or (getattr(message, "name", b""),)
 
 

@@ -562,7 +562,7 @@ TRAITS: Final[dict[type[Any], Trait]] = {
     m.Scan: _DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
     m.ReadPage: _DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
     m.StatusRequest: _CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED,
-    inspection.Inspect: _CALL | Trait.OPEN_TO_CLIENTS,
+    inspection.Inspect: _CALL | Trait.OPEN_TO_CLIENTS | Trait.RATE_LIMITED,
     m.ManageRequest: _CALL | Trait.FOR_ANY_MEMBER,
     # It waits at its member, so it takes no credit, and its latency says nothing.
     m.Poll: _DATA_CALL,

@@ -3,6 +3,7 @@
 Rules:
     - Keys are spread evenly, so the partitions that were read are a random sample. If they are not
       all, the sums are scaled up, and are estimates.
+    - An owner for which hints wait has missed writes, so the other owners are asked first.
     - One page is under way at a time, and a pause follows it. So a busy ring is asked less often.
     - Prefixes are hierarchical heavy hitters: one is shown if it has a large share of its bucket
       beyond that of the longer prefixes that are shown.
@@ -32,6 +33,9 @@ SAMPLE_ROWS: Final = 100_000
 PAUSE_FACTOR: Final = 3
 PAUSE_SECONDS_MAX: Final = 0.1
 """The pause after a page, as a multiple of the time that the page took, and at most."""
+
+RATE_LIMIT_SECONDS: Final = 30.0
+"""The longest wait of a page for a rate limit, which other callers may use up all the time."""
 
 ROW_BYTES: Final = 4096
 SMALL_PAGE_BYTES: Final = 16 * ROW_BYTES
@@ -111,16 +115,18 @@ def census(
     """The buckets, largest first. It ends with the partition in which it reaches ``sample_rows``.
     ``on_progress`` gets the share that is done, and the rows so far."""
     state = store._session.running().state
-    inquiry, partitions = Inquiry(state), len(state.owners)
+    inquiry, partitions = Inquiry(state, patience=RATE_LIMIT_SECONDS), len(state.owners)
     tallies = defaultdict[tuple[bytes, bool], _BucketTally](lambda: _BucketTally(limit))
     # Any question finds the absent members, with one wait for all of them.
-    yield from inquiry.ask_all(InspectTopic.KEY, row_keys.name_of(b"", b"-"))
+    answers = yield from inquiry.ask_all(InspectTopic.KEY, row_keys.name_of(b"", b"-"))
     absent = set(inquiry.failures)
+    behind = {member for it in answers.values() for member in it["hinted"]}
     rows = read = 0
     for partition in range(partitions):
         if rows >= sample_rows:
             break
         owners = [it for it in state.owners[partition] if it not in absent]
+        owners.sort(key=behind.__contains__)
         if (found := (yield from _rows_of(inquiry, partition, owners, state.clock))) is None:
             continue
         for name, size, kind in found:

@@ -19,7 +19,7 @@ def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[s
     """The result of ``explain`` on a handle or a bucket."""
     scope, name = store._scope, store._scope.name(key)
     budget_ms = min(scope.budget_ms, ANSWER_MS) if timeout is None else scope.budget_of(timeout)
-    inquiry = Inquiry(store._session.running().state, budget_ms)
+    inquiry = Inquiry(store._session.running().state, budget_ms, patience=budget_ms / 1000)
     answers = yield from inquiry.ask_all(InspectTopic.KEY, name)
     if not answers:
         raise inquiry.error()

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from dynamokv.api.calls import Call
 from dynamokv.api.listing import shown
-from dynamokv.errors import ReadFailed, UpgradeRequired
+from dynamokv.errors import RateLimited, ReadFailed, UpgradeRequired
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
@@ -21,16 +21,22 @@ ANSWER_MS: Final = 2000
 class Inquiry:
     """The questions of one command or call.
 
+    Args:
+        patience: seconds that a question may wait for a rate limit. Then it raises ``RateLimited``.
+
     Attributes:
         addresses: of the members, by the newest topology that any answer has named.
         failures: of each member whose last question has failed.
     """
 
-    def __init__(self, state: ProcessState, budget_ms: int = ANSWER_MS) -> None:
+    def __init__(
+        self, state: ProcessState, budget_ms: int = ANSWER_MS, patience: float = 0
+    ) -> None:
         members = state.topology.members if state.topology else ()
         self.addresses: dict[bytes, str] = {it.node_id: it.address for it in members}
         self.failures: dict[bytes, m.Failed] = {}
         self._epoch, self._budget_ms = state.epoch, budget_ms
+        self._patience, self._now = patience, state.clock.monotonic
 
     def ask(
         self,
@@ -43,7 +49,7 @@ class Inquiry:
         question = (self._epoch, int(topic), subject, *span_ms)
         requests = [Inspect(0, 0, self._budget_ms, member, *question) for member in members]
         documents = {}
-        for request, reply in zip(requests, (yield requests) if requests else (), strict=True):
+        for request, reply in (yield from self._replies(requests)).items():
             if type(reply) is not m.StatusReply:
                 self.failures[request.member] = reply
                 continue
@@ -52,6 +58,17 @@ class Inquiry:
             if document["epoch"] > self._epoch:
                 self._epoch, self.addresses = document["epoch"], document["members"]
         return documents
+
+    def _replies(self, requests: list[Inspect]) -> Call[dict[Inspect, Any]]:
+        replies, deadline = dict[Inspect, Any](), self._now() + self._patience
+        while requests:
+            replies.update(zip(requests, (yield requests), strict=True))
+            if requests := [it for it in requests if _is_rate_limited(replies[it])]:
+                wait = max(float(replies[it].detail) for it in requests)
+                if self._now() + wait > deadline:
+                    raise RateLimited(wait)
+                yield wait
+        return replies
 
     def ask_all(self, topic: InspectTopic, subject: bytes) -> Call[dict[bytes, Any]]:
         """``ask`` every member, also those that an idle process has not heard of."""
@@ -76,6 +93,10 @@ class Inquiry:
         if any(it.code == m.FailedCode.UNSUPPORTED for it in self.failures.values()):
             return UpgradeRequired(f"no member can be inspected: {reasons}. Upgrade them first")
         return ReadFailed(1, 0, (), f"no member has answered: {reasons}")
+
+
+def _is_rate_limited(reply: m.Message) -> bool:
+    return type(reply) is m.Failed and reply.code == m.FailedCode.RATE_LIMITED
 
 
 def key_fields(name: bytes) -> dict[str, Any]:

@@ -79,6 +79,7 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
         "owners": [*dict.fromkeys((*state.owners[partition], *holders_of(owners)))],
         "digest": records.digest(record),
         "hints": _hints(state, key),
+        "hinted": [*state.hints.by_target],
         "copy": {
             "state": held,
             "vector_clock": {actor.hex(): time for actor, time in clock.items()},

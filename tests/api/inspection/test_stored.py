@@ -7,6 +7,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.inspection.census import census
+from dynamokv.protocol.hinted_handoff.delivery import HintDelivery
 from dynamokv.testing import Ring
 from dynamokv.wire.features import Feature
 
@@ -147,3 +148,32 @@ def test_looking_is_no_use_of_a_key(monkeypatch):
         assert not used
         cache.get("k")
         assert used
+
+
+def test_the_census_prefers_owners_that_have_missed_no_writes(ring, monkeypatch):
+    """It counted too few keys after a restart, and did not call that an estimate."""
+    monkeypatch.setattr(HintDelivery, "deliver", lambda *_: [])
+    a, _, c = ring
+    ring.crash(c)
+    ring.advance(3)
+    a.batch_put({f"k{it}": it for it in range(50)})
+    ring.restart(c)
+    assert counted(c)["buckets"][0]["keys"] == 50
+
+
+@pytest.mark.parametrize("scope", [{}, {"each_client": True}, {"bucket": "b"}])
+def test_explain_counts_against_a_rate_limit(ring, scope):
+    bucket = ring.client().bucket("b")
+    ring[0].limit_rate(0.1, **scope)
+    bucket.explain("k")
+    with pytest.raises(dynamokv.RateLimited):
+        bucket.explain("k")
+
+
+def test_the_census_waits_for_a_rate_limit(ring):
+    kv = ring[0]
+    kv.batch_put({f"k{it}": it for it in range(50)}, consistency="all")
+    kv.limit_rate("20/s burst 0.05s")
+    found = counted(kv)
+    assert (found["buckets"][0]["keys"], found["estimate"], found["unanswered"]) == (50, False, {})
+    assert kv.session.process.state.counters["rate_limited"] >= found["partitions"]
