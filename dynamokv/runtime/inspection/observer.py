@@ -10,11 +10,13 @@ from typing import Any, Final
 
 from dynamokv.gil import HAS_GIL
 from dynamokv.ports import CopyReader
+from dynamokv.runtime.calls.pending import ReplyFuture
 from dynamokv.runtime.inspection.sampling import KeySample, Taps
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import INCREMENT, TOUCH, WRITE
 from dynamokv.wire.inspection import SlowCall
-from dynamokv.wire.schema import Trait, having, is_write
+from dynamokv.wire.keys import is_lease_name
+from dynamokv.wire.schema import Trait, having, is_of_lease_holder, is_write
 
 SLOW_SECONDS: Final = 0.05
 """A call is slow from here on: ten times a synced write, and two samples of ``waits.py``."""
@@ -56,6 +58,11 @@ class CallObserver:
         )
         self._unreported.append(call)
 
+    def timed_if_lock(self, request: Any, waiter: ReplyFuture) -> ReplyFuture:
+        """The waiter for a request of a background task. Each request of a lock is timed alone, so
+        the wait for another holder is no slow call."""
+        return _TimedReply(self, request, waiter) if _is_lock_write(request) else waiter
+
     def on_link(self, peer: bytes) -> None:
         """A link works, or broke."""
 
@@ -70,6 +77,20 @@ class CallObserver:
         self._taps.set(self.local_copies(), "find", self._local_reads.add_hit)
 
 
+class _TimedReply:
+    """A ``ReplyFuture`` that logs its request if the reply is late. It lives on the event loop."""
+
+    def __init__(self, observer: CallObserver, request: Any, waiter: ReplyFuture) -> None:
+        self._observer, self._request, self._waiter = observer, request, waiter
+        self._began = time.monotonic()
+        self.done, self.set_exception = waiter.done, waiter.set_exception
+
+    def set_result(self, result: m.Message, /) -> None:
+        if time.monotonic() - self._began > SLOW_SECONDS:
+            self._observer.note_slow([self._request], self._began)
+        self._waiter.set_result(result)
+
+
 def names_of(request: Any) -> Sequence[bytes]:
     """The names in a request of ``KEY_CALLS``; none for any other."""
     if type(request) is m.Touch:
@@ -82,7 +103,16 @@ def cause_in_caller(call: SlowCall) -> str:
     return "gil" if call.cpu_ms > call.duration_ms * SHARE_MIN else "unknown"
 
 
+def _is_lock_write(request: Any) -> bool:
+    is_put = type(request) is m.AtomicRequest and request.action == WRITE
+    return is_put and is_lease_name(request.names[0])
+
+
 def _action_of(request: Any) -> str:
+    if _is_lock_write(request):
+        if not request.content:
+            return "release"
+        return "renew" if is_of_lease_holder(request) else "acquire"
     if type(request) is m.AtomicRequest:
         write = "put" if request.content else "delete"
         return {WRITE: write, INCREMENT: "incr", TOUCH: "touch"}.get(request.action, "get")

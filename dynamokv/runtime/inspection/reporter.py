@@ -44,7 +44,8 @@ class CallReporter(CallObserver):
 
     def close(self) -> None:
         if self._member:
-            self._send(self._take_slow())
+            last = [ReadSample(*self._local_reads.take())] if self._taps else []
+            self._send([*last, *self._take_slow()])
         super().close()
 
     def _report(self) -> None:

@@ -15,7 +15,7 @@ import time
 from array import array
 from collections import defaultdict, deque
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice, takewhile
 from typing import Any, Final, TypeAlias
 from zlib import crc32
@@ -123,8 +123,11 @@ class WaitLog:
         stalls = [it for it in recent if it.since < until]
         spans = [it for it in self._spans if it.until > since and it.since < until]
         checksum = crc32(name)
-        own = [it for it in spans if checksum in it.names]
-        seconds = _durations(own or [it for it in spans if not it.names], stalls, since, until)
+        if waits := [it for it in spans if checksum in it.names]:
+            # Until the request was first seen, it may have waited for its turn.
+            queued = [it for it in spans if it.blame.cause in ("queue", "start")]
+            waits += [replace(it, until=min(it.until, waits[0].since)) for it in queued]
+        seconds = _durations(waits or [it for it in spans if not it.names], stalls, since, until)
         is_known = seconds and sum(seconds.values()) > (until - since) * SHARE_MIN
         return max(seconds, key=seconds.__getitem__) if is_known else None
 

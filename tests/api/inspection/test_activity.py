@@ -213,3 +213,87 @@ def test_a_thread_that_keeps_the_gil(ring, keep, tmp_path, runs_member):
     while thread.is_alive():
         kv.put("k", 1)
     assert cause_of(kv, "k") == ("gil", [kv.address] if runs_member else [])
+
+
+@pytest.mark.slow
+def test_the_slow_requests_of_a_lock_are_logged_but_not_the_wait_for_it(ring, keep, monkeypatch):
+    [kv] = ring(1)
+    client, engine = keep(dynamokv.connect([kv.address])), runtime_of(kv).committer.engine
+    with client.lock("held"):
+        assert not kv.lock("held").acquire(timeout=3 * DELAY)
+    apply, measure = engine.apply, look(kv)
+
+    def actions():
+        return {it["action"] for it in measure()["slow_calls"] if it["key"] == "job"}
+
+    with monkeypatch.context() as patch:
+        patch.setattr(engine, "apply", lambda *it, **kw: pass_time(DELAY / 3) or apply(*it, **kw))
+        with client.lock("job", ttl=6):
+            until(lambda: "renew" in actions(), "a renewal")
+    until(lambda: actions() == {"acquire", "renew", "release"}, "the release")
+    assert all(it["seconds"] < 2 * DELAY for it in measure()["slow_calls"] if it["key"] == "held")
+
+
+@pytest.mark.slow
+def test_a_call_that_waits_longer_for_its_turn_than_for_the_disk(ring, monkeypatch):
+    """The short wait for the disk hid the long one in the queue, so the cause was unknown."""
+    monkeypatch.setattr("dynamokv.limits.CALLS_AT_ONCE", 1)
+    kv, other = ring(2, read_lease=0)
+    engine = runtime_of(other).committer.engine
+    apply = engine.apply
+
+    async def write():
+        await asyncio.gather(*(kv.asyncio.put(f"k{it}", 1, timeout=30) for it in range(8)))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(engine, "apply", lambda *it, **kw: pass_time(DELAY / 4) or apply(*it, **kw))
+        asyncio.run(write())
+    assert cause_of(kv, "k7") == ("queue", [kv.address])
+
+
+@pytest.mark.slow
+def test_a_call_during_which_its_worker_takes_the_member_over(keep, tmp_path):
+    member = start_member(tmp_path, f"dynamokv://{tmp_path}/ring")
+    process = keep(member.process)
+    keep(contextlib.ExitStack()).callback(process.kill)
+    kv = keep(dynamokv.from_url(f"dynamokv://{tmp_path}/ring").start())
+    process.send_signal(signal.SIGSTOP)
+    os.waitpid(process.pid, os.WUNTRACED)
+    threading.Timer(DELAY, process.kill).start()
+    kv.get("k", consistency="all", timeout=30)
+    assert cause_of(kv, "k") == ("start", [kv.address])
+
+
+@pytest.mark.slow
+def test_no_member_is_blamed_for_the_blocked_event_loop_of_a_caller(ring):
+    [kv] = ring(1)
+
+    async def read():
+        asyncio.get_running_loop().call_soon(pass_time, 2 * DELAY)
+        await kv.asyncio.get(key := os.urandom(4).hex(), consistency="all")
+        return key
+
+    # On a busy machine, the member may stall as well.
+    until(lambda: cause_of(kv, asyncio.run(read())) == ("unknown", []), "no cause")
+
+
+@pytest.mark.slow
+def test_top_shows_what_has_used_up_a_rate_limit(ring):
+    [kv] = ring(1, rate_limit=0.01)
+    measure = look(kv)
+    kv.put("k", 1)
+    assert [it["key"] for it in measure()["writes"]] == ["k"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_client", [True, False])
+def test_the_last_local_reads_of_a_process_that_closes_are_counted(ring, keep, is_client):
+    [kv] = ring(1, shared=True)
+    other = keep(dynamokv.connect([kv.address])) if is_client else ring(1, shared=True)[0]
+    bucket, measure = other.bucket("b", max_stale=30), look(kv)
+    make_local(bucket, "k")
+    until(lambda: measure() and runtime_of(other).observer._taps, "sampling")
+    other.explain("k")  # its answer follows the member's last request for a sample
+    bucket.get("k")
+    other.close()
+    until(lambda: [it["key"] for it in measure()["reads"]] == ["k"], "the read")
