@@ -22,6 +22,7 @@ from typing import Any
 from dynamokv import Overloaded, QuorumError, SerializationError, UsageError
 from dynamokv.api import calls
 from dynamokv.api.calls import is_shown
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.listing import WILDCARD, not_a_pattern, shown
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.values import Undecoded
@@ -82,13 +83,13 @@ def _value(arguments: argparse.Namespace, **settings: Any) -> Any:
 
 
 def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
-    """The value of the key, or the items of its set."""
+    """The whole value of the key, also of a large entry, or the items of its set."""
     key = fsencode(arguments.key)
     if arguments.bucket and not arguments.atomic:
         with suppress(SerializationError):  # the ordinary read says what is wrong, if anything
             return client.sets(fsencode(arguments.bucket)).get(key) or _ABSENT
     if arguments.atomic:
-        return _bucket(client, arguments).get(key, _ABSENT)
+        return LargeBucket(_bucket(client, arguments)).get(key, _ABSENT)
     bucket = _bucket(client, arguments)
     scope, name = bucket._scope, bucket._scope.name(key)
     record, _ = bucket._run(read_records(bucket._session, scope, [name], scope.level))[name]

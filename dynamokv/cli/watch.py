@@ -23,7 +23,7 @@ from dynamokv import Overloaded, QuorumError, SerializationError
 from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored
 from dynamokv.cli import connection
-from dynamokv.cli.keys import _ABSENT, _add_key, _bucket
+from dynamokv.cli.keys import _ABSENT, _add_key, _bucket, _read
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import printable
 
@@ -89,14 +89,13 @@ def _values(client: connection.Store, arguments: argparse.Namespace) -> Iterator
 
 def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namespace) -> list[Any]:
     """The next value, or none if the key has not changed for a moment."""
-    try:
-        entry = watch.get(CHECK_SECONDS)
-    except SerializationError:
-        if not arguments.bucket or arguments.atomic:
-            raise
-        # A watch cannot decode a set of ``kv.sets``, but has noticed its change.
-        return [client.sets(fsencode(arguments.bucket)).get(fsencode(arguments.key)) or _ABSENT]
-    return [] if entry is None else [entry.value]
+    with contextlib.suppress(SerializationError):
+        if (entry := watch.get(CHECK_SECONDS)) is None:
+            return []
+        if entry.value is not None or not arguments.atomic:
+            return [entry.value]
+    # A watch notices the change of a set or a large entry, but decodes it as None at best.
+    return [_read(client, arguments)]
 
 
 def _line(value: Any, *, as_json: bool, undecoded: bool) -> str:

@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 import dynamokv
+from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.cli import main, watch
 from dynamokv.cli.commands import _parser
 from dynamokv.testing import Ring
@@ -64,6 +65,14 @@ def test_values_of_another_serializer_are_printed_as_get_prints_them(kv, capsys)
             writer.put("mixed", "text")
             assert main(["get", kv.address, "mixed"]) == 0
             assert next(lines) + "\n" == capsys.readouterr().out
+
+
+def test_get_and_watch_print_a_large_entry_whole(kv, capsys):
+    value, words = "page" * 300_000, [kv.address, "large", "--atomic"]
+    LargeBucket(kv.atomic()).put("large", value)
+    assert main(["get", *words]) == 0
+    with lines_of(*words) as lines:
+        assert {next(lines), capsys.readouterr().out.rstrip()} == {value}
 
 
 def test_a_key_that_is_missing_at_first_gets_a_hint(kv, capsys):

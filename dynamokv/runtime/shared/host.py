@@ -484,7 +484,7 @@ def _warn_of_differences(directory: SharedDirectory, worker: WorkerRuntime) -> N
         running = {"address": worker.address} if is_comparable else {}
     if found := differences(config, running):
         cure = (
-            "The member's settings apply"
+            "The member's settings apply, except that each process uses its own serializer"
             if directory.attaches
             else (
                 "This process's settings apply once it runs the member. If it never should, like "
