@@ -6,9 +6,11 @@ import gc
 import os
 import signal
 import sys
+from collections import defaultdict
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, nullcontext
 from importlib import import_module
+from itertools import count
 from pkgutil import walk_packages
 
 import hypothesis
@@ -19,6 +21,8 @@ from tests.support.small_rings import PARTITIONS
 
 EXAMPLES = 50
 """Of each property: half of those that Hypothesis' own profile "ci" plays."""
+
+SAMPLE_STEP = 5
 
 
 @pytest.hookimpl(trylast=True)
@@ -62,6 +66,16 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         collect_seldom()
         gc.enable()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Marks most cases of a ``sampled`` test as slow, before ``-m`` selects."""
+    cases = defaultdict(count)
+    for item in items:
+        is_sampled = item.get_closest_marker("sampled")
+        if is_sampled and next(cases[item.parent, item.originalname]) % SAMPLE_STEP:
+            item.add_marker("slow")
 
 
 @pytest.hookimpl(wrapper=True)

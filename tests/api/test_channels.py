@@ -110,6 +110,7 @@ def test_each_bucket_has_its_own_channels_and_nothing_is_stored(ring):
     assert list(ring[0].keys()) == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["crash", "pause"])
 def test_messages_go_on_when_the_owner_that_fans_out_fails_and_returns(ring, fault):
     publisher, messages = ring.client(), ring.client().subscribe("news")
@@ -189,6 +190,7 @@ def test_an_inbox_is_bounded_by_bytes(ring, monkeypatch):
     assert [(it.value[0], it.missed) for it in drain(messages)] == [("b", True), ("c", False)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("sent", "expected"),
     [

@@ -51,6 +51,7 @@ def marks(ring, bucket, key):
     return [it.value.startswith(evictable.HEADER) for it in records.newest_first(record)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("face", FACES)
 def test_every_write_of_an_ordinary_bucket_is_marked(ring, face):
     kv = face_of(ring, face)

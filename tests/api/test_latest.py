@@ -68,6 +68,7 @@ def test_update_finds_nothing_and_writes_over_all_siblings(kv: Face, key: str) -
     assert kv.read(key).ttl is None
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("resolver", ["union", "merge", "keep_all", lambda values: values[0]])
 def test_resolvers_that_merge_get_all_that_is_alive(kv: Face, key: str, resolver: object) -> None:
     bucket = kv.bucket("b", resolver=resolver)

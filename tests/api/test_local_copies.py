@@ -78,6 +78,7 @@ def test_a_key_that_was_read_is_answered_from_its_copy_and_follows_writes(ring, 
     assert figures(kv) == [3, 1, 1, 1]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("max_stale", [0.1, 1.0, 60.0])
 def test_the_copy_of_a_quiet_key_stays_usable(ring, kv, max_stale):
     flags = copied(ring, kv, "k", max_stale=max_stale)
@@ -86,6 +87,7 @@ def test_the_copy_of_a_quiet_key_stays_usable(ring, kv, max_stale):
         hit(ring, flags, "k")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("level", ["QUORUM", "ONE"])
 @pytest.mark.parametrize("cut", ["member", "client", "client with its member"])
 def test_a_process_that_is_cut_off_stops_using_its_copy_in_time(ring, cut, level):
@@ -183,6 +185,7 @@ def test_an_own_restore_is_seen_before_the_watch_reports_it(ring, monkeypatch, t
     assert [flags.get("changed"), flags.get("deleted")] == ["saved", "saved"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("face", FACES)
 def test_own_writes_are_seen_before_the_watch_reports_them(ring, face, monkeypatch):
     kv = face_of(ring, face)
@@ -273,6 +276,7 @@ READS = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("read", READS)
 def test_other_reads_ask_the_ring_and_the_copy_does_not_go_back_behind_them(
     ring, kv, read, monkeypatch

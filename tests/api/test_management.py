@@ -29,6 +29,7 @@ def members(node: dynamokv.Node) -> dict[str, str]:
     return {member["address"]: member["state"] for member in node.status()["members"].values()}
 
 
+@pytest.mark.slow
 def test_a_member_leaves_and_its_data_stays(ring: list[dynamokv.Node]) -> None:
     a, b, c = ring
     c.batch_put({f"{number}": number for number in range(50)}).raise_for_errors()

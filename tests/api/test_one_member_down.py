@@ -62,6 +62,7 @@ def test_calls_of_one_key_succeed(stores, calls):
             calls(kv, key)
 
 
+@pytest.mark.sampled
 def test_batches_and_listings_succeed(stores):
     for number, kv in enumerate(stores):
         bucket, values = kv.bucket("batch"), dict.fromkeys(KEYS, number)

@@ -64,6 +64,7 @@ def test_nothing_is_written_where_there_is_nothing_and_nothing_is_returned(
     assert kv.get(key) == 2
 
 
+@pytest.mark.sampled
 def test_none_is_a_value_where_one_is_there_or_given(kv: Face, key: str) -> None:
     kv.put(key, None, ttl=60)
     kv.update(key, lambda found: found)
@@ -80,6 +81,7 @@ def test_none_is_a_value_where_one_is_there_or_given(kv: Face, key: str) -> None
 # --- changed in place -----------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("found", "change"),
     [
@@ -166,6 +168,7 @@ def test_a_value_expires_when_it_would_have(ring: Ring, kv: Face, key: str) -> N
     assert kv.get(key, "absent") == "absent"
 
 
+@pytest.mark.sampled
 def test_what_expires_during_an_update_has_expired(ring: Ring, kv: Face, key: str) -> None:
     kv.put(key, 1, ttl=5)
 

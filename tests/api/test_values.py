@@ -86,6 +86,7 @@ REFUSED: list[Any] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("value", SAME, ids=lambda value: type(value).__name__)
 def test_what_goes_in_comes_out(kv: BlockingStore, key: str, value: Any) -> None:
     kv.put(key, value)

@@ -36,6 +36,7 @@ def watched_rows(ring):
     return sum(len(node._session.process.state.watched) for node in ring)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("face", FACES)
 def test_wait_returns_the_first_entry_that_differs_or_none(ring, face):
     kv = face_of(ring, face)
@@ -202,6 +203,7 @@ def snapshot(ring):
     return go_back
 
 
+@pytest.mark.sampled
 @KINDS
 @pytest.mark.parametrize("change", ["put", "delete", "create"])
 def test_a_watch_shows_that_the_ring_went_back(ring, kind, change):
@@ -249,6 +251,7 @@ def test_watchers_of_one_key_each_get_every_latest_state(ring, kv):
     assert [next(watch).value for watch in watches] == ["last", "last"]
 
 
+@pytest.mark.sampled
 def test_a_watch_that_is_dropped_leaves_nothing_at_the_owners(ring, kv):
     for _ in kv.watch("k"):
         assert watched_rows(ring)

@@ -129,6 +129,7 @@ def test_files_are_read_as_people_save_them(kv: Any, data: bytes) -> None:
     assert (kv["a"], kv["b"]) == ("é", 2)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "named"),
     [
@@ -267,6 +268,7 @@ def test_a_cell_may_be_as_large_as_a_value(kv: Any) -> None:
     assert kv["a"] == value
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("format", "data", "named"),
     [

@@ -140,6 +140,7 @@ FOREIGN = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["directory", "s3"])
 def test_a_backup_leaves_files_of_other_programs_alone(kv: Any, kind: str, tmp_path: Path) -> None:
     place = str(tmp_path) if kind == "directory" else f"s3://backups/{tmp_path.name}"

@@ -207,6 +207,7 @@ def compressed(pieces: Iterator[bytes]) -> Iterator[bytes]:
     return (compressor.compress(piece) + compressor.flush(zlib.Z_SYNC_FLUSH) for piece in pieces)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_compressed", [False, True], ids=["plain", "gzip"])
 @pytest.mark.parametrize(
     ("format", "start", "repeated", "where"),

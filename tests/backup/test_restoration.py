@@ -240,6 +240,7 @@ def test_backups_and_exports_contain_no_locks(locked, tmp_path):
     assert backup.export_to(locked, io.BytesIO(), share=1) == 2
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("overwrite", [False, True])
 @pytest.mark.parametrize("form", ["backup", *FORMATS])
 def test_locks_in_files_of_an_earlier_release_are_skipped(locked, tmp_path, form, overwrite):

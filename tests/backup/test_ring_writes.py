@@ -20,6 +20,7 @@ def imported(kv, *objects, **options):
     return backup.import_from(kv, io.BytesIO(lines.encode()), **options)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("at_once", "overwrite"), [(2, False), (256, False), (1, True)])
 @pytest.mark.parametrize("atomic", [False, True])
 def test_of_a_repeated_key_the_last_line_counts(ring, kv, monkeypatch, at_once, atomic, overwrite):
@@ -111,6 +112,7 @@ def test_an_import_tells_how_much_of_its_file_is_read(real, tmp_path, monkeypatc
     assert 0 < told[0].done < told[-1].done == 1
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("seconds", "largest"), [(0.001, 40), (1.0, 10)])
 def test_batches_grow_only_while_the_ring_is_quick(ring, kv, monkeypatch, seconds, largest):
     monkeypatch.setattr(ring_writes, "FEWEST_AT_ONCE", 10)

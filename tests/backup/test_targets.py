@@ -54,6 +54,7 @@ def plant(file: Path, content: str = "of another program") -> Path:
     return file
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("folder", [EARLIER, LATER, "99999999T999999Z"])
 @pytest.mark.parametrize("name", ["manifest", "manifest.tmp", "000001.data", "000001.list.tmp"])
 def test_a_folder_of_another_program_is_no_backup(
@@ -81,6 +82,7 @@ def test_a_backup_whose_files_are_all_damaged_is_still_the_latest(kv: Any, tmp_p
         backup.verify(tmp_path)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("denied", [("iterdir", "open"), ("open",)], ids=["folder", "files"])
 @pytest.mark.parametrize("folder", ["lost+found", EARLIER])
 def test_an_unreadable_folder_stops_nothing(

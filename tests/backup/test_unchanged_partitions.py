@@ -64,6 +64,7 @@ def test_after_no_change_no_key_is_listed_or_decoded(saved, tmp_path, listed, mo
     assert contents(tmp_path) == before
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "change",
     [

@@ -43,6 +43,7 @@ def test_joins_move_the_share_of_the_newcomer_and_keep_the_balance():
         assert model.imbalance(record) <= 1.10
 
 
+@pytest.mark.slow
 def test_the_page_and_its_charts_show_what_was_measured(rows):
     files = scale.pages(rows, "the source")
     assert all(path.exists() for path in files)

@@ -147,6 +147,7 @@ def test_the_keys_of_an_adapter_go_there_and_back(kv, capsys) -> None:
         assert server.client.get("shop:1:visits") == b"42"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("words", "named"),
     [

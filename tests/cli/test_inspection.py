@@ -32,6 +32,7 @@ def run(kv, capsys):
     return run
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", ["a b's", "-x", "\x1b[2J\n\\'\u202e", b"\xff\x9b"])
 def test_a_printed_key_stays_text_and_can_be_pasted_after_explain(kv, run, key):
     kv.atomic("b\x07").put(key, "x")
@@ -65,6 +66,7 @@ def test_top_refuses_a_time_after_which_it_would_never_print(tmp_path, capsys):
     assert "--seconds" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_an_estimate_is_marked(kv, run, monkeypatch):
     monkeypatch.setattr("dynamokv.cli.inspection.SAMPLE_ROWS", 20)
     kv.batch_put({f"k{it}": it for it in range(100)})

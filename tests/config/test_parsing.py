@@ -119,6 +119,7 @@ PARSERS: Final = [
 ]  # fmt: skip
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("parse", PARSERS, ids=lambda parse: parse.__name__)
 def test_arbitrary_input_raises_only_value_error(parse: Parser) -> None:
     rng, refused = Random(3), []

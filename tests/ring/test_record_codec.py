@@ -110,6 +110,7 @@ def test_a_hundred_members_take_less_than_ten_kilobytes() -> None:
     assert len(codec.encode(encode(record))) < 10_000
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize(
     "record",
@@ -127,6 +128,7 @@ def test_round_trip(record: RingRecord) -> None:
     assert decode(codec.decode(codec.encode(encode(record)))) == record
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(5))
 def test_round_trips_of_a_random_history(seed: int) -> None:

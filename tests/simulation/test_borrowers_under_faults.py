@@ -42,6 +42,7 @@ def ring(request):
         yield ring
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", [lambda kv: kv, lambda kv: kv.atomic("a")], ids=["put", "atomic"])
 def test_a_watch_and_the_next_get_show_a_write_whose_recall_is_late(ring, kind):
     site = Site(ring, kind)

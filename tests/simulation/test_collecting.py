@@ -41,6 +41,7 @@ def stored(process: Process) -> bytes | None:
     return process.engine.get(process.state.locate(KEY)[0])
 
 
+@pytest.mark.slow
 def test_the_eleven_steps_of_a_hint_that_outlives_its_tombstone() -> None:
     """Scylla issue 23712 (row 19), by its numbers."""
     cluster, (n1, n2, n3) = ring()  # 1) collected by repair

@@ -372,6 +372,7 @@ def a_subscription_without_a_ring():
     return beyond_the_timeout(lambda node: node.subscribe("news"), Unavailable)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("quotes", "shares", "measure"), CASES)
 def test_it_takes_as_long_as_the_manual_says(quotes, shares, measure):
     seconds, (least, most) = measure(), shares

@@ -39,6 +39,7 @@ MOVING = (
 )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("plan", MOVING, ids=lambda plan: f"seed {plan.seed}")
 def test_a_permanent_member_stays_where_clients_look(plan: Plan) -> None:
     replay(plan)
@@ -189,6 +190,7 @@ def test_a_stray_that_joined_where_a_clone_had_made_room_is_removed() -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_leave_does_not_wait_for_a_replaced_member_that_runs_again() -> None:
     """Of the two owners that stay, the lost one lacks a write. Each quorum includes the other."""
     replay(

@@ -82,6 +82,7 @@ def test_reads_after_a_restart_rewrite_no_value(end):
     assert not any(is_data_row(key) for batch in rows for key, _ in batch)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("count", "is_client"), [(1, True), (3, True), (6, False)])
 def test_a_borrower_reads_locally_and_sees_each_write(count, is_client):
     site = Site(count)
@@ -94,6 +95,7 @@ def test_a_borrower_reads_locally_and_sees_each_write(count, is_client):
     assert at_once(reader, HOT) == {b"\0second"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("end", "waits"), [(Cluster.stop, False), (Cluster.kill, True)])
 def test_writes_wait_once_for_a_killed_borrower_and_never_for_one_that_closed(end, waits):
     site = Site()

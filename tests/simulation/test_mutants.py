@@ -131,6 +131,7 @@ def test_quick_ones_are_found(name: str) -> None:
     assert "1 of 1 mutants found" in out.getvalue()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", [mutant.name for mutant in RING if mutant.trial])
 def test_a_rule_of_the_ring_is_missed_by_its_test(name: str) -> None:
     rule, _, fails_anyway = try_seed(name, 0)

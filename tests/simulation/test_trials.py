@@ -38,6 +38,7 @@ def test_nothing_deleted_returns(seed: int) -> None:
     assert not wrong, figures
 
 
+@pytest.mark.slow
 def test_most_of_what_it_can_do_is_done_by_a_few() -> None:
     done = " ".join(played(seed)[0] for seed in range(3))
     assert {word for word in done.split() if word.isidentifier()} >= {

@@ -178,6 +178,7 @@ class EngineConformance:
         engine.close()
         engine.close()
 
+    @pytest.mark.sampled
     @pytest.mark.parametrize("seed", range(5))
     def test_it_is_a_dict(self, engine: StorageEngine, seed: int) -> None:
         rng = random.Random(seed)
@@ -322,6 +323,7 @@ class DurableConformance(EngineConformance):
         assert all_rows(copy) == {}
         copy.close()
 
+    @pytest.mark.sampled
     @pytest.mark.parametrize("seed", range(5))
     def test_it_is_a_dict_across_reopens(
         self, open_engine: OpenEngine, store: Path, seed: int

@@ -103,6 +103,7 @@ def test_a_disk_without_room_for_a_lock_is_full(
         DirectoryLock(tmp_path)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("number", [errno.EPERM, errno.EXDEV, errno.ENOTSUP, errno.ENOSYS])
 def test_a_checkpoint_without_hard_links(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int

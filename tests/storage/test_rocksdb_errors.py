@@ -56,6 +56,7 @@ def test_a_killed_process_loses_nothing(killed: Path) -> None:
     engine.close()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("offset", "left"), [(-1, [b"a", b"b"]), (150, [b"a"])])
 @pytest.mark.parametrize("torn", [False, True])
 def test_a_log_that_is_not_whole_is_told(

@@ -202,6 +202,7 @@ def test_a_ring_heals_of_everything_at_once() -> None:
         assert ring["n4"].batch_get([f"k{n}" for n in range(20)]).ok
 
 
+@pytest.mark.slow
 def test_a_member_whose_disk_was_lost_is_filled_again(ring: Ring) -> None:
     ring[0].put("key", 1, consistency="ALL")
     ring.crash("n3")

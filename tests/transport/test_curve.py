@@ -176,6 +176,7 @@ async def test_a_client_cannot_take_the_name_of_a_member() -> None:
         assert server.frames == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.asyncio
 async def test_no_order_of_events_lets_a_stranger_in(seed: int) -> None:

@@ -82,6 +82,7 @@ def test_every_short_tag(content: bytes, step: int) -> None:
     assert KEPT.decode(GOOD)
 
 
+@pytest.mark.sampled
 def test_tags_in_every_width(decode: Any) -> None:
     for tag in (*range(300), 1004, 1040, 43000, 55799, 2**31, 2**32, 2**64 - 1):
         heads = [bytes((0xC0 | tag,))] if tag < 24 else []

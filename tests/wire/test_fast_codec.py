@@ -95,6 +95,7 @@ def outcome(fields, read=check_message):
     return type(found), found
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(20))
 def test_what_is_read_is_what_the_schema_lets_pass(seed: int) -> None:
     random, read = Random(seed), 0

@@ -126,6 +126,7 @@ def test_bytes_from_nowhere() -> None:
     }  # fmt: skip
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_every_flipped_bit_of_every_message(message: Any) -> None:
     data = pack(message)

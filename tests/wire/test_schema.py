@@ -94,6 +94,7 @@ TOPOLOGIES = {m.TopologyReply: 2, m.Announce: 1, m.RecoverState: 2}
 """Where a topology is. Its list is checked by ``ring.record_codec``."""
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_no_field_takes_another_type(message: Message) -> None:
@@ -109,6 +110,7 @@ def test_no_field_takes_another_type(message: Message) -> None:
     assert tried >= 20 * len(good)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_no_message_has_a_field_more_or_less(message: Message) -> None:
     good = fields_of(message)

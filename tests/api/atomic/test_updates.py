@@ -110,6 +110,7 @@ def test_a_marker_as_the_default_keeps_its_identity(node, key, marker):
 # --- the deadline ---------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 def test_update_ends_at_its_timeout_and_backs_off_while_others_win(simulated, face, monkeypatch):
     """The timeout began anew with each attempt, and there was no pause between them."""
     other, clock, times = simulated[2].atomic(), face.store._scope.clock, []

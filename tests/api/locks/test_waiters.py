@@ -61,6 +61,7 @@ def watched_keys(place):
     return len(place.session.scheduler().parts.get(WatchedKeys, ()))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["member", "client"])
 def test_a_release_wakes_a_waiter_that_made_no_attempts_meanwhile(ring, kind):
     place = ring[1] if kind == "member" else ring.client()
@@ -111,6 +112,7 @@ def test_the_lock_of_a_crashed_holder_is_taken_when_it_expires(ring):
     assert 4.8 < seconds_until(ring, waiting.done) < 4.9 + AT_ONCE
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "code", [m.FailedCode.UNSUPPORTED, m.FailedCode.RATE_LIMITED, m.FailedCode.UNAVAILABLE, None]
 )

@@ -89,6 +89,7 @@ def test_a_signal_handler_may_close_in_the_middle_of_a_call() -> None:
             busy(kv)
 
 
+@pytest.mark.slow
 def test_a_signal_handler_may_close_in_the_middle_of_a_close() -> None:
     for turn in range(20):
         kv = dynamokv.join(durability="os")
@@ -158,6 +159,7 @@ def test_a_signal_handler_may_read_and_write_in_the_middle_of_a_read_of_the_disk
                 assert kv.get(chance.choice(keys), consistency="ONE") == bytes(1000)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", CALLS)
 def test_callbacks_may_call(name: str, key: str) -> None:
     called: list[str] = []

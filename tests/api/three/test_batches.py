@@ -97,6 +97,7 @@ def test_an_iterator_that_fails(kv: Store) -> None:
         kv.batch_get(keys())
 
 
+@pytest.mark.sampled
 def test_any_number_of_keys(kv: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 100)
     values = {f"many{n}": n for n in range(1001)}
@@ -108,6 +109,7 @@ def test_any_number_of_keys(kv: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     assert kv.batch_get(values, 0) == dict.fromkeys(values, 0)
 
 
+@pytest.mark.sampled
 def test_a_thousand_keys(kv: Store) -> None:
     values = {f"k{n}": str(n).encode() * 300 for n in range(1000)}
     kv.batch_put(values, timeout=20).raise_for_errors()
@@ -116,6 +118,7 @@ def test_a_thousand_keys(kv: Store) -> None:
     assert set(kv.batch_get(values, "gone", timeout=20).values()) == {"gone"}
 
 
+@pytest.mark.sampled
 def test_large_values(kv: Store) -> None:
     values = {f"l{n}": bytes([n]) * 200_000 for n in range(30)}
     receipts = kv.batch_put(values, timeout=20)

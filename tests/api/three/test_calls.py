@@ -267,6 +267,7 @@ def test_a_receipt_is_a_context(kv: Store, key: str) -> None:
     assert kv.read(key).values == [3]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("resolver", "values", "shown"),
     [

@@ -40,6 +40,7 @@ def set_clock(ring, number, seconds):
     ring[number].session.machine.clock.jump(seconds * 1000)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("behind", [-8, 0, 8, 60, 3600])
 def test_the_next_coordinator_ends_a_lease_after_its_ttl(behind):
     """It compared the expiry with its own wall clock, and gave the lock to a second holder."""

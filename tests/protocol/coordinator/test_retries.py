@@ -77,6 +77,7 @@ def member(**settings: Any) -> SingleNode:
     return SingleNode(restart_seconds=10.0, **settings)
 
 
+@pytest.mark.slow
 def test_calls_of_every_kind_and_process_wait_for_a_restart() -> None:
     outage = Outage()
     outage.call()

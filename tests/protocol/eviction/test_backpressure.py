@@ -17,6 +17,7 @@ def lacks_room(reply):
     return type(reply) is m.Failed and reply.no_room
 
 
+@pytest.mark.sampled
 @both_kinds
 @pytest.mark.parametrize("bounds", [(BYTES_MAX,) * 3, (None, BYTES_MAX, BYTES_MAX)])
 def test_a_burst_of_writes_waits_and_stays_within_the_bound(is_atomic, bounds):
@@ -132,6 +133,7 @@ def test_of_a_burst_for_which_no_room_can_be_made_one_write_passes_the_bound():
     assert [lacks_room(cache.first.replies[it]) for it in tickets] == [False, True, True, True]
 
 
+@pytest.mark.sampled
 @both_kinds
 def test_writes_that_are_queued_for_a_slow_disk_count(is_atomic):
     """They were forgotten after a moment, and their commit was too large for the store."""

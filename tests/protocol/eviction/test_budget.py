@@ -56,6 +56,7 @@ def test_a_log_that_grows_slowly_takes_only_a_part_of_the_cache():
     assert 0.7 * len(PAGES) <= len(cache.kept(PAGES, at=cache.members[1])) < len(PAGES)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("members", "crowded"), [(1, 1), (2, 1), (3, 2), (3, 3)])
 def test_members_evict_if_no_majority_has_room(members, crowded):
     cache = filled(members)

@@ -36,6 +36,7 @@ def test_a_cache_takes_more_than_fits_and_keeps_the_newest_and_all_that_is_unmar
     assert not cache.count("overloaded")
 
 
+@pytest.mark.sampled
 @both_kinds
 @pytest.mark.parametrize("reader", ["the evictor", "another owner", "a client", "a table"])
 def test_a_read_counts_as_use(is_atomic, reader):

@@ -8,6 +8,7 @@ from tests.protocol.eviction.caching import Cache
 GRACE = 15.0
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_atomic", [False, True])
 def test_expired_values_are_freed_after_the_grace_period(is_atomic):
     cache = Cache(is_atomic=is_atomic, bounds=(None,) * 3, tombstone_grace=GRACE)

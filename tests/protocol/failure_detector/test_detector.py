@@ -207,6 +207,7 @@ def test_a_restart_with_a_clock_set_back_is_told_of_its_own_past() -> None:
     }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("links", [True, False])
 @pytest.mark.parametrize("seed", range(5))
 def test_a_full_restart_converges_within_ten_periods(seed: int, links: bool) -> None:

@@ -222,6 +222,7 @@ def test_members_of_a_newer_topology_at_the_addresses_are_no_reason_to_recover()
 # --- Members in memory behind a network cut: they may hold the only copies of a write.
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("side", [slice(0, 2), slice(3, 5)])
 def test_two_members_that_were_cut_off_take_no_data_with_them(side: slice) -> None:

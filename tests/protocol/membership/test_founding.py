@@ -63,6 +63,7 @@ def test_a_process_that_started_twice_counts_once(second: str) -> None:
     assert all(member.ready for member in (first, *others))
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("seed", range(10))
 def test_founders_are_linked_at_once(seed: int) -> None:
@@ -187,6 +188,7 @@ def test_a_minority_founds_nothing_and_says_what_is_missing():
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "settings",
     [

@@ -17,6 +17,7 @@ from tests.protocol.membership.changing_ring import (
 )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("number", range(3))
 def test_a_newcomer_joins_through_a_voter_with_a_full_disk(number: int) -> None:
     ring = ChangingRing(3)
@@ -62,6 +63,7 @@ def test_the_voter_leads_again_when_its_disk_has_space() -> None:
     assert {member.state.leader() for member in everyone} == {full.state.node_id}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("count", "filled"), [(1, 1), (2, 1), (3, 2)])
 def test_a_newcomer_is_told_of_the_disks_if_most_voters_are_full(count: int, filled: int) -> None:
     ring = ChangingRing(count)

@@ -31,6 +31,7 @@ def test_a_member_is_ready_for_as_long_as_calls_wait_for_the_majority():
     assert health(first, level=1)[:2] == ("", True)
 
 
+@pytest.mark.slow
 def test_hosts_stay_ready_for_the_partitions_that_have_a_majority():
     ring = ChangingRing(5)
     ring.kill(*ring.members[3:])

@@ -2,6 +2,8 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.ports import Bound
 from dynamokv.protocol.coordinator.retries import may_recover
@@ -59,6 +61,7 @@ def test_seeds_that_are_all_gone_are_reported_and_make_no_host_unready():
     assert judge(core_of(heir).life)[:2] == ("", True)
 
 
+@pytest.mark.slow
 def test_empty_hosts_at_the_lost_addresses_do_not_pass_for_a_restart():
     ring = ChangingRing()
     first, *lost = ring.members

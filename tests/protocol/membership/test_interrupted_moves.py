@@ -93,6 +93,7 @@ def test_a_newcomer_that_starts_again_without_its_data_takes_the_place() -> None
     ring.check()
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("phase", PHASES)
 @pytest.mark.parametrize("returns", [True, False])
@@ -123,6 +124,7 @@ def test_a_member_that_dies_while_it_leaves_has_left() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_copies_go_on_over_a_network_that_loses_and_repeats_messages() -> None:
     ring = ChangingRing(3)

@@ -333,6 +333,7 @@ def test_without_this_rule_an_epoch_has_two_values(rule: str) -> None:
 # --- random networks ------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_random_networks_choose_one_value_and_a_lone_proposer_ends(voters: int) -> None:

@@ -34,6 +34,7 @@ def at_addresses(ring: ChangingRing, addresses: tuple[str, ...], pause: float = 
     ring.cluster.run_until(ring.settled)
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("pause", [0.0, 0.3, 1.5])
 @pytest.mark.parametrize("addresses", list(permutations(ADDRESSES))[1:], ids="-".join)

@@ -48,6 +48,7 @@ def malformed(_, send):
     return changed(records=[b"no"] * len(send.message.keys))(_, send)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("harm", [lost, refused, malformed])
 def test_after_a_failure_the_exchange_finds_the_rows(harm):
     ring = written_meanwhile(then=lambda ring: ring.on(ChangesFetched, harm))

@@ -62,6 +62,7 @@ def test_writes_during_the_stream_arrive_by_the_comparison():
     assert {records.only_value(row) for row in ring.rows(ring.new).values()} == {b"later"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("end", ["kill", "power_cut", "stop"])
 @pytest.mark.parametrize("at", [e.BuildTable, e.InstallTable])
 def test_a_restarted_receiver_continues_behind_its_last_row(end, at):
@@ -108,6 +109,7 @@ def test_a_stream_waits_while_all_owners_are_away():
     assert ring.settle() == ring.counters["streamed_rows"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "harm", [lost, refused, flipped, changed(data=b""), changed(following=b"\xff\xff")]
 )
@@ -140,6 +142,7 @@ def test_owners_of_an_earlier_release_get_no_message_of_streams():
     assert not ring.seen["new", AskStreams] + ring.seen["new", FetchBlock]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("why", ["small", "engine of owners", "own engine", "silent", "refusing"])
 def test_without_an_offer_rows_are_copied(why):
     ring = Streaming(stream_rows_min=60 if why == "small" else 4)
@@ -218,6 +221,7 @@ def aborted(ring):
     ring.new.feed(e.Received(ring.owners[0].state.node_id, m.Announce(encode(without))))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("at", [FetchBlock, e.BuildTable, e.InstallTable])
 def test_an_aborted_move_leaves_no_row_and_no_file(at):
     ring = Streaming()
@@ -315,6 +319,7 @@ def test_a_streamed_write_of_the_own_actor_is_amnesia():
     assert ring.new.state.actor != actor
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("event", ["build", "old build", "new seed", "unknown"])
 def test_the_tree_is_right_whatever_happens_to_it_during_an_installation(event):
     ring = Streaming(stream_block_bytes=50)

@@ -61,6 +61,7 @@ def test_the_pigeonholes_are_no_excuse() -> None:
     assert beyond == PIGEONHOLES
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", [12, 24, 32, 48, 64, 96, 128, 192, 256])
 def test_counts_that_divide_the_copies_evenly(count: int) -> None:
     """From 96 on, the bound is the mean itself, so that all members own exactly the same."""
@@ -122,6 +123,7 @@ ZONES: list[tuple[str, int, Callable[[int], str]]] = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("n", [1, 2, 3, 5])
 @pytest.mark.parametrize(("count", "zone"), [pytest.param(c, z, id=i) for i, c, z in ZONES])
 def test_copies_lie_in_as_many_zones_as_there_are(
@@ -280,6 +282,7 @@ def test_more_tokens_keep_the_first_ones(node: NodeId, seed: int, count: int) ->
 # --- replacements -------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("number", [0, 3, 9])
 @pytest.mark.parametrize(
     ("count", "zone", "weight"),

@@ -46,6 +46,7 @@ def swapped(directory):
     shutil.copytree(moved(directory), directory)
 
 
+@pytest.mark.sampled
 @needs_linux
 @pytest.mark.parametrize("lose", [deleted, emptied, moved, swapped])
 def test_the_only_member_refuses_writes_and_no_other_starts_beside_it(tmp_path, lose):

@@ -59,6 +59,7 @@ def test_a_checkpoint_is_the_store_as_of_its_call(options: LSMOptions) -> None:
     assert rows_of(open_store(found, options)) == rows
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "operation",
     [Operation.LINK, Operation.APPEND, Operation.SYNC, Operation.REPLACE, Operation.SYNC_DIR],

@@ -10,6 +10,7 @@ import pytest
 from dynamokv.storage.lsm.memtable import SORTED_KEYS, Memtable
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(5))
 def test_a_range_is_in_order_between_writes(seed: int) -> None:
     random = Random(seed)

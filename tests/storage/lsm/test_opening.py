@@ -164,6 +164,7 @@ def test_a_table_of_which_nothing_is_left_is_a_lost_range() -> None:
             engine.close()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("operation", [Operation.READ, Operation.OPEN_READ, Operation.READ_AT])
 def test_a_file_that_the_disk_cannot_read_does_not_keep_it_from_opening(
     operation: Operation,

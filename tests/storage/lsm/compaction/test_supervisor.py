@@ -353,6 +353,7 @@ def test_a_forked_copy_leaves_the_child_alone(tmp_path: Path) -> None:
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
+@pytest.mark.slow
 def test_an_interrupted_wait_does_not_mix_up_outcomes(
     worker: CompactionWorker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

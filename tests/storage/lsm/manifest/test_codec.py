@@ -100,6 +100,7 @@ def test_any_item_is_an_edit_or_an_error(item: Any) -> None:
     check_refused(cbor2.dumps(item))
 
 
+@pytest.mark.slow
 @given(st.sampled_from(sorted(FIELDS)), ANYTHING)
 def test_a_field_of_another_kind_is_an_error(field: int, value: Any) -> None:
     check_refused(cbor2.dumps({**FIELDS, field: value}, canonical=True))

@@ -155,6 +155,7 @@ def test_abandon_does_not_close_the_file_of_another(tmp_path: Path) -> None:
         other.write(b"still open")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("damage", ["a flipped bit", "the end is missing", "more than was written"])
 @pytest.mark.parametrize("count", [1, 300, 8_700])
 def test_what_is_not_read_back_is_not_believed(tmp_path: Path, damage: str, count: int) -> None:
@@ -195,6 +196,7 @@ class Watched(RealFiles):
         return call
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("operation", "good"), [("append", 0), ("append", 1), ("sync", 0), ("open_read", 0)]
 )

@@ -363,6 +363,7 @@ def torn() -> SimulatedDisk:
     return disk
 
 
+@pytest.mark.slow
 def test_a_torn_tail_is_no_damage_after_an_interrupted_start() -> None:
     calls, torn_twice = 0, 0
     while True:
