@@ -86,6 +86,9 @@ class Ring(ExitStack):
 
     def check_loans(self, writer=None):
         """The new client borrows, and sees a write of this member, or else of the old client."""
+        # An atomic read goes to the key's first owner, which lends nothing if it is an old member.
+        first = self._clients[1].atomic("popular").explain("popular")["owners"][0]["address"]
+        keys = 2 if isinstance(self.members[self._addresses.index(first)], dynamokv.Node) else 1
 
         def hits():
             return self._clients[1].status()["local_reads"]["hits"]
@@ -93,9 +96,9 @@ class Ring(ExitStack):
         def are_all_local():
             before = hits()
             self._read_popular_keys()
-            return hits() - before == 2 * READS
+            return hits() - before >= keys * READS
 
-        until(are_all_local, "the new client borrows both keys", 2 * SECONDS)
+        until(are_all_local, "the new client borrows the keys", 2 * SECONDS)
         self._write_popular_keys(self._clients[0] if writer is None else self.members[writer])
         self._read_popular_keys()
 
