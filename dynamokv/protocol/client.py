@@ -165,9 +165,9 @@ class ClientNode:
         """What this client waits for, for error texts."""
         asked = ", ".join(self.state.settings.seeds)
         return (
-            f"no member answered at {asked}: check that one of these seeds is running and is "
-            "reachable from this host. A seed that still waits for the others to found the ring "
-            "does not answer: see its log"
+            f"no member answered at {asked}: check that a dynamokv member is running at one of "
+            "these addresses, and is reachable from this host. A member does not answer clients "
+            "until it has joined a ring: see its log"
         )
 
     def next_deadline(self) -> float:
