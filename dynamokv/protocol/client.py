@@ -36,8 +36,8 @@ from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.page_forward import PAGE_REQUESTS, PageForward
 from dynamokv.protocol.feeds.relay import PollRelay
 from dynamokv.protocol.lease_state.gate import TableGate
-from dynamokv.protocol.membership import seeds
-from dynamokv.protocol.membership.former_members import FormerMembers
+from dynamokv.protocol.membership.agreeing.former_members import FormerMembers
+from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.protocol.read_leases.borrower import Borrower
 from dynamokv.protocol.read_leases.replies import READS, may_be_local

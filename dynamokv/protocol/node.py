@@ -44,11 +44,12 @@ from dynamokv.protocol.eviction.removal import Remover
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.feed_server import FeedServer
 from dynamokv.protocol.hinted_handoff.delivery import HintDelivery, serve_hint
-from dynamokv.protocol.membership import readiness, shutdown
-from dynamokv.protocol.membership.health_log import HealthLog
-from dynamokv.protocol.membership.joining import on_seed_resolved
+from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
+from dynamokv.protocol.membership.health import readiness
+from dynamokv.protocol.membership.health.health_log import HealthLog
+from dynamokv.protocol.membership.joining.seeker import on_seed_resolved
+from dynamokv.protocol.membership.leaving import shutdown
 from dynamokv.protocol.membership.lifecycle import Lifecycle
-from dynamokv.protocol.membership.paxos import AcceptorState
 from dynamokv.protocol.membership.replies import identify
 from dynamokv.protocol.membership.request_gate import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState

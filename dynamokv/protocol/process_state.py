@@ -87,7 +87,7 @@ class ProcessState(Ownership):
     """The state of a client, and the part of a member's state that requests are routed by.
 
     Attributes:
-        seeds: the addresses that each seed stands for (``membership/seeds.py``).
+        seeds: the addresses that each seed stands for (``membership/joining/seeds.py``).
         linked: members with a working connection.
         connecting: members that a client begins to connect to, and until when it waits for that.
         up: linked members that requests are sent to.

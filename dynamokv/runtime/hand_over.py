@@ -1,5 +1,5 @@
 """The hand-over of a member whose application ends, as its process or one of its workers calls it.
-``protocol/membership/hand_over.py`` has the rules, and ends a call that makes no progress."""
+``membership/leaving/hand_over.py`` has the rules, and ends a call that makes no progress."""
 
 from __future__ import annotations
 

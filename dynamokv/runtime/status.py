@@ -23,9 +23,8 @@ from dynamokv.protocol.failure_detector.members import MemberVerdict
 from dynamokv.protocol.failure_detector.reachability import (
     Reachability,
 )
-from dynamokv.protocol.membership import alerts
-from dynamokv.protocol.membership import health as judgement
-from dynamokv.protocol.membership.progress import changes, filling
+from dynamokv.protocol.membership.agreeing.progress import changes, filling
+from dynamokv.protocol.membership.health import alerts, judgement
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.standing import standing_status
 from dynamokv.ring.record import MemberState, RingMember, RingRecord

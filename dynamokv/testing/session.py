@@ -39,7 +39,7 @@ from dynamokv.errors import (
     JoinTimeout,
     UsageError,
 )
-from dynamokv.protocol.membership.progress import changes
+from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.ring.record import named
 from dynamokv.runtime import management, status
 from dynamokv.runtime.calls.pending import ReplyFuture

@@ -1,4 +1,4 @@
-"""The messages by which one of two rings yields to the other (``protocol/membership/yielding``)."""
+"""The messages by which one of two rings yields to the other (``joining/yielding.py``)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages by which voters choose the next topology record, see ``protocol.membership.paxos``.
+"""Messages by which voters choose the next topology record, see ``membership/agreeing/paxos.py``.
 
 A *ballot* is the number of an attempt. It consists of a counter of 8 bytes and the proposer's node
 id, so ballots are ordered as bytes. ``NO_BALLOT`` is below all others. Ballots belong to one epoch.

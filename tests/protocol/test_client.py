@@ -10,7 +10,7 @@ from dynamokv.limits import CLOSE_SECONDS_MAX, SEEK_SECONDS, UPKEEP_SECONDS
 from dynamokv.protocol import client
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.client import FOLLOW_SECONDS, LINK_SECONDS
-from dynamokv.protocol.membership.former_members import LINGER_SECONDS
+from dynamokv.protocol.membership.agreeing.former_members import LINGER_SECONDS
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import ClusterId, NodeId

@@ -23,7 +23,7 @@ from dynamokv.wire import probes
 from dynamokv.wire.read_leases import LeaseReturned
 from tests.protocol.eviction.caching import BYTES_MAX
 from tests.protocol.eviction.test_backpressure import stuck
-from tests.protocol.membership import test_hand_over as hand_over
+from tests.protocol.membership.leaving import test_hand_over as hand_over
 from tests.simulation.leased_ring import LeasedRing
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"

@@ -25,8 +25,8 @@ from dynamokv.limits import CLOCK_DRIFT_MAX_MS, GOSSIP_SECONDS
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.failure_detector.gossip import Update, columns
 from dynamokv.protocol.failure_detector.reachability import Reachability
-from dynamokv.protocol.membership.founding import founding_topology
-from dynamokv.protocol.membership.topology_gossip import TopologyGossip
+from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
+from dynamokv.protocol.membership.joining.founding import founding_topology
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.quotas import zones_of

@@ -11,7 +11,7 @@ from dynamokv.protocol.clearing.proposals import ClearProposals
 from dynamokv.protocol.clearing.sweep import ClearSweep
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Origin, Send
-from dynamokv.protocol.membership.changes import Changes
+from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.membership.request_gate import RequestGate
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.clears import AskVersion, ClearRequest, StoredVersion, Swept, WantClear

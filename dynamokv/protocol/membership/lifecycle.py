@@ -41,23 +41,23 @@ from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.identity import Identity
-from dynamokv.protocol.membership import seeds
-from dynamokv.protocol.membership.address_change import AddressChange
-from dynamokv.protocol.membership.alerts import losses
-from dynamokv.protocol.membership.ballots import Ballots
-from dynamokv.protocol.membership.changes import Changes
-from dynamokv.protocol.membership.former_members import FormerMembers
-from dynamokv.protocol.membership.join_server import JoinServer
-from dynamokv.protocol.membership.joining import Seeker
+from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.membership.agreeing.changes import Changes
+from dynamokv.protocol.membership.agreeing.former_members import FormerMembers
+from dynamokv.protocol.membership.agreeing.move_rate import MoveRate
+from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
+from dynamokv.protocol.membership.agreeing.recovery import Recovery
+from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
+from dynamokv.protocol.membership.health.alerts import losses
+from dynamokv.protocol.membership.joining import seeds
+from dynamokv.protocol.membership.joining.address_change import AddressChange
+from dynamokv.protocol.membership.joining.join_server import JoinServer
+from dynamokv.protocol.membership.joining.seed_check import SeedCheck
+from dynamokv.protocol.membership.joining.seeker import Seeker
+from dynamokv.protocol.membership.joining.yielding import YIELDS, Yielding
 from dynamokv.protocol.membership.management import Manager
-from dynamokv.protocol.membership.move_rate import MoveRate
 from dynamokv.protocol.membership.own_rows import OwnRowRepair
-from dynamokv.protocol.membership.paxos import AcceptorState
-from dynamokv.protocol.membership.recovery import Recovery
 from dynamokv.protocol.membership.replies import report_other_ring, same_name
-from dynamokv.protocol.membership.seed_check import SeedCheck
-from dynamokv.protocol.membership.topology_gossip import TopologyGossip
-from dynamokv.protocol.membership.yielding import YIELDS, Yielding
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import NO_MEMBER
 from dynamokv.protocol.range_transfer.copies import PartitionCopies

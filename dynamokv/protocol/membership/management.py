@@ -21,9 +21,9 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Report, Send, answer
-from dynamokv.protocol.membership.hand_over import HandOver
-from dynamokv.protocol.membership.join_server import JoinServer
-from dynamokv.protocol.membership.recovery import Recovery
+from dynamokv.protocol.membership.agreeing.recovery import Recovery
+from dynamokv.protocol.membership.joining.join_server import JoinServer
+from dynamokv.protocol.membership.leaving.hand_over import HandOver
 from dynamokv.protocol.membership.replies import done, refused
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies

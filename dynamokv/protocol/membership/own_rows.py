@@ -34,7 +34,7 @@ from typing import Final
 from dynamokv.ports import Range, Row
 from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.effects import Effect, LiftQuarantine, OwnRowsStored, Report, Write
-from dynamokv.protocol.membership.ballots import Ballots
+from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.ring.record import RingRecord

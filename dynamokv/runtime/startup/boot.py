@@ -11,8 +11,8 @@ from dynamokv.classes import NamedTuple
 from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng, StorageEngine
 from dynamokv.protocol.identity import Identity, next_life
-from dynamokv.protocol.membership.ballots import read_votes
-from dynamokv.protocol.membership.paxos import AcceptorState
+from dynamokv.protocol.membership.agreeing.ballots import read_votes
+from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings

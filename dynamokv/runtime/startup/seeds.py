@@ -21,7 +21,7 @@ from functools import partial
 from dynamokv import limits
 from dynamokv.addresses import spelled, split_address
 from dynamokv.protocol.effects import SeedResolved
-from dynamokv.protocol.membership.seeds import is_only_seed
+from dynamokv.protocol.membership.joining.seeds import is_only_seed
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.timers import Background
 from dynamokv.transport.host_names import HostNames, literal

@@ -8,7 +8,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol import effects as e
 from dynamokv.wire import messages as m
 from tests.protocol.eviction.caching import Cache
-from tests.protocol.membership.test_hand_over import stall_copies
+from tests.protocol.membership.leaving.test_hand_over import stall_copies
 
 pytestmark = pytest.mark.slow
 

@@ -1,7 +1,7 @@
 """A member whose writes were all refused for their timestamps reported that it was healthy."""
 
 from dynamokv.protocol.failure_detector.vitals import REPEAT_SECONDS
-from dynamokv.protocol.membership.health import judge
+from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.overload.admission import BEHIND
 from dynamokv.wire.features import Feature
 from tests.protocol.membership.changing_ring import ChangingRing, core_of

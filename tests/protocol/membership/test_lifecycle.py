@@ -11,7 +11,7 @@ import pytest
 from dynamokv.limits import CLOCK_CEILING_STEP_MS, GOSSIP_SECONDS, UPKEEP_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.identity import Identity
-from dynamokv.protocol.membership.former_members import LINGER_SECONDS
+from dynamokv.protocol.membership.agreeing.former_members import LINGER_SECONDS
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.types import ClusterId

@@ -10,7 +10,8 @@ import pytest
 from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.membership import management, progress
+from dynamokv.protocol.membership import management
+from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec

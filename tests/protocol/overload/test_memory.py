@@ -5,7 +5,7 @@ import pytest
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import Bound
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.membership import progress
+from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import (

@@ -11,7 +11,7 @@ from subprocess import CalledProcessError
 import pytest
 
 import dynamokv
-from dynamokv.protocol.membership import seeds
+from dynamokv.protocol.membership.joining import seeds
 from dynamokv.runtime.startup import seeds as look_ups
 from dynamokv.runtime.startup.own_address import OwnAddress, choose
 from tests.network import command, in_own_network

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.membership import seeds
-from dynamokv.protocol.membership.joining import Seeker
-from dynamokv.protocol.membership.seed_check import SeedCheck
-from dynamokv.protocol.membership.yielding import Yielding
-from tests.protocol.membership import test_no_second_ring as starts
-from tests.protocol.membership import test_seed_check as checks
-from tests.protocol.membership import test_yielding as yields
+from dynamokv.protocol.membership.joining import seeds
+from dynamokv.protocol.membership.joining.seed_check import SeedCheck
+from dynamokv.protocol.membership.joining.seeker import Seeker
+from dynamokv.protocol.membership.joining.yielding import Yielding
+from tests.protocol.membership.joining import test_no_second_ring as starts
+from tests.protocol.membership.joining import test_seed_check as checks
+from tests.protocol.membership.joining import test_yielding as yields
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 _ONE_RING: Final = "no routine operation founds a second ring"

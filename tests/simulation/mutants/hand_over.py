@@ -1,19 +1,19 @@
 """Mutants of the hand-over of a member that stops: one for each rule, with its scenario."""
 
 from dynamokv.protocol.eviction.shedding import Shedding
-from dynamokv.protocol.membership.attendance import Attendance
-from dynamokv.protocol.membership.changes import Changes
-from dynamokv.protocol.membership.hand_over import HandOver
+from dynamokv.protocol.membership.agreeing.changes import Changes
+from dynamokv.protocol.membership.leaving.attendance import Attendance
+from dynamokv.protocol.membership.leaving.hand_over import HandOver
+from dynamokv.protocol.membership.leaving.removals import Removals
 from dynamokv.protocol.membership.management import Manager
-from dynamokv.protocol.membership.removals import Removals
 from dynamokv.protocol.range_transfer.backpressure import set_pace
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.ring.record import choose_voters
 from dynamokv.ring.replanning import Presence, Replanning
 from tests.protocol.eviction import test_shedding as shedding
-from tests.protocol.membership import test_hand_over as stops
-from tests.protocol.membership import test_removals
+from tests.protocol.membership.leaving import test_hand_over as stops
+from tests.protocol.membership.leaving import test_removals
 from tests.protocol.range_transfer import test_copies, test_leftovers
 from tests.ring import test_replanning as plans
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by

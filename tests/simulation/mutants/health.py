@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.failure_detector.vitals import VitalSigns
-from dynamokv.protocol.membership import health
-from dynamokv.protocol.membership.address_change import AddressChange
-from dynamokv.protocol.membership.join_server import JoinServer
+from dynamokv.protocol.membership.health import judgement as health
+from dynamokv.protocol.membership.joining.address_change import AddressChange
+from dynamokv.protocol.membership.joining.join_server import JoinServer
 from tests.protocol.failure_detector import test_vitals as clocks
-from tests.protocol.membership import test_health as scenarios
-from tests.protocol.membership import test_moved_survivors as moved
+from tests.protocol.membership.health import test_health as scenarios
+from tests.protocol.membership.joining import test_moved_survivors as moved
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 _SERVES: Final = "a host that is ready serves, and counts as an owner"

@@ -15,15 +15,16 @@ from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.quorum import Quorum
-from dynamokv.protocol.membership.join_server import JoinServer
-from dynamokv.protocol.membership.joining import Seeker
+from dynamokv.protocol.membership.joining.join_server import JoinServer
+from dynamokv.protocol.membership.joining.seeker import Seeker
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_codec import is_known
 from dynamokv.types import replicas_needed
 from tests.protocol import test_damaged_store, test_replica
-from tests.protocol.membership import test_founding, test_join_server, test_lifecycle, test_one_ring
+from tests.protocol.membership import test_lifecycle
+from tests.protocol.membership.joining import test_founding, test_join_server, test_one_ring
 from tests.simulation import test_restarts
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.simulation.mutants.versions import VERSIONS

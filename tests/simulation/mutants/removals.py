@@ -6,10 +6,10 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.doubt.witnesses import Witnesses
-from dynamokv.protocol.membership import removals
-from dynamokv.protocol.membership.join_server import JoinServer
-from dynamokv.protocol.membership.removals import Removals
-from tests.protocol.membership import test_removals as scenarios
+from dynamokv.protocol.membership.joining.join_server import JoinServer
+from dynamokv.protocol.membership.leaving import removals
+from dynamokv.protocol.membership.leaving.removals import Removals
+from tests.protocol.membership.leaving import test_removals as scenarios
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 _TIME: Final = "a member is removed only after the leader has seen it away for all of remove_after"

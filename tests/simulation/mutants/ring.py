@@ -16,12 +16,12 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.hinted_handoff import delivery
 from dynamokv.protocol.membership import request_gate
-from dynamokv.protocol.membership.ballots import Ballots
-from dynamokv.protocol.membership.changes import Changes
-from dynamokv.protocol.membership.departures import Departures
+from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.membership.agreeing.changes import Changes
+from dynamokv.protocol.membership.agreeing.paxos import Acceptor, Proposer
+from dynamokv.protocol.membership.agreeing.recovery import Recovery
+from dynamokv.protocol.membership.leaving.departures import Departures
 from dynamokv.protocol.membership.lifecycle import Lifecycle
-from dynamokv.protocol.membership.paxos import Acceptor, Proposer
-from dynamokv.protocol.membership.recovery import Recovery
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
@@ -30,14 +30,10 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.runtime.executor import Executor
 from tests.protocol.anti_entropy import test_scheduler_damage
 from tests.protocol.coordinator import test_fallback_replicas, test_put_restarts
-from tests.protocol.membership import (
-    test_changes,
-    test_ended_or_cut_off,
-    test_lifecycle,
-    test_paxos,
-    test_recovery,
-)
-from tests.protocol.membership.test_paxos import A, B, C
+from tests.protocol.membership import test_lifecycle
+from tests.protocol.membership.agreeing import test_changes, test_paxos, test_recovery
+from tests.protocol.membership.agreeing.test_paxos import A, B, C
+from tests.protocol.membership.leaving import test_ended_or_cut_off
 from tests.protocol.range_transfer import test_copies, test_leftovers
 from tests.protocol.tombstone_gc import test_collector
 from tests.ring import test_record

@@ -11,7 +11,7 @@ from typing import Final
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.overload.queue_delay import QueueDelay, _Sender
 from tests.protocol import test_requests_while_stopping
-from tests.protocol.membership import test_shutdown
+from tests.protocol.membership.leaving import test_shutdown
 from tests.protocol.overload import test_queue_delay
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from dynamokv.protocol.membership.health import judge
+from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.ring.record import addresses_of
 from dynamokv.runtime import hand_over, loop, management
 from dynamokv.runtime.shared import host, server

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from dynamokv.protocol.membership.lost_owners import lost_members
+from dynamokv.protocol.membership.leaving.lost_owners import lost_members
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.testing.simulation.process import Process
 

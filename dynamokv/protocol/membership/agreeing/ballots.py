@@ -1,0 +1,197 @@
+"""Ballots: this node's part in the choice of the next topology record, over messages and the disk.
+
+``paxos`` has the rules of the choice. This module writes votes before they are answered, and
+repeats what got lost.
+
+::
+
+    votes row = CBOR [version = 1, epoch, promised, accepted, value]
+
+A voter that has lost this row could help to choose a second record. So it does not vote until the
+other voters have chosen a record that it proposed itself, which ends the epoch of its lost votes.
+Meanwhile it leaves the row unreadable, for the case of a restart, and takes its ballots from the
+clock, so that it uses none twice.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from dynamokv.ports import Row
+from dynamokv.protocol.effects import BallotStored, Effect, Send, TopologyStored, Voted, Write
+from dynamokv.protocol.membership.agreeing.paxos import Acceptor, AcceptorState, Chosen, Proposer
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record_codec import encode
+from dynamokv.wire import codec
+from dynamokv.wire import keys as row_keys
+from dynamokv.wire.messages import KnownEpoch
+from dynamokv.wire.votes import NO_BALLOT, Outvoted, VoteAnswer, VoteRequest
+
+VOTES_VERSION: Final = 1
+
+REPEAT_SECONDS: Final = 1.0
+"""Requests without an answer are sent again after this time."""
+
+ATTEMPT_SECONDS: Final = 5.0
+"""An attempt without an outcome is given up after this time. The next one completes it."""
+
+RIVAL_SECONDS: Final = 0.5
+"""Two proposers that outbid each other wait for a random part of this time."""
+
+
+class Ballots:
+    """The votes and the attempts of one node.
+
+    Attributes:
+        seeds: the voters while there is no record (``founding``).
+        forgot: this node has lost its votes, and must not vote.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: NodeState, votes: AcceptorState | None) -> None:
+        self.state = state
+        self.acceptor = Acceptor(votes or AcceptorState(0))
+        self.seeds: tuple[bytes, ...] = ()
+        self.forgot = False
+        self.due = math.inf
+        self._value: bytes | None = None
+        self._proposer: Proposer | None = None
+        self._until = 0.0
+        self._above = NO_BALLOT
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether an attempt is in progress, or has to wait."""
+        return self._value is not None
+
+    def adopt(self, epoch: int) -> None:
+        """This node has the record of this epoch."""
+        self.acceptor.adopt(epoch)
+        self._end()
+
+    def propose(self, value: bytes) -> list[Effect]:
+        """Begin an attempt to have this value chosen. Another one may be chosen instead."""
+        now = self.state.clock.monotonic()
+        self._value, self._until = value, now + ATTEMPT_SECONDS
+        self.due = self._until
+        if self.forgot:
+            self._above = max(self._above, self.state.mint().to_bytes(8))
+        votes, prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
+        stored = BallotStored(prepare)
+        return self.on_ballot_stored(stored) if self.forgot else [self._write(votes, stored)]
+
+    def outlive_lost_votes(self) -> list[Effect]:
+        """If this node has lost its votes, propose a record that changes nothing."""
+        topology = self.state.topology
+        if not self.forgot or topology is None or self.is_busy:
+            return []
+        if self.state.node_id not in topology.voters or len(topology.voters) < 3:
+            # It had no vote, or no record is chosen without it.
+            self.forgot = False
+            return []
+        return self.propose(codec.encode(encode(topology.batched())))
+
+    def row(self) -> Row:
+        """The row of the present votes."""
+        return _row(self.acceptor.state)
+
+    def on_ballot_stored(self, event: BallotStored) -> list[Effect]:
+        """The ballot of an attempt is durable: ask the voters."""
+        topology = self.state.topology
+        if self._value is None or event.prepare.epoch != self.state.epoch:
+            return []
+        voters = self.seeds if topology is None else topology.voters
+        self._proposer = Proposer(event.prepare, self._value, voters)
+        return self._ask()
+
+    def tick(self, now: float) -> list[Effect]:
+        """Repeat what was not answered, or give the attempt up."""
+        if now < self.due:
+            return []
+        if now >= self._until or self._proposer is None:
+            self._end()
+            return []
+        return self._ask()
+
+    def on_request(self, peer: bytes, request: VoteRequest) -> list[Effect]:
+        """Vote. The epoch of the request is known here."""
+        if self.forgot:
+            return []
+        voted = self.acceptor.receive(request)
+        assert voted is not None
+        votes, answer = voted
+        if votes is None:
+            return self._to(peer, answer)
+        here = peer == self.state.node_id
+        return [self._write(votes, Voted(answer) if here else Send(peer, answer))]
+
+    def on_answer(self, peer: bytes, answer: VoteAnswer) -> tuple[list[Effect], bytes | None]:
+        """Count a vote. Returns what to send next, and the chosen value if there is one now."""
+        proposer = self._proposer
+        if proposer is None:
+            return [], None
+        effects = self._send(proposer.receive(peer, answer))
+        outcome = proposer.outcome
+        if outcome is None:
+            return effects, None
+        self._end()
+        if isinstance(outcome, Chosen):
+            self.forgot = False
+            return [], outcome.value
+        if isinstance(outcome, Outvoted):
+            self._above = outcome.promised
+            # No other attempt begins before that.
+            now = self.state.clock.monotonic()
+            self._value = b""
+            self._until = self.due = now + RIVAL_SECONDS * self.state.rng.random()
+            return [], None
+        # The voter answers with the newer topology.
+        return [Send(peer, KnownEpoch(self.state.epoch))], None
+
+    def _ask(self) -> list[Effect]:
+        assert self._proposer is not None
+        self.due = min(self._until, self.state.clock.monotonic() + REPEAT_SECONDS)
+        return self._send(self._proposer.requests())
+
+    def _send(self, requests: list[tuple[bytes, VoteRequest]]) -> list[Effect]:
+        effects: list[Effect] = []
+        for voter, request in requests:
+            here = voter == self.state.node_id
+            effects += self.on_request(voter, request) if here else [Send(voter, request)]
+        return effects
+
+    def _to(self, peer: bytes, answer: VoteAnswer) -> list[Effect]:
+        if peer != self.state.node_id:
+            return [Send(peer, answer)]
+        return self.on_answer(peer, answer)[0]
+
+    def _end(self) -> None:
+        self._value, self._proposer, self.due = None, None, math.inf
+
+    def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
+        refused = TopologyStored(0) if self.state.topology is not None else None
+        return Write(self.state.reader.stage([_row(votes)]), then, refused, synced=True)
+
+
+def _row(votes: AcceptorState) -> Row:
+    return row_keys.VOTES_ROW, codec.encode([VOTES_VERSION, *votes])
+
+
+def read_votes(stored: bytes | None) -> AcceptorState | None:
+    """The votes in this row.
+
+    Raises:
+        ValueError: the row is damaged. This node could then vote for a second record.
+    """
+    if stored is None:
+        return None
+    fields = codec.decode(stored)
+    if type(fields) is not list or [type(field) for field in fields] != [int, int, *[bytes] * 3]:
+        raise ValueError("the stored Paxos votes of this member are damaged")
+    if fields[0] != VOTES_VERSION:
+        raise ValueError(
+            f"the stored Paxos votes have format version {fields[0]}, but this release reads "
+            f"{VOTES_VERSION}"
+        )
+    return AcceptorState(*fields[1:])

@@ -1,0 +1,480 @@
+"""Topology changes: the first voter that is up collects what has to change, and proposes the next
+record.
+
+Rules:
+    - One record carries all changes that are due. So the number of records hardly grows with the
+      number of members that join at once.
+    - A copying partition becomes joint when all of its new owners have caught up, and enough next
+      owners are up to serve it. It settles when all new ones are complete, and with them a write
+      quorum of the next owners. So each acknowledged write keeps its number of copies. Lost owners
+      do not count.
+    - A joint partition returns to copying while a new owner is unreachable, because requests wait
+      for it. It keeps its copy.
+    - A move to a newcomer that owns nothing ends if that is silent for a while. But a member that
+      has stepped aside keeps its way back.
+    - While a member stops, or partitions shrink, nothing waits long for company: the platform will
+      kill that member, or requests wait.
+    - A member in memory that is silent for a while is lost: it cannot return with its data. One
+      with a data directory stays a member until it is removed, on request or by ``removals``.
+    - But a member in memory may only be cut off. So it stays one if a partition would have too few
+      owners left to copy from. Nothing could replace it there.
+    - One that is known to have ended (``departures``) is lost in any case. A partition that has
+      lost too many owners in memory goes on with what is left, because their data cannot return.
+    - A member with a full disk cannot store a record or a copy. So moves treat it as unreachable,
+      and another member votes in its place if there is one.
+    - A voter that is down for a minute is replaced by another member. No data moves for that.
+      Voters that change anyway are chosen among the members that are up, and do not step aside.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from enum import Enum
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.classes import NamedTuple
+from dynamokv.protocol.effects import Effect, Origin, answer
+from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.membership.leaving.attendance import Attendance
+from dynamokv.protocol.membership.leaving.departures import Departures
+from dynamokv.protocol.membership.leaving.lost_owners import (
+    expendable,
+    lost_members,
+    removed,
+    with_what_is_left,
+    without_quorum,
+)
+from dynamokv.protocol.membership.leaving.removals import Removals
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import MemberState, MovePhase, RingMember, RingRecord, Step, choose_voters
+from dynamokv.ring.record_codec import encode
+from dynamokv.ring.record_plan import stepped_aside, voters_of
+from dynamokv.ring.replanning import Presence, replan
+from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.wire import codec
+from dynamokv.wire.messages import CopyReport, JoinAnswer, JoinReason, TopologyReply
+
+QUORUM: Final = Consistency.QUORUM
+
+JOINT_SHARE: Final = 4
+"""At most one in this many partitions is joint, because their requests need more replicas."""
+
+JOINT_MIN: Final = 64
+"""But this many partitions may be joint in any ring."""
+
+READY_SHARE: Final = 8
+"""Joint moves begin when one in this many of all partitions has caught up, or all that move have.
+Each record holds up the requests of every member and client."""
+
+READY_SECONDS: Final = 10.0
+"""Partitions that are ready for their next phase wait this long for the others."""
+
+RECORD_SECONDS: Final = 0.01
+"""Time between two records for each member, because each has to store it; a second at most."""
+
+TAKEOVER_SECONDS: Final = 2.0
+"""A voter waits this long for each voter before it, so that seldom two propose at once."""
+
+HURRIED_SECONDS: Final = 0.25
+"""In a hurry, this takes the place of ``READY_SECONDS`` and ``TAKEOVER_SECONDS``."""
+
+
+class Wanted(NamedTuple):
+    """A change that was asked for.
+
+    Attributes:
+        done: whether a record has it.
+        refusal: the reason with which it is refused if the present record does not allow it.
+    """
+
+    steps: tuple[Step, ...]
+    done: Callable[[RingRecord], bool]
+    origin: Origin | None
+    refusal: JoinReason = JoinReason.REFUSED
+
+
+class NextPhase(Enum):
+    """What comes next for a partition that moves."""
+
+    ABORTED = "aborted"
+    COPYING = "copying"
+    JOINT = "joint"
+    POSTPONED = "postponed"
+    INCOMPLETE = "incomplete"
+    """It stays joint until more copies are complete."""
+    SETTLED = "settled"
+
+
+class Moving(NamedTuple):
+    """The next owners of a partition.
+
+    Attributes:
+        new: those that are no owners yet.
+        following: those that are not lost.
+        needed: a write quorum of them.
+    """
+
+    new: set[NodeId]
+    following: set[NodeId]
+    needed: int
+
+
+class Changes:
+    """The changes of one node. Every member has them, but only the first voter that is up proposes.
+
+    Attributes:
+        wanted: by the member that they are about.
+        when_idle: may return a next record, if no other change is due.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: NodeState, ballots: Ballots, reach: Reachability) -> None:
+        self.state = state
+        self.ballots = ballots
+        self.attendance = Attendance(state)
+        self.departures = Departures(state)
+        self.removals = Removals(state, reach)
+        self.wanted: dict[bytes, Wanted] = {}
+        self.when_idle: Callable[[RingRecord], RingRecord | None] = lambda _: None
+        self.due = math.inf
+        self._reports: dict[int, dict[bytes, int]] = {}
+        self._first_since = math.inf
+        self._presence = self.attendance.presence()
+        self._is_hurried = False
+        self._next_at = self._phase_at = 0.0
+        self._silent: dict[NodeId, float] = {}
+        self._planned: tuple[tuple[RingMember, ...], Presence, int] | None = None
+
+    def want(self, node_id: bytes, wanted: Wanted) -> None:
+        self.wanted[node_id] = wanted
+        self.wake()
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self.attendance.on_peer_down(peer)
+        self.wake()
+
+    def wake(self) -> None:
+        """Something may have to change."""
+        self.due = min(self.due, self.state.clock.monotonic())
+
+    def on_report(self, peer: bytes, message: CopyReport) -> list[Effect]:
+        """A next owner has caught up, or is complete, in these partitions."""
+        for partition, mark in zip(message.partitions, message.marks, strict=True):
+            self._reports.setdefault(partition, {})[peer] = mark
+        self.wake()
+        return []
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Reports about earlier versions do not count any more."""
+        for partition in changed:
+            self._reports.pop(partition, None)
+        self.attendance.on_topology_changed(changed)
+        self.due = self.state.clock.monotonic()
+
+    def answers(self) -> list[Effect]:
+        """Answer those whose change is in the present topology."""
+        topology, effects = self.state.topology, list[Effect]()
+        assert topology is not None
+        for node_id, wanted in list(self.wanted.items()):
+            if wanted.done(topology):
+                del self.wanted[node_id]
+                if wanted.origin is not None:
+                    reply = TopologyReply(wanted.origin.id, encode(topology))
+                    effects += self.tell(wanted.origin, reply)
+        return effects
+
+    def tell(self, origin: Origin, message: TopologyReply | JoinAnswer) -> list[Effect]:
+        """Answer a request, which this node may have made itself."""
+        if origin.peer != self.state.node_id:
+            return [answer(origin, message)]
+        answered = self.state.calls.get(origin.id)
+        return answered(origin.peer, message) if answered is not None else []
+
+    def tick(self, now: float) -> list[Effect]:
+        """Propose the next record, if this node leads and something has to change."""
+        if now < self.due:
+            return []
+        self.due = now + limits.UPKEEP_SECONDS
+        state, topology = self.state, self.state.topology
+        if topology is None or not self._leads(topology, now) or self.ballots.is_busy:
+            return []
+        if state.stored_epoch < topology.epoch:
+            # A vote for the next record replaces the one for this record, its only copy so far.
+            return []
+        if now < self._next_at:
+            self.due = min(self.due, self._next_at)
+            return []
+        working = self._working
+        down = [m.node_id for m in topology.members if m.node_id not in working]
+        self._silent = {node_id: self._silent.get(node_id, now) for node_id in down}
+        effects, record = self._next_record(topology, now)
+        if record is None:
+            return effects
+        self._next_at = now + min(1.0, RECORD_SECONDS * len(topology.members))
+        state.counters["topology_changes"] += 1
+        return effects + self.ballots.propose(codec.encode(encode(record)))
+
+    def _leads(self, topology: RingRecord, now: float) -> bool:
+        """Whether this node proposes. The voters before it get some time to return first."""
+        if self.state.leader() != self.state.node_id:
+            # Those who asked for changes repeat that, to the member that leads.
+            self.wanted.clear()
+            self._first_since = math.inf
+            return False
+        self._presence = self.attendance.presence()
+        self._is_hurried = _is_hurried(topology, self._presence)
+        if self._is_hurried:
+            self.due = now + HURRIED_SECONDS
+        self._first_since = min(self._first_since, now)
+        pause = HURRIED_SECONDS if self._is_hurried else TAKEOVER_SECONDS
+        leads_at = self._first_since + pause * topology.voters.index(self.state.node_id)
+        if now < leads_at:
+            self.due = min(self.due, leads_at)
+            return False
+        self._first_since = -math.inf
+        return True
+
+    @property
+    def _working(self) -> set[NodeId]:
+        """The members that are up, and whose disks take writes."""
+        return self.state.up - self.state.full
+
+    def _is_silent(self, node_id: NodeId, seconds: float, now: float) -> bool:
+        return now - self._silent.get(node_id, now) >= seconds
+
+    # --- the next record --------------------------------------------------------------------------
+
+    def _next_record(
+        self, topology: RingRecord, now: float
+    ) -> tuple[list[Effect], RingRecord | None]:
+        """The record with all changes that are due, if there are any, and the answers to those that
+        the topology does not allow."""
+        # A request is repeated until its sender has the record with the change.
+        effects = self.answers()
+        steps: list[Step] = []
+        after = topology
+        for node_id, wanted in list(self.wanted.items()):
+            changed = after
+            try:
+                for step in wanted.steps:
+                    changed = step(changed)
+            except ValueError as error:
+                del self.wanted[node_id]
+                if wanted.origin is not None:
+                    refusal = JoinAnswer(wanted.origin.id, wanted.refusal, str(error))
+                    effects += self.tell(wanted.origin, refusal)
+            else:
+                after = changed
+                steps += wanted.steps
+        losses = (self._lost, self._overdue, _bereft)
+        for find in (*losses, self._phases, self._plan, self._gone, self._voters):
+            for step in find(after, topology, now):
+                after = step(after)
+                steps.append(step)
+        return effects, topology.batched(*steps) if steps else self.when_idle(topology)
+
+    def _lost(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
+        """Members in memory that have ended, or else those that have been silent for a while."""
+        down = [
+            member.node_id
+            for member in after.members
+            if not member.durable
+            and member.state is not MemberState.LOST
+            and member.node_id not in self.state.up
+        ]
+        ended = self.departures.confirmed()
+        silent = [member for member in down if self._is_silent(member, limits.REMOVE_SECONDS, now)]
+        lost = [member for member in down if member in ended]
+        if silent and not lost:
+            lost = expendable(after, silent)
+        staying = [m for m in after.members if m.state is MemberState.UP and m.node_id not in lost]
+        if lost and staying:
+            yield voting_without(self.state, after, lost)
+        for node_id in lost if staying else ():
+            yield _marking(node_id, MemberState.LOST)
+
+    def _overdue(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
+        """A member that has been away for ``remove_after``, and can be spared."""
+        if (node_id := self.removals.due(after, now)) is not None:
+            yield voting_without(self.state, after, [node_id])
+            yield lambda record: removed(record, node_id)
+
+    def _phases(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
+        """Moves that go on, go back or end. Ready partitions wait for each other for a while, so
+        that a single record has them all."""
+        in_time = now - self._phase_at < (HURRIED_SECONDS if self._is_hurried else READY_SECONDS)
+        found = self._next_phases(after, topology, now, in_time=in_time)
+        if aborted := found[NextPhase.ABORTED]:
+            yield lambda record: record.aborted(aborted)
+        if postponed := found[NextPhase.POSTPONED]:
+            yield lambda record: record.postponed(postponed)
+        joint, settled = found[NextPhase.JOINT], found[NextPhase.SETTLED]
+        incomplete = len(found[NextPhase.INCOMPLETE])
+        copying = len(joint) + len(found[NextPhase.COPYING])
+        enough = len(joint) >= min(copying, topology.partitions / READY_SHARE) or not in_time
+        if ((enough or settled) and not incomplete) or not in_time:
+            if not self._is_hurried:
+                joint = joint[: max(JOINT_MIN, topology.partitions // JOINT_SHARE) - incomplete]
+            if joint and enough:
+                yield lambda record: record.joint(joint)
+            if settled:
+                yield lambda record: record.settled(settled)
+            self._phase_at = now
+
+    def _next_phases(
+        self, after: RingRecord, topology: RingRecord, now: float, *, in_time: bool
+    ) -> dict[NextPhase, list[int]]:
+        """The partitions that move, by what comes next for them."""
+        possible = self._possible_owners(after, topology, now)
+        # Owners that stay are waited for as well, so that each write keeps its number of copies.
+        staying = self.state.member_ids_up() - self.state.full if in_time else set()
+        lost = lost_members(topology)
+        found = {phase: list[int]() for phase in NextPhase}
+        for partition, move in enumerate(topology.moves):
+            version = topology.versions[partition]
+            # A recovery in the same record has ended the moves of partitions with too few owners.
+            if move is None or after.versions[partition] != version:
+                continue
+            new = set(move.next_owners) - set(topology.owners[partition])
+            following = set(move.next_owners) - lost
+            needed = min(len(following), replicas_needed(QUORUM, len(move.next_owners)))
+            moving = Moving(new, following, needed)
+            if not new <= possible:
+                phase = NextPhase.ABORTED
+            elif move.phase is MovePhase.COPYING:
+                phase = self._after_copying(moving, partition, move.began)
+            else:
+                complete = self._reported(partition, version)
+                phase = self._after_joint(moving, complete, staying, now)
+            found[phase].append(partition)
+        return found
+
+    def _possible_owners(self, after: RingRecord, topology: RingRecord, now: float) -> set[NodeId]:
+        """Members that may get partitions. One that owns nothing must not be silent for long."""
+        owning = stepped_aside(topology).union(*topology.owners)
+        return {
+            member.node_id
+            for member in after.members
+            if member.state is MemberState.UP
+            and (
+                member.node_id in owning
+                or not self._is_silent(member.node_id, limits.REMOVE_SECONDS, now)
+            )
+        }
+
+    def _after_copying(self, moving: Moving, partition: int, began: int) -> NextPhase:
+        """Joint, if all new owners have caught up, and enough next owners are up to serve it."""
+        up = self._working
+        takers = up - self._presence.exiting - self._presence.pausing
+        serve = moving.new <= takers and len(moving.following & up) >= moving.needed
+        if serve and self._reported(partition, began) >= moving.new:
+            return NextPhase.JOINT
+        return NextPhase.COPYING
+
+    def _after_joint(
+        self, moving: Moving, complete: set[bytes], staying: set[NodeId], now: float
+    ) -> NextPhase:
+        """Settled, if the copies of enough next owners are complete; copying again, if requests
+        would wait for a silent one."""
+        new, following, needed = moving
+        if complete >= new | (staying & following) and len(complete & following) >= needed:
+            return NextPhase.SETTLED
+        silent = {n for n in following if self._is_silent(n, limits.JOINT_SECONDS, now)}
+        if new & silent or len(following - silent) < needed:
+            return NextPhase.POSTPONED
+        return NextPhase.INCOMPLETE
+
+    def _reported(self, partition: int, mark: int) -> set[bytes]:
+        """The next owners that have reported this mark."""
+        reports = self._reports.get(partition, {})
+        return {node for node, reported in reports.items() if reported == mark}
+
+    def _plan(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
+        """Moves that bring the owners closer to their shares. While partitions move, there is
+        nothing new to plan unless members change or copies are missing, and a plan would delay
+        requests."""
+        is_calm = any(after.moves) and not self._is_hurried and after.replicas == after.n
+        basis = after.members, self._presence, 0 if is_calm else after.epoch
+        if self._planned == basis and (is_calm or after is topology):
+            return
+        # A newcomer has just asked for its place, though there is no link to it yet.
+        new = {m.node_id for m in after.members if topology.member(m.node_id) is None}
+        next_owners = replan(after, self._presence._replace(up=self._presence.up | new))
+        # Another record may be chosen, or none. Then the moves are planned again.
+        self._planned = None if next_owners else basis
+        if replaced := [partition for partition in next_owners if after.moves[partition]]:
+            yield lambda record: record.aborted(replaced)
+        if begun := {p: it for p, it in next_owners.items() if it != after.owners[p]}:
+            yield lambda record: record.begun(begun)
+
+    def _gone(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
+        """Members that leave or are lost, and own nothing any more. One that begins to leave stays
+        for this record, which tells it that it was not removed against its will."""
+        begins = {m.node_id for m in after.members if m.state is MemberState.LEAVING}
+        begins -= {m.node_id for m in topology.members if m.state is MemberState.LEAVING}
+        used = begins.union(*after.owners)
+        used.update(owner for move in after.moves if move for owner in move.next_owners)
+        gone = [m for m in after.members if m.state is not MemberState.UP and m.node_id not in used]
+        leaving = {member.node_id for member in gone}
+        if leaving.intersection(after.voters):
+            if not self.state.up.intersection(voters_of(after)) - leaving:
+                # They stay until another member can vote, and can learn that it does.
+                return
+            yield voting_without(self.state, after, leaving)
+        for member in gone:
+            yield _removing(member.node_id)
+
+    def _voters(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
+        """Other voters, if one has been down for long, has a full disk or stops, or if there could
+        be more."""
+        up = self.state.up
+        able = {
+            node_id
+            for node_id in voters_of(after)
+            if node_id in up
+            or (node_id in after.voters and not self._is_silent(node_id, limits.VOTER_SECONDS, now))
+        }
+        if able & up and choose_voters(after, able) != after.voters:
+            able &= up
+        for unfit in (self.state.full, self._presence.pausing):
+            sound = able - unfit
+            if sound and len(choose_voters(after, sound)) == len(choose_voters(after, able)):
+                able = sound
+        if able and choose_voters(after, able) != after.voters:
+            yield lambda record: record.with_voters(able)
+
+
+def _is_hurried(record: RingRecord, presence: Presence) -> bool:
+    """Whether a member is handing over, or a partition without a third owner has one down."""
+    if presence.up & (presence.exiting | presence.pausing):
+        return True
+    if min(record.n, len(record.members)) <= 2 or len(presence.up) == len(record.members):
+        return False
+    return any(len(it) == 2 and not presence.up.issuperset(it) for it in set(record.owners))
+
+
+def _bereft(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
+    """Partitions with too few owners left to copy from, if the lost ones were in memory."""
+    lost = lost_members(after)
+    in_memory = {m.node_id for m in after.members if m.node_id in lost and not m.durable}
+    if in_memory and (partitions := without_quorum(after, in_memory)):
+        yield lambda record: with_what_is_left(record, partitions)
+
+
+def _marking(node_id: NodeId, state: MemberState) -> Step:
+    return lambda record: record.marked(node_id, state)
+
+
+def _removing(node_id: NodeId) -> Step:
+    return lambda record: record.without_member(node_id)
+
+
+def voting_without(state: NodeState, record: RingRecord, gone: Iterable[NodeId]) -> Step:
+    """The step to other voters than these: if possible, members that are up and can write."""
+    able = set(voters_of(record)).difference(gone)
+    reached = able & state.up or able
+    working = reached - state.full or reached
+    return lambda record: record.with_voters(working)

@@ -1,0 +1,5 @@
+"""Health: what a member says of itself and of its ring.
+
+``judgement`` is behind ``/readyz`` and ``status --check``, and ``health_log`` logs its changes.
+``readiness`` and ``alerts`` word what a process waits for, and what the ring lacks.
+"""

@@ -1,0 +1,114 @@
+"""Alerts for operators: what the ring lacks, and what a new record has cost."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.ring.record import MemberState, RingRecord, undecidable
+from dynamokv.ring.record_plan import voters_of
+
+
+def why_undecidable(state: ProcessState) -> str:
+    """Why the voters cannot choose a record, and what helps; empty if they can."""
+    assert state.topology is not None
+    voters = state.topology.voters
+    down = [state.address_of(voter) for voter in voters if voter not in state.up]
+    full = [state.address_of(voter) for voter in voters if voter in state.full & state.up]
+    return undecidable(down, len(voters), full)
+
+
+def why_no_majority(state: NodeState) -> str:
+    """Which majority is missing with members that are down, and what helps; empty if none is."""
+    record, up = state.topology, state.member_ids_up() - state.displaced
+    if record is None or len(up) >= len(record.members):
+        return ""
+    counted = up - state.peers_in_doubt - ({state.node_id} if state.doubt.partitions else set())
+    bereft = sum(
+        count
+        for owners, count in Counter(record.owners).items()
+        if not up.issuperset(owners) and 2 * len(counted.intersection(owners)) <= len(owners)
+    )
+    if not bereft:
+        down = [state.address_of(voter) for voter in record.voters if voter not in up]
+        return undecidable(down, len(record.voters))
+    return (
+        f"{bereft} of {record.partitions} partitions lack a majority of their owners: start the "
+        f"members that are down; {RECOVER_ADVICE}"
+    )
+
+
+def with_cure(state: NodeState, text: str) -> str:
+    """This text, followed by ``why_no_majority`` unless it has the advice already."""
+    cure = "" if RECOVER_ADVICE in text else why_no_majority(state)
+    return f"{text}; {cure}" if cure else text
+
+
+def write_copies(state: NodeState) -> int:
+    """The fewest owners that a write reaches now."""
+    up = state.member_ids_up() - state.displaced
+    return min((len(up.intersection(owners)) for owners in set(state.owners)), default=0)
+
+
+def copies_text(copies: int, n: int) -> str:
+    return f"some keys are down to {copies} of {n} copies"
+
+
+def lacks_copies(state: NodeState) -> bool:
+    """Whether partitions have fewer owners than this site is meant to have. That is one for each
+    seed or member, up to ``n``. Hosts that come and go behind one name are meant to be ``n``."""
+    record, settings = state.topology, state.settings
+    if record is None or record.replicas == record.n:
+        return False
+    is_elastic = settings.leave_on_exit and len(settings.seeds) == 1
+    expected = settings.expect_members or (record.n if is_elastic else 1)
+    return record.replicas < max(expected, len(settings.seeds), len(voters_of(record)))
+
+
+def why_unavailable(state: NodeState) -> str:
+    """Why some keys have too few owners, and what helps."""
+    silent = set(state.member_ids) - (state.up - state.slow - state.displaced)
+    faults = (
+        (silent, "{} cannot be reached"),
+        (state.peers_in_doubt, "{} is in doubt"),
+        (state.full, "the disk refuses writes at {}"),
+    )
+    texts = [text.format(", ".join(sorted(map(state.address_of, it)))) for it, text in faults if it]
+    return with_cure(state, f"too few owners of some keys are reachable: {'; '.join(texts)}")
+
+
+def losses(before: RingRecord | None, after: RingRecord) -> list[Effect]:
+    """Log lines if the ring went on without most voters, or without most copies of a partition."""
+    if before is None:
+        return []
+    forced = after.recoveries > before.recoveries
+    if not forced and after.epoch != before.epoch + 1:
+        # Members that are missing after several records may have left in good order.
+        return []
+    staying = {m.node_id for m in after.members if m.state is not MemberState.LOST}
+    named = {m.node_id for m in after.members}
+    lost = {
+        m.node_id: m.address
+        for m in before.members
+        if m.node_id not in staying and (m.node_id in named or m.state is not MemberState.LEAVING)
+    }
+    if not lost:
+        return []
+    names, texts = ", ".join(sorted(lost.values())), []
+    if forced:
+        texts.append(
+            f"the ring was recovered without a majority of its voters, and has removed {names}: "
+            "if those members still run behind a network cut, there are two rings now, so stop "
+            "them"
+        )
+    if bereft := [p for p in without_quorum(before, lost) if before.owners[p] != after.owners[p]]:
+        texts.append(
+            f"the members at {names} are lost, and their data is gone: {len(bereft)} of "
+            f"{after.partitions} partitions continue with the remaining copies, and may lack "
+            "acknowledged writes, also of atomic keys and locks"
+        )
+    return [Report("ring", "WARNING", text) for text in texts]

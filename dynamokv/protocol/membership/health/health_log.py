@@ -1,0 +1,50 @@
+"""Health log: warns once of each fault that lasts longer than a restart, and notes its end."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.membership.health import alerts
+from dynamokv.protocol.membership.lifecycle import Lifecycle
+
+WARN_SECONDS: Final = 10.0
+"""A member that moves to a recycled worker is back before this."""
+
+
+class HealthLog:
+    """The faults that one member has seen, by their names."""
+
+    def __init__(self, life: Lifecycle) -> None:
+        self._life = life
+        self._since: dict[str, float] = {}
+        self._logged: set[str] = set()
+
+    def tick(self, now: float) -> list[Effect]:
+        """Log what has changed."""
+        faults = self._faults()
+        self._since = {name: self._since.get(name, now) for name in faults}
+        before = self._logged
+        self._logged = lasting = {it for it, at in self._since.items() if now - at >= WARN_SECONDS}
+        return [
+            *(Report("ring", "INFO", f"no longer so: {it}") for it in sorted(before - lasting)),
+            *(Report("ring", "WARNING", f"{it}: {faults[it]}") for it in sorted(lasting - before)),
+        ]
+
+    def _faults(self) -> dict[str, str]:
+        life, state = self._life, self._life.state
+        assert state.topology is not None
+        names = [
+            f"member {state.address_of(it)} is {'slow' if it in state.up else 'down'}"
+            for it in life.reach.missing_since
+        ]
+        if alerts.lacks_copies(state):
+            names.append("the ring is degraded")
+        copies = alerts.copies_text(alerts.write_copies(state), state.topology.n) if names else ""
+        faults = dict.fromkeys(names, copies) | {
+            "the ring has lost a majority": alerts.why_no_majority(state),
+            "the seeds are gone": life.seed_check.why_gone(),
+            "new data is refused": state.memory_full.text if state.memory_full else "",
+            "writes are refused": life.reach.vitals.why_ahead(),
+        }
+        return {name: details for name, details in faults.items() if details}

@@ -1,0 +1,112 @@
+"""Health check: the one judgement behind ``/readyz``, ``status()`` and ``status --check``.
+
+A member is *healthy* if calls for all keys succeed now. It is *ready* if its host should get
+requests. The two differ where a fault of the ring would take all hosts out of the load balancer.
+
+Rules:
+    - A member that owned nothing is ready once it is an owner. In a ring that lacks copies, it has
+      to own all that it is to get. A platform stops the next host as soon as this one is ready.
+    - A member stays ready while calls wait for owners that have just gone.
+    - After that it is ready if any partition has enough owners, because those keys are served.
+    - A member that has just started needs all partitions. The other hosts may be starting too.
+      It does not wait for members that are down in a ring which has been running.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.classes import NamedTuple
+from dynamokv.protocol.doubt.catching_up import why_in_doubt
+from dynamokv.protocol.membership.agreeing.progress import blocked_by
+from dynamokv.protocol.membership.health.alerts import why_unavailable, with_cure
+from dynamokv.protocol.membership.health.readiness import why_not_ready
+from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.ring.record_plan import has_share, newcomers
+from dynamokv.types import Consistency, NodeId
+from dynamokv.wire.probes import ProbedState
+
+START_SECONDS: Final = 30.0
+"""How long a member that starts expects the members that it has not seen yet."""
+
+
+class MemberHealth(NamedTuple):
+    """The judgement of one member.
+
+    Attributes:
+        reason: why it is not healthy; empty if it is.
+        ready: whether its host should get requests.
+        healthy_at, ready_at: the consistency levels at which it is so, for callers with another
+            default level.
+    """
+
+    reason: str
+    ready: bool = False
+    healthy_at: tuple[int, ...] = ()
+    ready_at: tuple[int, ...] = ()
+
+
+def phase_of(life: Lifecycle) -> str:
+    """``joining``, ``serving``, ``left`` or ``replaced``."""
+    if life.replaced:
+        return "left" if life.left else "replaced"
+    return "serving" if life.ready else "joining"
+
+
+def judge(
+    life: Lifecycle, level: int = Consistency.QUORUM, *, fault: str = "", full_disk: str = ""
+) -> MemberHealth:
+    """Judge a member whose calls have this consistency level.
+
+    Args:
+        fault: what only the runtime knows to be broken.
+        full_disk: the error of a disk without space. The member still serves reads.
+    """
+    if reason := _why_unfit(life) or fault:
+        return MemberHealth(reason)
+    reached, ready_at = life.reach.levels_in_reach(), _ready_at(life)
+    outage = "" if level in reached else why_unavailable(life.state)
+    reason = outage or full_disk or life.seed_check.split
+    return MemberHealth(reason, level in ready_at, () if full_disk else tuple(reached), ready_at)
+
+
+def _why_unfit(life: Lifecycle) -> str:
+    """What is wrong with this member itself, so that other hosts serve better."""
+    if life.seed_check.is_outnumbered:
+        return life.seed_check.split
+    if life.replaced:
+        return "this member has left the ring" if life.left else life.replaced
+    if not life.ready:
+        return f"joining: {why_not_ready(life)}"
+    reason = why_in_doubt(life.state) or life.reach.vitals.why_ahead() or _why_no_owner(life)
+    return reason and with_cure(life.state, reason)
+
+
+def _why_no_owner(life: Lifecycle) -> str:
+    state, topology, me = life.state, life.state.topology, life.state.node_id
+    assert topology is not None
+    if not state.is_arriving or not (newcomers(topology)[me] or has_share(topology, me)):
+        return ""
+    blocked = blocked_by(life, me, leaves=False)
+    return f"joining: this member does not own its partitions yet: {blocked or 'it copies them'}"
+
+
+def _ready_at(life: Lifecycle) -> tuple[int, ...]:
+    state = life.state
+    now, counted, is_starting = state.clock.monotonic(), life.reach.answering(), False
+    for peer, since in life.reach.missing_since.items():
+        if peer not in state.seen_up:
+            is_starting |= now - since < START_SECONDS and not _was_missed(life, peer)
+        elif now - since < state.settings.restart_seconds:
+            counted.add(peer)
+    return tuple(life.reach.levels_in_reach(counted, all if is_starting else any))
+
+
+def _was_missed(life: Lifecycle, peer: NodeId) -> bool:
+    """Whether the ring ran without this peer before this member started. Gossip has the boot times
+    of dead members too, and forgets them only if all members stop."""
+    peers, before = life.reach.detector.member_table.peers, life.state.clock.wall_ms()
+    before -= round(START_SECONDS * 1000)
+    return peers[peer].update.state == ProbedState.DOWN and any(
+        it.known and it.update.boot_ms < before for it in peers.values()
+    )

@@ -1,0 +1,153 @@
+"""Readiness messages: what a process that is not ready waits for, and what an operator can do."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.protocol.membership.agreeing.progress import filling
+from dynamokv.protocol.membership.health.alerts import with_cure
+from dynamokv.protocol.membership.joining import seeds
+from dynamokv.protocol.membership.joining.seeker import Seeker
+from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.protocol.node_state import NodeState
+
+GONE = "if the whole ring is gone, restart this process"
+
+
+def why_not_ready(life: Lifecycle) -> str:
+    return with_cure(life.state, _waits_for(life))
+
+
+def _waits_for(life: Lifecycle) -> str:
+    state, topology = life.state, life.state.topology
+    if life.seeker is not None:
+        return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
+    assert topology is not None
+    mine = topology.member(state.node_id)
+    voters = [m.address for m in topology.members if m.node_id in topology.voters]
+    if mine is not None and mine.address != state.settings.address:
+        return (
+            f"this member has moved from {mine.address} to {state.settings.address}, and a "
+            f"majority of the voters must be up to record the new address: {', '.join(voters)}"
+        )
+    if state.node_id in state.full:
+        return "the disk of this member refuses writes: its log has the cause, such as a full disk"
+    progress = filling(life)
+    if progress is not None:
+        return _copying(life, progress)
+    if life.move.is_needed:
+        return (
+            "the voters have not recorded this member's new zone or weight yet: "
+            f"{', '.join(voters)}"
+        )
+    if not life.identified:
+        return "this member's identity is not written to its disk yet"
+    if life.seed_check.holds_back:
+        return "this member is checking that its seeds belong to no other ring"
+    return (
+        "this member has joined the ring, and gets its partitions when earlier changes are done: "
+        "see changes in the status() of a member"
+    )
+
+
+def _asked(seeker: Seeker) -> str:
+    answers = [
+        f"{seed.decode()} ({seeker.said.get(seed, 'no answer')})" for seed in sorted(seeker.seeds)
+    ]
+    return f"this process has not joined a ring; it asked: {', '.join(answers) or 'no seed'}"
+
+
+def _to_do(state: NodeState, seeker: Seeker) -> str:
+    if seeker.is_member:
+        return (
+            "This member's stored topology is damaged, so it needs that of another member: start "
+            "the other members, and name them in seeds"
+        )
+    if seeker.decider:
+        return (
+            f"The member at {seeker.decider} admits new members: check that it is up, and resolve "
+            f"what its answer names; {GONE}"
+        )
+    if state.settings.former_ring:
+        return (
+            "This host was in a ring before, and waits for it: start its other hosts, last seen at "
+            f"{', '.join(state.settings.former_ring)}; if they are gone with their disks, empty "
+            "the data directories of the hosts that wait, and restart them to found an empty ring"
+        )
+    if seeker.found_a_ring:
+        return (
+            f"A member of the ring told this process to wait: check that this member is up; {GONE}"
+        )
+    now = state.clock.monotonic()
+    if now < seeker.hearsay_ends:
+        return (
+            "Other processes wait to join a ring that this process cannot reach, so no new ring "
+            "is founded: start the members of that ring; if the whole ring is gone, restart the "
+            "waiting processes"
+        )
+    return _founding(state, seeker, now)
+
+
+def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
+    """What the founding of a new ring waits for."""
+    if seeker.election.winner and not seeker.founder:
+        return (
+            f"The seeds have elected {seeker.election.winner} to found the ring: start that seed; "
+            "if it is permanently gone, restart the other seeds with empty data directories"
+        )
+    if not seeker.founder:
+        return (
+            f"The seed with the lowest address, {seeds.founding_addresses(state)[0]}, founds the "
+            "ring: check that it is running and reachable from this host, and that all processes "
+            f"have the same seeds.{_which_seed(state, seeker)}"
+        )
+    if not seeker.asked_enough(now):
+        return (
+            "This seed has the lowest address, so it founds the ring. Because it may have lost "
+            "its data, it first needs more than half of the seeds to confirm that no ring "
+            "exists: start the other seeds. To found a ring without them, set expect_members=1, "
+            "but only if this ring never had data"
+        )
+    have = 1 + len(seeker.candidates)
+    if not seeker.has_settled(state, now) or have >= seeker.expected:
+        return (
+            "This process founds the ring in some seconds, unless the seeds resolve to further "
+            "processes, or the members of an existing ring call"
+        )
+    return (
+        f"This process founds the ring when expect_members={seeker.expected} processes are "
+        f"running, and it has found {have}: start the others with the same seeds"
+    )
+
+
+def _which_seed(state: NodeState, seeker: Seeker) -> str:
+    """Advice for a process whose own address is none of the seeds, though one of them may mean
+    it."""
+    if any(address in seeker.own for group in state.seeds.values() for address in group):
+        return ""
+    return (
+        f" This process's address, {state.settings.address}, is not among the seeds: if a seed is "
+        "another name for this process, pass that seed as advertise='...'"
+    )
+
+
+def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
+    """The progress of a member that has its place, and still copies its data."""
+    state, topology = life.state, life.state.topology
+    assert topology is not None
+    sources = list[str]()
+    to_do = "If a source cannot read its copy, its status() reports that as cannot_give"
+    for member in topology.members:
+        done = progress["sources"].get(member.node_id.hex())
+        if done is not None:
+            there = "reachable"
+            if member.node_id not in state.up:
+                there, to_do = "not reached", "Start the members that are not reached"
+            elif member.node_id in state.full:
+                there = "its disk refuses writes"
+            sources.append(f"{member.address} ({'fully copied' if done else there})")
+    return (
+        f"this member has joined the ring, and is copying its partitions: {progress['rows']} rows "
+        f"so far, {progress['partitions']} partitions left, from {', '.join(sources)}. {to_do}. "
+        "After a restart with the same data directory, the copy continues where it stopped"
+    )

@@ -1,0 +1,1 @@
+"""Joining: which ring a process belongs to, and how it gets its place there."""

@@ -1,0 +1,125 @@
+"""Bootstrap of a ring: its first topology record, and the Paxos election of its founder.
+
+The election is held if ``expect_members`` asks for a majority of the seeds, but not for all. Then
+any such majority founds a ring, and two majorities never found one each. The seeds vote by address,
+in epoch 0 of the register that later chooses the records (``ballots``).
+
+Rules:
+    - Without that setting, all wait for the seed with the lowest address (``joining``). That seed
+      may be a ring of one that restarts with two new seeds, which cannot know of the ring.
+    - The processes behind a shared DNS name hold no election, because their addresses change.
+    - The elected value is the founder's seed, not its record. A record that another seed completed
+      could name a process that has exited, and the ring could not be changed without that member.
+    - The lowest seed is a candidate at once. Another seed is one when all lower seeds have been
+      silent for a while, if it has a data directory. Without one, it may have forgotten a ring.
+    - A seed that learns of another winner reports that winner. The winner may have restarted since
+      the election, and would wait for the lower seed forever.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Final
+
+from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring import planner
+from dynamokv.ring.record import MemberState, RingMember, RingRecord
+from dynamokv.ring.record_plan import candidate, voters_of
+from dynamokv.types import ClusterId
+
+
+def founding_topology(state: NodeState, members: tuple[RingMember, ...]) -> RingRecord:
+    """The first record of a new ring, in epoch 1."""
+    settings, rng = state.settings, state.rng
+    count = settings.partitions
+    durable = any(member.durable for member in members)
+    moves = planner.plan(
+        [candidate(member, durable=durable) for member in members],
+        [()] * count,
+        settings.n,
+        moves_max=count,
+    )
+    owners = {move.partition: move.owners for move in moves}
+    record = RingRecord(
+        cluster_id=ClusterId(rng.randbytes(16)),
+        cluster=settings.cluster,
+        epoch=1,
+        partitions=count,
+        n=settings.n,
+        seed=int.from_bytes(rng.randbytes(8)),
+        context_key=rng.randbytes(16),
+        durable=durable,
+        members=members,
+        voters=(members[0].node_id,),
+        owners=tuple([owners[partition] for partition in range(count)]),
+        versions=(1,) * count,
+        moves=(None,) * count,
+    )
+    return replace(record, voters=record.with_voters(voters_of(record)).voters)
+
+
+def this_member(state: NodeState) -> RingMember:
+    """This node, as an entry of the record."""
+    settings = state.settings
+    return RingMember(
+        state.node_id,
+        settings.address,
+        settings.zone,
+        settings.weight,
+        MemberState.UP,
+        settings.durable,
+    )
+
+
+SILENT_SECONDS: Final = 5.0
+"""How long all lesser seeds are silent before a seed stands as the founder: enough to restart."""
+
+
+class FounderElection:
+    """One seed's part in the election.
+
+    Attributes:
+        winner: the elected seed; empty while this process does not know it.
+    """
+
+    def __init__(self, state: NodeState, ballots: Ballots) -> None:
+        self.winner = ""
+        self._state = state
+        self._ballots = ballots
+        self._began = state.clock.monotonic()
+        self._heard_at: dict[bytes, float] = {}
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the founder of these seeds is elected."""
+        state = self._state
+        is_fixed = all(addresses == (seed,) for seed, addresses in state.seeds.items())
+        expected = state.settings.expect_members or 0
+        return is_fixed and expected < len(state.seeds) < 2 * expected
+
+    def heard(self, seed: bytes) -> None:
+        self._heard_at[seed] = self._state.clock.monotonic()
+
+    def is_turn_of(self, own: Collection[str], now: float) -> bool:
+        """Whether the process with these addresses has won, or stands in for silent seeds."""
+        if self.winner:
+            return self.winner in own
+        if not (self.is_held and self._state.settings.durable):
+            return False
+        for seed in sorted(self._state.seeds):
+            if now - self._heard_at.get(seed.encode(), self._began) < SILENT_SECONDS:
+                return False
+            if seed in own:
+                return True
+        return False
+
+    def stand(self, own: set[str], others: Collection[bytes]) -> list[Effect]:
+        """Ask the other seeds for their votes, unless an attempt is in progress."""
+        ballots = self._ballots
+        if ballots.is_busy:
+            return []
+        ballots.seeds = (self._state.node_id, *others)
+        return ballots.propose(min(own.intersection(self._state.seeds)).encode())

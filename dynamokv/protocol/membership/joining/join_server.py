@@ -1,0 +1,366 @@
+"""Join server: answers requests to join the ring, to replace a member, or to change an address.
+
+Rules:
+    - Only the leader admits members. Other members answer with the leader's address.
+    - A process gets an address only if it answers there (``address_check.py``).
+    - A member that answers is never removed, unless it announces its own permanent shutdown.
+    - Others are removed only while enough owners of their partitions are left. The record that is
+      being made says so: two members may be removed at once, by calls to different members.
+    - Likewise for members that leave only if ``n`` others stay: many may shut down at once.
+    - The last member that can vote cannot leave, because no other record could be chosen.
+    - Addresses are reused, and a working connection proves only that some process listens. So the
+      process at a member's address is asked for its id. If the member itself answers, a request for
+      its place is refused.
+    - If a process without a member's data is at its address, it replaces the member. One with a
+      data directory may have moved, and still be starting, so it has to be silent for a while
+      first. Only one member is replaced so at a time: the others may hold the copies that its
+      successor needs.
+    - If a member asks from another address, it has moved, or two processes use copies of one data
+      directory. It is refused if something still answers under its id at the old address, or keeps
+      that connection up without an answer.
+    - A member that has moved is connected to at once, because its vote may be needed for the record
+      with its new address. While no record can be chosen, all members connect to it, so that a
+      recovery does not take it for lost.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.protocol.effects import Connect, Effect, Origin, Report, Send, answer
+from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted, voting_without
+from dynamokv.protocol.membership.health.alerts import why_undecidable, with_cure
+from dynamokv.protocol.membership.joining.address_check import AddressChecks
+from dynamokv.protocol.membership.leaving.lost_owners import removed
+from dynamokv.protocol.membership.leaving.removals import too_few_without
+from dynamokv.protocol.membership.replies import alive, disagreement, member_of, no, taken
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import MemberState, RingMember, RingRecord, Step, addresses_of, named
+from dynamokv.ring.record_codec import encode
+from dynamokv.ring.record_plan import voters_of
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import (
+    LEAVING_IF_SPARE,
+    ChangeRequest,
+    Identified,
+    Identify,
+    JoinAnswer,
+    JoinReason,
+    JoinRequest,
+    TopologyReply,
+)
+
+CLAIM_SECONDS: Final = 5.0
+"""A request that is not repeated for this long is forgotten."""
+
+ASK_SECONDS: Final = 0.5
+"""A question that is not answered for this long is asked again."""
+
+
+class PlaceClaim(NamedTuple):
+    """A request for the place of a member, which is repeated until it is decided.
+
+    Attributes:
+        began: when it was made first, in the clock's monotonic seconds.
+        last: when it was made last.
+        found: the id that has answered at the member's address since; b"" for none.
+    """
+
+    began: float
+    last: float
+    found: bytes = b""
+
+
+class JoinServer:
+    """The requests for places in the ring of one member.
+
+    Attributes:
+        moved: members that are connected to at other addresses than the topology has.
+    """
+
+    def __init__(self, state: NodeState, changes: Changes) -> None:
+        self.state = state
+        self.changes = changes
+        self.checks = AddressChecks(state)
+        self.moved: dict[NodeId, str] = {}
+        self._moved_at: dict[NodeId, float] = {}
+        self._successor = b""
+        # The members whose places were granted, with their successors, until the voters agree.
+        self._replacing: dict[RingMember, NodeId] = {}
+        # Members at whose addresses other processes answer.
+        self._reused: set[bytes] = set()
+        self._granted: dict[str, NodeId] = {}
+        self._claims: dict[tuple[bytes, NodeId], PlaceClaim] = {}
+        self._questions: dict[tuple[bytes, NodeId], tuple[int, float]] = {}
+
+    def on_join_request(self, origin: Origin, request: JoinRequest) -> list[Effect]:
+        """Grant a place, or say why not."""
+        topology = self.state.topology
+        assert topology is not None
+        refusal = disagreement(topology.partitions, topology.n, topology.cluster, request)
+        if refusal:
+            return no(origin, JoinReason.MISMATCH, refusal)
+        known = topology.member(NodeId(request.node_id))
+        if known is None:
+            self.changes.departures.on_newcomer(request.node_id, request.address)
+        if known is not None and known.state is MemberState.LOST:
+            text = (
+                f"member {request.node_id.hex()[:8]} was replaced, and cannot rejoin: start with "
+                "an empty data directory"
+            )
+            return no(origin, JoinReason.REPLACED, text)
+        if known is not None and known == member_of(request, known.state):
+            return [answer(origin, TopologyReply(origin.id, encode(topology)))]
+        if known is not None and known.node_id == self.state.node_id:
+            # This node has moved and has reached itself, or there is a copy of it.
+            moved = known.address != self.state.settings.address
+            return [] if moved else no(origin, JoinReason.DUPLICATE, alive(known))
+        elsewhere = self._not_leading(origin, topology)
+        if elsewhere:
+            if known and known.node_id not in self.state.linked and why_undecidable(self.state):
+                elsewhere.append(self._connect(known, request.address))
+            return elsewhere
+        if request.node_id in self.changes.wanted:
+            return no(origin, JoinReason.BUSY, self._choosing(topology))
+        living = [m for m in topology.members if m.state is not MemberState.LOST]
+        holder = next((m for m in living if m.address == request.address), None)
+        if known is not None:
+            return self._change(origin, known, request)
+        if request.replace:
+            holder = named(topology, request.replace)
+            if holder is None:
+                text = (
+                    f"cannot replace {request.replace!r}: no member has this address or id prefix"
+                )
+                return no(origin, JoinReason.REFUSED, text)
+        if holder is None:
+            return self.checks.hold_back(origin, request) or self._grant(origin, request, [])
+        return self._replace(origin, holder, request)
+
+    def on_change_request(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
+        """Mark a member as leaving, as lost, or as staying after all. Only members may ask."""
+        topology = self.state.topology
+        if topology is None or not self.state.is_member(origin.peer):
+            return []
+        if origin.peer == request.node_id and request.state == MemberState.LOST:
+            # It is closing. If it has decided about changes, the next voter does so now.
+            self.state.up.discard(NodeId(request.node_id))
+            self.changes.departures.on_goodbye(NodeId(request.node_id))
+        elsewhere = self._not_leading(origin, topology)
+        if elsewhere:
+            return elsewhere
+        if_spare = request.state == LEAVING_IF_SPARE
+        if not if_spare and request.state not in [state.value for state in MemberState]:
+            text = (
+                f"this release does not know the member state {request.state}: upgrade all members"
+            )
+            return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
+        node_id = NodeId(request.node_id)
+        wanted = MemberState.LEAVING if if_spare else MemberState(request.state)
+        if wanted is MemberState.LOST and origin.peer != node_id and node_id in self.state.up:
+            text = (
+                f"cannot remove member {self.state.address_of(node_id)}, because it is up: call "
+                "leave() on it"
+            )
+            return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
+        able = set(voters_of(topology)) - {node_id}
+        staying = [m for m in topology.members if m.state is MemberState.UP and m.node_id in able]
+        if wanted is MemberState.LEAVING and not staying:
+            text = "the last member that can vote cannot leave the ring: add another member first"
+            return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
+        steps: list[Step] = [lambda record: record.marked(node_id, wanted)]
+        if wanted is MemberState.LOST and origin.peer != node_id:
+            steps = [lambda record: removed(record, node_id)]
+        if if_spare:
+            steps = [lambda record: self._spared(record, node_id)]
+        if wanted is MemberState.LOST and able:
+            steps.insert(0, voting_without(self.state, topology, [node_id]))
+
+        def is_done(record: RingRecord) -> bool:
+            member = record.member(node_id)
+            return member is None or member.state is wanted
+
+        asker = origin if origin.id else None
+        self.changes.want(request.node_id, Wanted(tuple(steps), is_done, asker))
+        return []
+
+    def _spared(self, record: RingRecord, node_id: NodeId) -> RingRecord:
+        """The next record, in which this member leaves. Raises ``ValueError`` if it is needed."""
+        if few := too_few_without(self.state, record, node_id):
+            raise ValueError(few)
+        return record.marked(node_id, MemberState.LEAVING)
+
+    def on_identified(self, peer: bytes, message: Identified) -> None:
+        """A process has told its id: to a greeting with id 0, or to a question of this object."""
+        self.changes.departures.on_identified(peer, message)
+        if not message.id:
+            (self._reused.discard if message.node_id == peer else self._reused.add)(peer)
+        for at, (id, _) in self._questions.items():
+            if id == message.id and at in self._claims and peer == at[1]:
+                self._claims[at] = self._claims[at]._replace(found=message.node_id)
+
+    def _choosing(self, topology: RingRecord) -> str:
+        """What a granted place waits for."""
+        voters = topology.voters
+        down = [m.address for m in topology.members if m.node_id in {*voters} - self.state.up]
+        if 2 * len(down) < len(voters):
+            choosing = "the voters are agreeing on the topology that admits this process"
+            return why_undecidable(self.state) or choosing
+        return (
+            f"{len(down)} of the {len(voters)} voters are down: start {', '.join(down)} with "
+            f"their data; {RECOVER_ADVICE}"
+        )
+
+    def _not_leading(self, origin: Origin, topology: RingRecord) -> list[Effect]:
+        """Name the member that decides, if it is another one."""
+        leader = self.state.leader()
+        if leader == self.state.node_id:
+            return []
+        if leader is None and not topology.durable:
+            # The member that would recover the ring has to know who waits for a place.
+            leader = min(self.state.member_ids_up())
+        if leader is None or leader == self.state.node_id:
+            voters = [m.address for m in topology.members if m.node_id in topology.voters]
+            text = f"all voters are down: start at least one of {', '.join(voters)}"
+            return no(origin, JoinReason.BUSY, f"{text}; {RECOVER_ADVICE}")
+        return no(origin, JoinReason.ASK, self.state.address_of(leader))
+
+    def _change(self, origin: Origin, known: RingMember, request: JoinRequest) -> list[Effect]:
+        """A member has another address, zone or weight than before."""
+        effects: list[Effect] = []
+        if known.address != request.address:
+            claim, effects = self._claim(request.node_id, known)
+            is_here = self.moved.get(known.node_id) == request.address
+            if known.node_id in self.state.linked and not is_here:
+                waited = claim.last - claim.began >= limits.OLD_PLACE_SECONDS
+                if claim.found == known.node_id or (waited and not claim.found):
+                    return no(origin, JoinReason.DUPLICATE, alive(known))
+                if not claim.found:
+                    text = (
+                        "checking whether this member still runs at its old address, "
+                        f"{known.address}"
+                    )
+                    return no(origin, JoinReason.BUSY, text) + effects
+            effects = [self._connect(known, request.address)]
+            if unchecked := self.checks.hold_back(origin, request):
+                return effects + unchecked
+        changed = member_of(request, known.state)
+        return effects + self._want(origin, changed, [lambda record: record.with_member(changed)])
+
+    def _connect(self, known: RingMember, address: str) -> Effect:
+        """Connect to a member at an address that the topology does not have yet."""
+        self.moved[known.node_id] = address
+        self._moved_at[known.node_id] = self.state.clock.monotonic()
+        return Connect(known.node_id, address)
+
+    def tend_links(self) -> list[Effect]:
+        """Connect again to the members whose links were dropped, because another process had
+        answered. For any other link, that changes nothing. A member that does not answer where it
+        said that it is may be at its old address after all."""
+        addresses = addresses_of(self.state.topology)
+        unreached = sorted(addresses.keys() - self.state.linked)
+        before = self.state.clock.monotonic() - CLAIM_SECONDS
+        for peer in unreached:
+            if self._moved_at.get(peer, math.inf) < before:
+                self.moved.pop(peer, None)
+        return [Connect(peer, self.moved.get(peer, addresses[peer])) for peer in unreached]
+
+    def _replace(self, origin: Origin, holder: RingMember, request: JoinRequest) -> list[Effect]:
+        """A process without the data of a member asks for its place."""
+        claim, effects = self._claim(request.node_id, holder)
+        here = holder.node_id == self.state.node_id
+        if claim.found == holder.node_id or here:
+            # The member may have answered on a connection of its own, from another address.
+            moved = holder.node_id in self._reused or holder.node_id in self.moved
+            if here:
+                moved = self.state.settings.address != holder.address
+            if moved and not request.replace:
+                text = (
+                    f"the member at {holder.address} has moved: waiting until the ring has "
+                    "recorded its new address"
+                )
+                return no(origin, JoinReason.BUSY, text)
+            return no(origin, JoinReason.DUPLICATE, taken(holder))
+        if not claim.found and holder.node_id in self.state.linked:
+            return (
+                no(origin, JoinReason.BUSY, f"checking which process runs at {holder.address}")
+                + effects
+            )
+        left = limits.REPLACE_SECONDS - (claim.last - claim.began)
+        if holder.durable and not request.replace and left > 0:
+            text = (
+                f"{taken(holder)}; this process replaces that member if it stays down for "
+                f"{left:.0f} s more"
+            )
+            return no(origin, JoinReason.BUSY, with_cure(self.state, text)) + effects
+        assert self.state.topology is not None
+        lost_before = [m for m in self.state.topology.members if m.state is MemberState.LOST]
+        if self._successor in self.changes.wanted or any(m.durable for m in lost_before):
+            text = "another member is being replaced: waiting until its partitions are copied"
+            return no(origin, JoinReason.BUSY, with_cure(self.state, text)) + effects
+        if unchecked := self.checks.hold_back(origin, request):
+            return unchecked
+        topology, lost = self.state.topology, holder.node_id
+        steps = [voting_without(self.state, topology, [lost])]
+        self._successor = request.node_id if holder.durable else b""
+        self._replacing[holder] = NodeId(request.node_id)
+        steps.append(lambda record: record.marked(lost, MemberState.LOST))
+        return self._grant(origin, request, steps)
+
+    def report_replaced(self, topology: RingRecord) -> list[Effect]:
+        """Count and log the replacements that this new topology has made."""
+        effects, living = list[Effect](), addresses_of(topology)
+        for lost in [it for it in self._replacing if it.node_id not in living]:
+            self.state.counters["members_replaced"] += 1
+            text = (
+                f"member {lost.node_id.hex()[:8]} at {lost.address} is replaced by "
+                f"{self._replacing.pop(lost).hex()[:8]}, which copies its data from the others"
+            )
+            effects.append(Report("ring", "WARNING", text))
+        wanted = self.changes.wanted
+        self._replacing = {lost: new for lost, new in self._replacing.items() if new in wanted}
+        return effects
+
+    def _grant(self, origin: Origin, request: JoinRequest, before: list[Step]) -> list[Effect]:
+        new = member_of(request)
+        # A process that starts twice without its data has two ids, and the first one is gone.
+        former = self._granted.get(new.address, new.node_id)
+        if former != new.node_id:
+            self.changes.wanted.pop(former, None)
+        granted = {a: node for a, node in self._granted.items() if node in self.changes.wanted}
+        self._granted = {**granted, new.address: new.node_id}
+        return self._want(origin, new, [*before, lambda record: record.with_member(new)])
+
+    def _want(self, origin: Origin, member: RingMember, steps: list[Step]) -> list[Effect]:
+        self._claims = {at: claim for at, claim in self._claims.items() if at[0] != member.node_id}
+
+        def is_done(record: RingRecord) -> bool:
+            return record.member(member.node_id) == member
+
+        # The asker may try again: its address may be that of its former self, which is replaced.
+        wanted = Wanted(tuple(steps), is_done, origin, JoinReason.BUSY)
+        self.changes.want(member.node_id, wanted)
+        return []
+
+    def _claim(self, node_id: bytes, member: RingMember) -> tuple[PlaceClaim, list[Effect]]:
+        """The repeated request of this process for a member's place, and the question who is at the
+        member's address."""
+        now, at = self.state.clock.monotonic(), (node_id, member.node_id)
+        self._claims = {
+            known: claim
+            for known, claim in self._claims.items()
+            if now - claim.last < CLAIM_SECONDS
+        }
+        claim = self._claims.get(at, PlaceClaim(now, now))._replace(last=now)
+        self._claims[at] = claim
+        self._questions = {it: asked for it, asked in self._questions.items() if it in self._claims}
+        asked_at = self._questions.get(at, (0, -math.inf))[1]
+        if claim.found or now - asked_at < ASK_SECONDS:
+            return claim, []
+        id = self.state.new_id()
+        self._questions[at] = id, now
+        return claim, [Send(member.node_id, Identify(id))]

@@ -1,0 +1,368 @@
+"""Founding and joining: the search for a ring, by a process whose store has no topology.
+
+It asks the seeds, and the members that they name, until a topology has this process.
+``join_server`` answers it.
+
+Rules:
+    - The seed with the smallest address founds, whatever the order of the list (``seeds.py``),
+      unless the seeds elect another one (``founding.py``). It founds only if no other seed
+      knows a ring: each has said so, or was silent for a grace period. The first members are those
+      that still ask for a place then. If the lists name one seed differently, two seeds may want to
+      found.
+    - A name server may list processes that have ended. So if one name stands for several processes,
+      and the first of them are silent, the next one founds. It needs answers of more than half.
+    - Name servers may tell two processes different lists, in which each is the first. The later
+      list has both, so a founder that meets a rival there waits for it.
+    - A process that a member told of a ring waits for that ring as long as it runs. If it was told
+      by a process that waits itself, this is hearsay. Hearsay stops a founder for some seconds
+      only, and is not passed on. Otherwise such processes would keep each other waiting for a ring
+      that no longer exists.
+    - Under ``leave_on_exit``, all hosts of that ring may be thrown away meanwhile. So it stops
+      waiting once no member has spoken for long, and only empty processes are where the ring was.
+    - A host that has left a ring never founds one, and keeps others from it. The ring may have
+      shrunk to a single member, which has all data and starts last.
+    - The founder may have lost its data, and the silent seeds may be its ring. So more than half of
+      the seeds, itself included, must know of no ring. With ``expect_members`` the others may be
+      silent, because the application has said how many members it expects.
+    - The first record is durable before it is announced.
+    - A member whose stored topology is damaged asks only for the topology. It never founds a ring
+      over its data, or takes it to another ring.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.effects import (
+    Connect,
+    Disconnect,
+    Effect,
+    JoinFailed,
+    Origin,
+    SeedResolved,
+    Send,
+    TopologyStored,
+    Write,
+    answer,
+)
+from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.membership.joining import seeds
+from dynamokv.protocol.membership.joining.founding import (
+    FounderElection,
+    founding_topology,
+    this_member,
+)
+from dynamokv.protocol.membership.replies import (
+    disagreement,
+    join_request,
+    member_of,
+    no,
+    taken,
+)
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import RingMember, RingRecord
+from dynamokv.ring.record_codec import encode
+from dynamokv.types import NodeId
+from dynamokv.wire import codec
+from dynamokv.wire import keys as row_keys
+from dynamokv.wire.messages import (
+    Identified,
+    JoinAnswer,
+    JoinReason,
+    JoinRequest,
+    TopologyRequest,
+)
+
+_KEEP_ASKING = (
+    *(JoinReason.NO_RING, JoinReason.BUSY, JoinReason.ASK),
+    *(JoinReason.WAITING, JoinReason.ELECTED),
+)
+
+GONE_SECONDS: Final = 30.0
+"""How long no member has spoken before its ring may count as thrown away."""
+
+NOT_ITS_RING = (
+    "this member's stored topology is damaged, and the ring of its seeds does not have this "
+    "member: correct the seeds, or start with an empty data directory to join that ring"
+)
+
+
+class Seeker:
+    """The search for a ring, by a process whose store has no topology.
+
+    Attributes:
+        founder: this process founds the ring if there is none, and if it wins the election.
+        own: its own address, and the seeds that turned out to be this process.
+        seeds: the addresses that it asks, which also name their connections.
+        silent: seeds that have not answered yet.
+        said: by seed, its last answer.
+        decider: the address of the member that decides about this process's place, if known.
+        expected: number of members with which it founds a ring.
+        explicit: the application has set that number.
+        grace_ends: from then on it need not wait for silent seeds.
+        changed_at: when it last learned something new of who the seeds are, or met a rival.
+        candidates: processes that ask the founder for a place, and when they last did.
+        founding: the first topology record is being written.
+        found_a_ring: a member has said that there is a ring. Processes that ask this one are told
+            so.
+        hearsay_ends: until then, a founder waits because a process that waits itself was told of a
+            ring.
+        is_member: this process has a place, and has lost the topology that says so.
+    """
+
+    def __init__(self, state: NodeState, ballots: Ballots, *, is_member: bool = False) -> None:
+        settings, now = state.settings, state.clock.monotonic()
+        self.election = FounderElection(state, ballots)
+        self.own = {settings.address}
+        self.founder = seeds.founding_addresses(state)[0] in self.own
+        self.seeds = dict.fromkeys(seeds.addresses(state))
+        self.silent = set(self.seeds)
+        self.said: dict[bytes, str] = {}
+        self.decider = ""
+        self.expected = settings.expect_members or 1
+        self.explicit = settings.expect_members is not None
+        self.grace_ends = now + limits.FOUND_GRACE_SECONDS
+        self.changed_at = now
+        self.candidates: dict[NodeId, tuple[RingMember, float]] = {}
+        self.founding = False
+        self.is_member = is_member
+        self.found_a_ring = self._had_a_place = is_member or bool(settings.former_ring)
+        self.hearsay_ends = now
+        self._answered_at: dict[bytes, float] = {}
+        self._told_at = inf
+        self._name_lists_members = False
+        self.also_ask(state, list(settings.former_ring))
+
+    def connect(self) -> list[Effect]:
+        """Connect to the seeds. Their connections are named by address until a topology names the
+        members."""
+        return [Connect(seed, seed.decode()) for seed in self.seeds]
+
+    def tick(self, state: NodeState, now: float) -> list[Effect]:
+        """Found the ring if that is due, or ask the seeds again."""
+        election, effects = self.election, list[Effect]()
+        if self._ring_is_gone(state, now):
+            self.found_a_ring, self.decider, self._told_at = False, "", inf
+        self.founder |= self._follows_the_silent(state, now) or election.is_turn_of(self.own, now)
+        may_found = self.founder and not self.found_a_ring and not self.founding
+        if may_found and self.has_settled(state, now) and self.asked_enough(now):
+            others = self._still_asking(now)
+            are_enough = len(others) >= self.expected - 1
+            if are_enough and election.is_held and election.winner not in self.own:
+                effects = election.stand(self.own, self.seeds)
+            elif are_enough:
+                self.founding = True
+                record = founding_topology(state, (this_member(state), *others))
+                row = (row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))
+                done = TopologyStored(record.epoch, record)
+                rows = state.reader.stage([row])
+                return [Write(rows, done, TopologyStored(0, record), synced=True)]
+        return effects + [effect for seed in self.seeds for effect in self.ask(state, seed)]
+
+    def on_elected(self, state: NodeState, winner: str) -> list[Effect]:
+        """The seeds have chosen this one of them."""
+        self.election.winner = winner
+        self.founder = winner in self.own
+        return self.tick(state, state.clock.monotonic())
+
+    def has_settled(self, state: NodeState, now: float) -> bool:
+        """Whether this process knows who the seeds are, as well as it ever will."""
+        wait = seeds.settle_seconds(state, some_are_silent=bool(self.silent))
+        return not wait or now >= self.changed_at + wait
+
+    def asked_enough(self, now: float) -> bool:
+        """Whether enough seeds know of no ring, so that this one may found it."""
+        if now < self.hearsay_ends:
+            return False
+        if not self.silent:
+            return True
+        return now >= self.grace_ends and (self.explicit or self._most_answer())
+
+    def _ring_is_gone(self, state: NodeState, now: float) -> bool:
+        """Whether the hosts of the ring that this process was told of have all been thrown away."""
+        if self._had_a_place or not state.settings.leave_on_exit:
+            return False
+        links = seeds.addresses(state) if self._name_lists_members else self.seeds
+        since, lately = self._told_at + GONE_SECONDS, now - limits.FOUND_GRACE_SECONDS
+        others = (link for link in links if link in self.seeds)
+        return now > since and all(self._answered_at.get(link, -inf) > lately for link in others)
+
+    def _most_answer(self) -> bool:
+        heard = len(self.seeds) - len(self.silent) + 1
+        return 2 * heard > len(self.seeds) + 1
+
+    def _follows_the_silent(self, state: NodeState, now: float) -> bool:
+        """Whether this process founds because those before it, behind the same name, are silent."""
+        if now < self.grace_ends or not seeds.shared_seed(state) or not self._most_answer():
+            return False
+        answering = (a for a in seeds.founding_addresses(state) if a.encode() not in self.silent)
+        return next(answering, "") in self.own
+
+    def on_seeds(self, state: NodeState, before: dict[bytes, str]) -> list[Effect]:
+        """The seeds stand for other addresses than before: connect to those that are new."""
+        found = seeds.addresses(state)
+        gone = [link for link in self.seeds if link in before and link not in found]
+        for link in gone:
+            del self.seeds[link]
+            self.silent.discard(link)
+        new = {
+            link: address
+            for link, address in found.items()
+            if link not in self.seeds and address not in self.own
+        }
+        self.seeds.update(dict.fromkeys(new))
+        self.silent.update(new)
+        self.changed_at = state.clock.monotonic()
+        if new:
+            self.grace_ends = self.changed_at + limits.FOUND_GRACE_SECONDS
+        self.founder = seeds.founding_addresses(state)[0] in self.own
+        connects = [Connect(link, address) for link, address in new.items()]
+        return [*map(Disconnect, gone), *connects]
+
+    def ask(self, state: NodeState, seed: bytes) -> list[Effect]:
+        """The request to a seed: for the topology, or for a place in the ring."""
+        if self.founding:
+            return []
+        if self.is_member or (self.founder and not self.found_a_ring):
+            return [Send(seed, TopologyRequest(0, state.settings.cluster))]
+        return [Send(seed, join_request(state))]
+
+    def on_answer(self, state: NodeState, peer: bytes, message: JoinAnswer) -> list[Effect]:
+        """Handle a refusal: ask again, ask the member that it names, or give up."""
+        self._heard(peer, message.detail)
+        self._answered_at[peer] = state.clock.monotonic()
+        if message.reason not in _KEEP_ASKING:
+            return [JoinFailed(message.reason, message.detail)]
+        if message.reason == JoinReason.WAITING:
+            self.hearsay_ends = state.clock.monotonic() + limits.HEARSAY_SECONDS
+        if message.reason in (JoinReason.BUSY, JoinReason.ASK):
+            self._told_of_ring(state, peer)
+        if message.reason == JoinReason.ASK:
+            self.decider = message.detail
+            self._heard(peer, f"the leader is {message.detail}")
+            return self.also_ask(state, [message.detail])
+        if message.reason == JoinReason.ELECTED:
+            self._heard(peer, f"{message.detail} was elected to found the ring")
+            if message.detail in self.own:
+                self.election.winner = message.detail
+        return []
+
+    def _told_of_ring(self, state: NodeState, peer: bytes) -> None:
+        self.found_a_ring, self._told_at = True, state.clock.monotonic()
+        if seeds.shared_seed(state) and peer in seeds.addresses(state):
+            self._name_lists_members = True
+
+    def _heard(self, peer: bytes, text: str) -> None:
+        self.silent.discard(peer)
+        if peer in self.seeds:
+            self.said[peer] = text
+            self.election.heard(peer)
+
+    def on_topology(self, state: NodeState, topology: RingRecord, peer: bytes) -> list[Effect]:
+        """There is a ring without this process: ask its voters for a place, too."""
+        if self.is_member:
+            return [JoinFailed(JoinReason.REFUSED, NOT_ITS_RING)]
+        self._heard(peer, "a ring exists")
+        self._told_of_ring(state, peer)
+        voters = [m.address for m in topology.members if m.node_id in topology.voters]
+        return self.also_ask(state, voters)
+
+    def on_identified(self, state: NodeState, peer: bytes, message: Identified) -> list[Effect]:
+        """A seed turns out to be this process under another address, such as a host name. If that
+        seed founds the ring, this process does."""
+        if message.node_id != state.node_id or peer not in self.seeds:
+            return []
+        del self.seeds[peer]
+        self.silent.discard(peer)
+        self.own.add(peer.decode())
+        self.changed_at = state.clock.monotonic()
+        self.founder |= peer.decode() == seeds.founding_addresses(state)[0]
+        return [Disconnect(peer), *self.tick(state, state.clock.monotonic())]
+
+    def on_topology_request(self, state: NodeState, origin: Origin) -> list[Effect]:
+        """Answer another process that looks for the ring: it may not found one if this process
+        knows of one."""
+        if self.found_a_ring:
+            return no(origin, JoinReason.WAITING, "is waiting to join the ring too")
+        if self.founding:
+            return no(origin, JoinReason.WAITING, "is founding the ring")
+        if self.election.winner and not self.founder:
+            return no(origin, JoinReason.ELECTED, self.election.winner)
+        # Only a founder sends this request. So if this process founds as well, the other must learn
+        # of its rival before it counts the answer.
+        rival = [answer(origin, join_request(state))] if self.founder else []
+        return [*rival, *no(origin, JoinReason.NO_RING, "no ring here yet")]
+
+    def _on_rival(self, state: NodeState, address: str) -> list[Effect]:
+        """Another seed wants to found a ring, because its list has this process under another name.
+        The smaller address founds."""
+        self.changed_at = state.clock.monotonic()
+        if address < state.settings.address:
+            self.founder = False
+        return []
+
+    def on_join_request(
+        self, state: NodeState, origin: Origin, request: JoinRequest
+    ) -> list[Effect]:
+        """Remember a process that asks the founder for a place. Other processes answer what they
+        know of the ring."""
+        if (request.node_id, request.address) == (state.node_id, state.settings.address):
+            return [answer(origin, Identified(origin.id, state.node_id, state.epoch))]
+        if origin.peer in self.seeds:
+            return self._on_rival(state, request.address)
+        if not self.founder:
+            return self.on_topology_request(state, origin)
+        refusal = disagreement(
+            state.settings.partitions, state.settings.n, state.settings.cluster, request
+        )
+        if refusal:
+            return no(origin, JoinReason.MISMATCH, refusal)
+        if request.address == state.settings.address:
+            return no(origin, JoinReason.DUPLICATE, taken(this_member(state)))
+        if self.found_a_ring:
+            return self.on_topology_request(state, origin)
+        if not self.founding:
+            self._remember(state, member_of(request))
+        # The reason is not ``BUSY``, which would say that the ring exists. The founder may still
+        # lose its data before the record is durable.
+        return no(origin, JoinReason.NO_RING, "the ring is being founded")
+
+    def _remember(self, state: NodeState, asker: RingMember) -> None:
+        """Keep one candidate for each id and each address: a process that restarted without its
+        data has a new id."""
+        others = {
+            node_id: entry
+            for node_id, entry in self.candidates.items()
+            if node_id != asker.node_id and entry[0].address != asker.address
+        }
+        if len(others) < self.expected - 1:
+            self.candidates = {**others, asker.node_id: (asker, state.clock.monotonic())}
+
+    def _still_asking(self, now: float) -> list[RingMember]:
+        horizon = now - limits.FOUND_GRACE_SECONDS
+        self.candidates = {
+            node_id: entry for node_id, entry in self.candidates.items() if entry[1] > horizon
+        }
+        return [member for member, _ in self.candidates.values()]
+
+    def also_ask(self, state: NodeState, addresses: list[str]) -> list[Effect]:
+        """Ask the members at these addresses as well."""
+        links = [address.encode() for address in addresses if address != state.settings.address]
+        new = [link for link in links if link not in self.seeds]
+        self.seeds.update(dict.fromkeys(new))
+        return [Connect(link, link.decode()) for link in new]
+
+
+def on_seed_resolved(state: NodeState, seeker: Seeker | None, event: SeedResolved) -> list[Effect]:
+    """The name server has other addresses for a seed. This process's own address stands for this
+    process alone, however many IP addresses its host has."""
+    if event.seed == state.settings.address:
+        return []
+    before = seeds.addresses(state)
+    state.seeds[event.seed] = event.addresses
+    if seeker is None:
+        return []
+    seeker.own.discard(event.seed)
+    return seeker.on_seeds(state, before)

@@ -1,0 +1,226 @@
+"""Hand-over: a member that stops in order leaves a ring that serves.
+
+The member tells all others that it stops (``attendance``), and waits until the ring record does not
+need it any more. The leader plans the moves (``ring/replanning.py``). A member that stops
+permanently leaves the ring. One that keeps its disk only *steps aside*, and only where the others
+are no quorum without it.
+
+::
+
+    share of grace_period   0                   1/8                     1/4
+                            others replace it   partitions shrink to    cache entries are evicted,
+                                                the owners that stay    if the rest is too slow
+
+Rules:
+    - It asks to leave only while another member stays. If all stop, each keeps its data.
+    - If the only one that stays has just crashed, it waits for its restart. That member alone
+      would have no majority.
+    - It also waits for a host that has stopped on a guess, which may be the only one that stays.
+      Members that both guess do not wait for each other, unless one has left already.
+    - It first listens for a moment, because a platform stops many members at once. And a record
+      that makes it an owner again may be under way.
+    - The call goes on while copies advance or partitions move, also beyond the grace period. What
+      has moved is in the record, so a kill undoes none of it.
+    - A leader of an earlier release plans no hand-over. It is asked for a leave that keeps ``n``
+      members, and no member steps aside.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynamokv.protocol.effects import Effect, Origin, Report, Send
+from dynamokv.protocol.membership.agreeing.changes import Changes
+from dynamokv.protocol.membership.leaving.attendance import RESTART_SECONDS
+from dynamokv.protocol.membership.leaving.removals import too_few_without
+from dynamokv.protocol.membership.replies import done, refused
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.range_transfer.copies import PartitionCopies
+from dynamokv.ring.record import MemberState, RingRecord
+from dynamokv.ring.record_plan import depends_on
+from dynamokv.types import NodeId
+from dynamokv.wire.features import Feature
+from dynamokv.wire.messages import LEAVING_IF_SPARE, ChangeRequest
+from dynamokv.wire.stops import CopyProgress, StopNotice
+
+REPEAT_SECONDS: Final = 0.25
+"""Time between two notices, and before the first request to leave."""
+
+URGENT_SHARE: Final = 1 / 8
+"""The share of the grace period in which a hand-over keeps the number of copies. A small store has
+moved by then, and a platform that kills much earlier than it was said to still finds a quorum."""
+
+STALL_SHARE: Final = 2 / 3
+"""A hand-over is given up after this share of the grace period without any progress."""
+
+NO_HEIR: Final = "no other member is up and stays, so this one keeps its data"
+
+
+@dataclass(slots=True)
+class OwnStop:
+    """The stop of this member. Times are monotonic seconds.
+
+    Attributes:
+        is_guess: no caller knows that the host stops.
+        callers: those that wait for its end.
+        active_at: the last progress, or the end.
+        progress: by member, the last count that has shown progress.
+    """
+
+    for_good: bool
+    is_guess: bool
+    began: float
+    active_at: float
+    callers: list[Origin]
+    notify_at: float = -math.inf
+    progress: dict[bytes, int] = field(default_factory=dict)
+
+
+class HandOver:
+    """The hand-over of one member, and its part in those of others.
+
+    Args:
+        ask_leader: sends a request to whichever member proposes changes.
+
+    Attributes:
+        stop: None unless this member stops.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        changes: Changes,
+        copies: PartitionCopies,
+        ask_leader: Callable[[ChangeRequest], list[Effect]],
+    ) -> None:
+        self.stop: OwnStop | None = None
+        self.due = math.inf
+        self._state, self._changes, self._copies = state, changes, copies
+        self._ask_leader = ask_leader
+
+    def leaving_since(self) -> float | None:
+        """When this member began to leave the ring, if it is doing so."""
+        stop = self.stop
+        return stop.began if stop is not None and stop.for_good and stop.callers else None
+
+    def begin(self, origin: Origin, *, for_good: bool, is_guess: bool) -> list[Effect]:
+        """Hand over, or wait with those that have asked before."""
+        state, now = self._state, self._state.clock.monotonic()
+        assert state.topology is not None
+        if self.stop is None or not self.stop.callers:
+            if not (for_good or depends_on(state.topology, state.node_id, or_soon=True)):
+                return [done(origin, {})]
+            self.stop = OwnStop(for_good, is_guess, now, now, [])
+        self.stop.for_good |= for_good
+        self.stop.is_guess &= is_guess
+        self.stop.callers.append(origin)
+        self.due = now
+        return self.tick(now)
+
+    def on_topology_changed(self, _: frozenset[int]) -> None:
+        if self.stop is not None:
+            self.due = self._state.clock.monotonic()
+
+    def on_notice(self, peer: bytes, notice: StopNotice) -> list[Effect]:
+        """Another member stops: say whether copies advance here."""
+        if not self._state.is_member(peer):
+            return []
+        self._note(NodeId(peer), notice)
+        return [Send(peer, CopyProgress(self._copies.progress))] if self._copies.moving else []
+
+    def on_progress(self, peer: bytes, message: CopyProgress) -> list[Effect]:
+        stop = self.stop
+        if stop is not None and stop.callers and stop.progress.get(peer) != message.steps:
+            stop.progress[peer], stop.active_at = message.steps, self._state.clock.monotonic()
+        return []
+
+    def tick(self, now: float) -> list[Effect]:
+        """Repeat the notice, and end the call once this member is spare, or never will be."""
+        state, stop, record = self._state, self.stop, self._state.topology
+        if stop is None or now < self.due:
+            return []
+        # A member that runs on for a whole grace period does not stop after all.
+        is_over = not stop.callers and now >= stop.active_at + state.settings.grace_period
+        if record is None or not state.is_member(state.node_id) or is_over:
+            self.stop, self.due = None, math.inf
+            return self._end(stop, "")
+        effects = self._notify(stop, record, now) if now >= stop.notify_at else []
+        self.due = stop.notify_at
+        return effects + self._review(stop, record, now) if stop.callers else effects
+
+    def _notify(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
+        state, me = self._state, self._state.node_id
+        is_urgent = now - stop.began >= URGENT_SHARE * state.settings.grace_period
+        notice = StopNotice(stop.for_good, is_urgent, stop.is_guess)
+        peers = sorted(state.member_ids_up() - {me})
+        effects = state.features.ask(peers, now)
+        # A member that is only now asked for its release gets its notice before any request.
+        stop.notify_at = now + REPEAT_SECONDS / (5 if effects else 1)
+        told = [peer for peer in peers if state.features.supports(peer, Feature.HAND_OVER)]
+        if stop.for_good or told == peers:
+            self._note(me, notice)
+            effects += [Send(peer, notice) for peer in told]
+        has_listened = self.leaving_since() is not None and now >= stop.began + REPEAT_SECONDS
+        heirs = self._changes.attendance.presence().heirs(record)
+        if has_listened and heirs and not _is_leaving(record, me):
+            wanted = LEAVING_IF_SPARE if self._is_mixed else MemberState.LEAVING
+            effects += self._ask_leader(ChangeRequest(0, me, wanted))
+        return effects
+
+    def _note(self, member: NodeId, notice: StopNotice) -> None:
+        self._changes.attendance.on_notice(member, notice)
+        self._changes.wake()
+        self._copies.hurry()
+
+    def _review(self, stop: OwnStop, record: RingRecord, now: float) -> list[Effect]:
+        state, me = self._state, self._state.node_id
+        if not (stop.for_good or depends_on(record, me)):
+            return self._end(stop, "") if now - stop.began >= REPEAT_SECONDS else []
+        if obstacle := self._obstacle(stop, record):
+            return self._end(stop, obstacle)
+        left = sum(me in owners for owners in record.owners)
+        self.on_progress(me, CopyProgress(left + len(state.trees.unknown)))
+        if (stalled := now - stop.active_at) < STALL_SHARE * state.settings.grace_period:
+            return []
+        text = (
+            f"the hand-over has made no progress for {stalled:.0f} s, and this member still owns "
+            f"{left} partitions: keep its data directory, and see status() of another member"
+        )
+        return [Report("ring", "WARNING", text), *self._end(stop, text)]
+
+    def _obstacle(self, stop: OwnStop, record: RingRecord) -> str:
+        """Why waiting is of no use; empty if it is."""
+        state, presence = self._state, self._changes.attendance.presence()
+        if not (presence.heirs(record) - {state.node_id} or presence.awaited):
+            return "" if stop.for_good and self._expects_heir(stop) else NO_HEIR
+        if not self._is_mixed or _is_leaving(record, state.node_id):
+            return ""
+        if stop.for_good:
+            return too_few_without(state, record, state.node_id)
+        return "another member runs an earlier release, which cannot go on alone: upgrade it"
+
+    def _expects_heir(self, stop: OwnStop) -> bool:
+        attendance = self._changes.attendance
+        expected = attendance.may_come_back()
+        if stop.is_guess:
+            expected.difference_update(self._state.member_ids)
+        return bool(expected) or attendance.has_crash_since(stop.began - RESTART_SECONDS)
+
+    @property
+    def _is_mixed(self) -> bool:
+        features = self._state.features
+        return any(features.lacks(peer, Feature.HAND_OVER) for peer in self._state.member_ids)
+
+    def _end(self, stop: OwnStop, refusal: str) -> list[Effect]:
+        callers, stop.callers, stop.active_at = stop.callers, [], self._state.clock.monotonic()
+        if refusal:
+            return [effect for origin in callers for effect in refused(origin, refusal)]
+        return [done(origin, {}) for origin in callers]
+
+
+def _is_leaving(record: RingRecord, node_id: NodeId) -> bool:
+    return any(m.node_id == node_id and m.state is MemberState.LEAVING for m in record.members)

@@ -1,0 +1,233 @@
+"""Automatic removal: under ``remove_after``, the leader gives up a member that stays away.
+
+The step is that of ``remove()``. This module only decides when it is safe without an operator.
+Every member counts the time, so that another leader can go on; the leader's setting applies.
+
+Rules:
+    - The time counts while this node runs and reaches most members. A node that was paused, or cut
+      off for ``remove_after``, cannot tell who was away, and begins again. So it does when the
+      member returns.
+    - A member that starts is told the time by the others. Otherwise recycled workers and deploys
+      would keep a dead member in the ring.
+    - A link to its address is no return if another process has answered there last.
+    - The failure detector has declared the member down. So no other member reaches it either.
+    - ``n`` members that can be reached stay in the ring. A member that neither owns nor votes is
+      removed in any case, and a ring that has shrunk does not count it while it is away.
+    - An acknowledged write is on a write quorum of members, some of which may hold it as a hint. So
+      fewer owners than that may be missing, in the whole ring and in each partition.
+    - An owner is missing if it is away, in doubt, has a full disk, or is lost and not replaced yet.
+      So is one that has just returned, because it may not have reported a doubt yet.
+    - Members in memory have a rule of their own (``changes``).
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from typing import Final
+
+from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.protocol.effects import Effect, Report, Send
+from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.membership.health.alerts import why_undecidable
+from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import MemberState, RingRecord, addresses_of
+from dynamokv.ring.record_plan import voters_of
+from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.wire.features import Feature
+from dynamokv.wire.probes import ProbedState
+from dynamokv.wire.stops import Absence
+
+PAUSE_SECONDS: Final = 3.0
+PAUSE_SHARE: Final = 0.1
+"""A gap between two ticks is a pause if it is longer than both these seconds and this share of
+``remove_after``."""
+
+RETURN_SECONDS: Final = 3.0
+"""A member that has returned reports a doubt within this time."""
+
+
+class Removals:
+    """The members that are away, as one node sees them. Times are monotonic seconds."""
+
+    def __init__(self, state: NodeState, reach: Reachability) -> None:
+        self.state, self._reach = state, reach
+        self._ticked_at = self._cut_off_since = state.clock.monotonic()
+        self._away_since: dict[NodeId, float] = {}
+        self._returned_at: dict[NodeId, float] = {}
+        self._logged: dict[NodeId, str] = {}
+        self._displaced = state.displaced
+
+    def on_greeted(self, peer: NodeId, *, is_stranger: bool) -> None:
+        """A process has answered at the address of a member."""
+        if is_stranger:
+            self._displaced.add(peer)
+        elif peer in self._displaced:
+            self._displaced.remove(peer)
+            self.state.changed_at[peer] = self.state.clock.monotonic()
+            self.on_return(peer)
+
+    def on_return(self, peer: NodeId) -> list[Effect]:
+        """A member is up again, perhaps only between two ticks."""
+        if peer not in self._displaced:
+            self._away_since.pop(peer, None)
+        self._returned_at[peer] = self.state.clock.monotonic()
+        return []
+
+    def tick(self, now: float) -> list[Effect]:
+        """Note who is away, and log why a member stays although its time is over."""
+        state, record = self.state, self.state.topology
+        self._returned_at = {
+            peer: at for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS
+        }
+        self._displaced.intersection_update(state.member_ids)
+        if record is None or not state.settings.remove_after:
+            return []
+        gone = sorted(self._away_since.keys() - state.member_ids)
+        texts = [
+            f"member {peer.hex()[:8]} was away, and has been removed from the ring" for peer in gone
+        ]
+        is_cut_off = self._count(record, now)
+        before, self._logged = self._logged, {}
+        for peer in self._away_since:
+            if is_cut_off or self._seconds_left(peer, now) <= 0:
+                self._logged[peer] = why = self._obstacle(record, peer, now)
+                if why and why != before.get(peer) and self._reach.is_probing:
+                    texts.append(f"member {state.address_of(peer)} is away, and stays: {why}")
+        return [Report("ring", "WARNING", text) for text in texts] + self._tell_returned(now)
+
+    def _count(self, record: RingRecord, now: float) -> bool:
+        """Advance the times. Returns whether this node has been cut off for ``remove_after``."""
+        counts, was_paused = self._reaches_most(record), self._was_paused(now)
+        if counts or was_paused:
+            self._cut_off_since = now
+        is_cut_off = now - self._cut_off_since >= self.state.settings.remove_after
+        since = {} if was_paused or is_cut_off else self._away_since
+        uncounted = 0.0 if counts else now - self._ticked_at
+        away = self._away(record, also=self._displaced)
+        self._away_since = {peer: min(now, since.get(peer, now) + uncounted) for peer in away}
+        self._ticked_at = now
+        return is_cut_off
+
+    def _tell_returned(self, now: float) -> list[Effect]:
+        features, peers = self.state.features, sorted(self._returned_at.keys() & self.state.up)
+        absences = [
+            Absence(member, int(1000 * (now - since)))
+            for member, since in self._away_since.items()
+            if self._is_declared_down(member)
+        ]
+        told = [peer for peer in peers if features.supports(peer, Feature.HAND_OVER)]
+        asks = features.ask(peers, now) if absences else []
+        return asks + [Send(peer, absence) for peer in told for absence in absences]
+
+    def on_absence(self, _: bytes, message: Absence) -> list[Effect]:
+        """Take the time over, of a member that this process has never reached."""
+        member = NodeId(message.member)
+        if member in self._away_since and member not in self.state.seen_up:
+            since = self.state.clock.monotonic() - message.away_ms / 1000
+            self._away_since[member] = min(since, self._away_since[member])
+        return []
+
+    def due(self, record: RingRecord, now: float) -> NodeId | None:
+        """A member to give up in the record that follows this one."""
+        if not self.state.settings.remove_after:
+            return None
+        overdue = (peer for peer in self._away(record) if self._seconds_left(peer, now) <= 0)
+        return next((peer for peer in overdue if not self._obstacle(record, peer, now)), None)
+
+    def status(self) -> dict[str, str]:
+        """By member in hex: why it has not been removed, though it is away."""
+        record, now = self.state.topology, self.state.clock.monotonic()
+        if record is None:
+            return {}
+        return {peer.hex(): self._why_it_stays(record, peer, now) for peer in self._away(record)}
+
+    def _why_it_stays(self, record: RingRecord, peer: NodeId, now: float) -> str:
+        if not self.state.settings.remove_after:
+            return "remove_after is not set: start the member, or remove() it"
+        if not self._reaches_most(record) or (left := self._seconds_left(peer, now)) <= 0:
+            return self._obstacle(record, peer, now) or "it is being removed"
+        return f"remove_after ends in {math.ceil(left):,} s"
+
+    def _obstacle(self, record: RingRecord, peer: NodeId, now: float) -> str:
+        """What forbids the removal, apart from the time; empty if this node may propose it."""
+        state, leader = self.state, self.state.leader()
+        if not self._reaches_most(record):
+            return "this member does not reach most of the ring, and may be cut off itself"
+        if undecided := why_undecidable(state):
+            return undecided
+        if peer in _needed(record) and (few := too_few_without(state, record, peer)):
+            return few
+        missing = self._missing(record, now)
+        if peer in missing and not _is_survived(record, missing):
+            others = sorted(m.address for m in record.members if m.node_id in missing - {peer})
+            if not others:
+                return f"it holds the only copy of some keys: start it; {RECOVER_ADVICE}"
+            return (
+                "it may hold the last copy of acknowledged writes, while other members are away, "
+                f"in doubt, out of space or being replaced: {', '.join(others)}"
+            )
+        if not self._is_declared_down(peer):
+            return "other members may still reach it"
+        if leader is not None and leader != state.node_id:
+            return f"it waits for the leader, {state.address_of(leader)}, whose remove_after counts"
+        return ""
+
+    def _away(self, record: RingRecord, also: Collection[NodeId] = ()) -> list[NodeId]:
+        return [
+            member.node_id
+            for member in record.members
+            if member.durable
+            and member.state is not MemberState.LOST
+            and (member.node_id not in self.state.up or member.node_id in also)
+        ]
+
+    def _seconds_left(self, peer: NodeId, now: float) -> float:
+        since = now if self._was_paused(now) else self._away_since.get(peer, now)
+        return since + self.state.settings.remove_after - now
+
+    def _was_paused(self, now: float) -> bool:
+        longest = max(PAUSE_SECONDS, PAUSE_SHARE * self.state.settings.remove_after)
+        return now - self._ticked_at > longest
+
+    def _reaches_most(self, record: RingRecord) -> bool:
+        members = set(addresses_of(record))
+        if record.replicas < record.n:
+            members &= self.state.up | _needed(record)
+        return 2 * len(members & self.state.up) > len(members)
+
+    def _is_declared_down(self, peer: NodeId) -> bool:
+        return self._reach.gossiped_state(peer) == ProbedState.DOWN
+
+    def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
+        """The owners whose copies cannot be counted on."""
+        state = self.state
+        sound = (addresses_of(record).keys() & state.up) - state.full - state.peers_in_doubt
+        sound -= {peer for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS}
+        if state.doubt.partitions:
+            sound.discard(state.node_id)
+        return {owner for owners in record.owners for owner in owners} - sound
+
+
+def _needed(record: RingRecord) -> set[NodeId]:
+    """The members that vote, or own a partition."""
+    return set(record.voters).union(*record.owners)
+
+
+def _is_survived(record: RingRecord, missing: set[NodeId]) -> bool:
+    """Whether other members than these hold every write that a quorum has acknowledged."""
+    holders = replicas_needed(Consistency.QUORUM, record.n)
+    return len(missing) < holders and not without_quorum(record, missing)
+
+
+def too_few_without(state: NodeState, record: RingRecord, node_id: NodeId) -> str:
+    """Why the ring cannot spare this member; empty if ``n`` others stay, and can be reached."""
+    staying = {member.node_id for member in record.members if member.state is MemberState.UP}
+    others = staying.intersection(voters_of(record), state.up) - {node_id}
+    if len(others) >= record.n:
+        return ""
+    return (
+        f"the ring needs n={record.n} members, and only {len(others)} others are up and stay: add "
+        "a member"
+    )

@@ -1,0 +1,64 @@
+"""Any member estimates the rate of the moves and their time left from the topologies it learns."""
+
+import pytest
+
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.membership.agreeing import progress
+from dynamokv.protocol.membership.agreeing.move_rate import JOINT_WORK
+from tests.protocol.anti_entropy.pair import held, row
+from tests.protocol.fakes import Store
+from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
+
+ROWS = 10
+
+
+def source_of_four_moves():
+    ring = moving_ring()
+    others = [partition for partition in range(ring.partitions) if partition != PARTITION][:3]
+    ring = ring.begun({p: (*ring.owners[p][:2], NEW) for p in others})
+    store = Store()
+    store.rows.update({row(n, p): held() for p in range(ring.partitions) for n in range(ROWS)})
+    source = Copying(ring, node_id=ring.owners[PARTITION][0], store=store)
+    source.settle(2.0)
+    return source, ring, others
+
+
+def change(source):
+    return progress.changes(source.node.life)[NEW.hex()]
+
+
+def test_the_time_left_follows_the_partitions_that_were_copied():
+    source, ring, others = source_of_four_moves()
+    assert (change(source)["rows_per_second"], change(source)["seconds_left"]) == (None, None)
+    source.learn(ring.joint(others[:2]))
+    done = 2 * (1 - JOINT_WORK)
+    assert change(source)["rows_per_second"] == pytest.approx(done * ROWS / 2, rel=0.1)
+    assert change(source)["seconds_left"] == pytest.approx(2 * (4 - done) / done, rel=0.1)
+
+
+def test_the_time_left_grows_while_nothing_moves_and_is_unknown_while_blocked():
+    source, ring, others = source_of_four_moves()
+    source.learn(ring.joint(others))
+    before = change(source)["seconds_left"]
+    source.wait(2.0)
+    assert change(source)["seconds_left"] == pytest.approx(2 * before, rel=0.1)
+    source.step(e.PeerDown(NEW))
+    assert change(source)["seconds_left"] is None
+
+
+def test_a_move_that_returns_to_copying_adds_to_the_time_left_and_not_to_the_rate():
+    source, ring, others = source_of_four_moves()
+    source.learn(ring := ring.joint(others))
+    before = change(source)
+    source.learn(ring.postponed(others[:1]))
+    assert change(source)["rows_per_second"] == before["rows_per_second"]
+    assert change(source)["seconds_left"] > before["seconds_left"]
+
+
+def test_the_next_change_does_not_inherit_the_rate():
+    source, ring, others = source_of_four_moves()
+    source.learn(ring := ring.joint(others))
+    source.learn(ring := ring.aborted([PARTITION, *others]))
+    source.learn(ring.begun({PARTITION: (*ring.owners[PARTITION][:2], NEW)}))
+    source.wait(1.0)
+    assert change(source)["seconds_left"] is None

@@ -1,0 +1,374 @@
+"""The Paxos register: what a voter and a proposer do, and which failure each rule prevents.
+
+``RULES`` has a short history for each rule, which chooses two values without it. Random networks
+look for histories that were not thought of.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from dynamokv.protocol.membership.agreeing.paxos import Acceptor, AcceptorState, Chosen, Proposer
+from dynamokv.types import NodeId
+from dynamokv.wire.votes import (
+    NO_BALLOT,
+    Accept,
+    Accepted,
+    Outvoted,
+    Prepare,
+    Promise,
+    Superseded,
+    VoteAnswer,
+    VoteRequest,
+)
+from tests.protocol.membership.agreeing.paxos_network import Network, TwoValues
+from tests.simulation.mutants.patch import Edit
+
+A, B, C = b"a", b"b", b"c"
+
+
+def ballot(counter: int, node: bytes = b"n") -> bytes:
+    return counter.to_bytes(8) + node
+
+
+def promise(accepted: bytes = NO_BALLOT, value: bytes = b"") -> Promise:
+    return Promise(4, ballot(5), accepted, value)
+
+
+def proposer(voters: list[bytes], value: bytes = b"mine") -> Proposer:
+    return Proposer(Prepare(4, ballot(5)), value, voters)
+
+
+# --- a voter --------------------------------------------------------------------------------------
+
+
+def test_a_voter_promises_and_accepts_and_returns_what_must_be_durable_first() -> None:
+    acceptor = Acceptor(AcceptorState(4))
+    assert acceptor.receive(Prepare(4, ballot(1))) == (
+        AcceptorState(4, ballot(1)),
+        Promise(4, ballot(1), NO_BALLOT, b""),
+    )
+    accepted = AcceptorState(4, ballot(1), ballot(1), b"value")
+    answer = Accepted(4, ballot(1))
+    assert acceptor.receive(Accept(4, ballot(1), b"value")) == (accepted, answer)
+    assert acceptor.state == accepted
+
+
+@pytest.mark.parametrize("request_", [Prepare(4, ballot(1)), Accept(4, ballot(1), b"value")])
+def test_a_repeated_request_waits_for_the_disk_like_the_first(request_: VoteRequest) -> None:
+    """The first answer may still wait, so the second one must not overtake the state."""
+    acceptor = Acceptor(AcceptorState(4))
+    first = acceptor.receive(request_)
+    assert first is not None
+    assert first[0] is not None
+    assert acceptor.receive(request_) == first
+
+
+def test_a_voter_that_comes_back_tells_what_it_accepted_and_keeps_its_promise() -> None:
+    state = AcceptorState(4, ballot(3), ballot(2), b"value")
+    answer = Promise(4, ballot(4), ballot(2), b"value")
+    assert Acceptor(state).receive(Prepare(4, ballot(4))) == (
+        state._replace(promised=ballot(4)),
+        answer,
+    )
+    refused = Outvoted(4, ballot(2), ballot(3))
+    assert Acceptor(state).receive(Prepare(4, ballot(2))) == (None, refused)
+    assert Acceptor(state).receive(Accept(4, ballot(2), b"value")) == (None, refused)
+
+
+def test_accepting_a_higher_ballot_promises_it() -> None:
+    acceptor = Acceptor(AcceptorState(4, ballot(1)))
+    acceptor.receive(Accept(4, ballot(3), b"value"))
+    assert acceptor.receive(Prepare(4, ballot(2))) == (None, Outvoted(4, ballot(2), ballot(3)))
+
+
+def test_node_ids_decide_between_equal_counters() -> None:
+    acceptor = Acceptor(AcceptorState(4, ballot(1, b"y")))
+    assert acceptor.receive(Prepare(4, ballot(1, b"x"))) == (
+        None,
+        Outvoted(4, ballot(1, b"x"), ballot(1, b"y")),
+    )
+    assert acceptor.receive(Prepare(4, ballot(1, b"z"))) is not None
+    assert acceptor.state.promised == ballot(1, b"z")
+
+
+def test_a_voter_with_a_newer_record_refuses_and_names_its_epoch() -> None:
+    acceptor = Acceptor(AcceptorState(4))
+    acceptor.adopt(6)
+    assert acceptor.receive(Prepare(4, ballot(9))) == (None, Superseded(6))
+    assert acceptor.receive(Accept(5, ballot(9), b"value")) == (None, Superseded(6))
+    assert acceptor.state == AcceptorState(6)
+
+
+def test_a_voter_with_an_older_record_fetches_the_newer_one_first() -> None:
+    voted = AcceptorState(4, ballot(3), ballot(3), b"record 5")
+    acceptor = Acceptor(voted)
+    assert acceptor.receive(Prepare(5, ballot(1))) is None
+    assert acceptor.state == voted
+    acceptor.adopt(5)
+    answer = Promise(5, ballot(1), NO_BALLOT, b"")
+    assert acceptor.receive(Prepare(5, ballot(1))) == (AcceptorState(5, ballot(1)), answer)
+
+
+@pytest.mark.parametrize("epoch", [3, 4])
+def test_a_record_that_is_not_newer_leaves_the_votes(epoch: int) -> None:
+    voted = AcceptorState(4, ballot(3), ballot(3), b"value")
+    acceptor = Acceptor(voted)
+    acceptor.adopt(epoch)
+    assert acceptor.state == voted
+
+
+def test_a_new_ballot_is_above_all_that_is_known_and_is_remembered_before_it_is_used() -> None:
+    acceptor = Acceptor(AcceptorState(4, ballot(3, b"other")))
+    state, prepare = acceptor.new_ballot(NodeId(b"n"))
+    assert prepare == Prepare(4, ballot(4))
+    assert state == AcceptorState(4, ballot(4))
+    # After a crash, the same process must not use it for another value.
+    assert Acceptor(state).new_ballot(NodeId(b"n"))[1] == Prepare(4, ballot(5))
+    assert acceptor.new_ballot(NodeId(b"n"), above=ballot(8, b"z"))[1] == Prepare(4, ballot(9))
+
+
+# --- a proposer -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("count", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])
+def test_a_majority_promises_and_a_majority_accepts(count: int, majority: int) -> None:
+    voters = [bytes([65 + at]) for at in range(count)]
+    attempt = proposer(voters)
+    assert attempt.requests() == [(voter, Prepare(4, ballot(5))) for voter in voters]
+    for voter in voters[: majority - 1]:
+        assert attempt.receive(voter, promise()) == []
+    accept = [(voter, Accept(4, ballot(5), b"mine")) for voter in voters]
+    assert attempt.receive(voters[majority - 1], promise()) == accept
+    for voter in voters[: majority - 1]:
+        assert attempt.receive(voter, Accepted(4, ballot(5))) == []
+        assert attempt.outcome is None
+    assert attempt.receive(voters[majority - 1], Accepted(4, ballot(5))) == []
+    assert attempt.outcome == Chosen(b"mine")
+    assert attempt.requests() == []
+
+
+def test_an_outcome_is_final() -> None:
+    attempt = proposer([A])
+    attempt.receive(A, promise())
+    attempt.receive(A, Accepted(4, ballot(5)))
+    late: list[VoteAnswer] = [Outvoted(4, ballot(5), ballot(7)), Superseded(5)]
+    for answer in late:
+        assert attempt.receive(A, answer) == []
+        assert attempt.outcome == Chosen(b"mine")
+
+
+def test_a_voter_counts_once_and_others_do_not_count() -> None:
+    attempt = proposer([A, B, C, A, A])
+    assert attempt.requests() == [(voter, Prepare(4, ballot(5))) for voter in (A, B, C)]
+    for voter in (A, A, b"no voter"):
+        assert attempt.receive(voter, promise()) == []
+    assert attempt.requests() == [(voter, Prepare(4, ballot(5))) for voter in (B, C)]
+    assert len(attempt.receive(B, promise())) == 3
+    for voter in (A, A, b"no voter"):
+        attempt.receive(voter, Accepted(4, ballot(5)))
+    assert attempt.outcome is None
+
+
+@pytest.mark.parametrize("order", [(A, B, C), (C, B, A)])
+def test_a_proposer_completes_the_value_with_the_highest_ballot(order: tuple[bytes, ...]) -> None:
+    found = {
+        A: promise(ballot(1), b"older"),
+        B: promise(),
+        C: promise(ballot(2), b"newer"),
+    }
+    attempt = proposer([A, B, C, b"d", b"e"])
+    sent = [attempt.receive(voter, found[voter]) for voter in order][-1]
+    assert {request for _, request in sent} == {Accept(4, ballot(5), b"newer")}
+    for voter in order:
+        attempt.receive(voter, Accepted(4, ballot(5)))
+    assert attempt.outcome == Chosen(b"newer")
+
+
+def test_a_refused_proposer_ends_and_hears_which_ballot_to_exceed() -> None:
+    attempt = proposer([A, B, C])
+    refused = Outvoted(4, ballot(5), ballot(7, b"other"))
+    assert attempt.receive(A, refused) == []
+    assert attempt.outcome == refused
+    assert attempt.requests() == []
+    for voter in (B, C):
+        assert attempt.receive(voter, promise()) == []
+    assert attempt.outcome == refused
+
+
+def test_a_proposer_with_an_old_record_ends_and_hears_the_newer_epoch() -> None:
+    attempt = proposer([A, B, C])
+    attempt.receive(A, Superseded(4))
+    assert attempt.outcome is None
+    attempt.receive(A, Superseded(7))
+    assert attempt.outcome == Superseded(7)
+
+
+@pytest.mark.parametrize(
+    "late",
+    [
+        Promise(3, ballot(5), NO_BALLOT, b""),
+        Promise(4, ballot(4), NO_BALLOT, b""),
+        Outvoted(3, ballot(5), ballot(9)),
+        Outvoted(4, ballot(4), ballot(9)),
+        Accepted(4, ballot(5)),
+    ],
+)
+def test_answers_to_other_requests_are_ignored(late: VoteAnswer) -> None:
+    attempt = proposer([A])
+    assert attempt.receive(A, late) == []
+    assert attempt.outcome is None
+    assert attempt.requests() == [(A, Prepare(4, ballot(5)))]
+
+
+def test_a_late_promise_changes_no_value() -> None:
+    attempt = proposer([A, B, C])
+    for voter in (A, B):
+        attempt.receive(voter, promise())
+    assert attempt.receive(C, promise(ballot(3), b"late")) == []
+    assert attempt.requests() == [(voter, Accept(4, ballot(5), b"mine")) for voter in (A, B, C)]
+
+
+# --- each rule, and a history that needs it -------------------------------------------------------
+
+
+def play(history: str) -> dict[int, set[bytes]]:
+    """The values that three voters choose in each epoch.
+
+    ``A1>BC``: attempt 1, which process A makes, sends its present request to B, then to C. ``B!``:
+    B crashes, and comes back with what was durable. ``B+``: B learns of record 1.
+    """
+    disks = {name: AcceptorState(0) for name in "ABC"}
+    acceptors = {name: Acceptor(state) for name, state in disks.items()}
+    attempts: dict[str, Proposer] = {}
+    chosen: dict[int, set[bytes]] = {}
+    for step in history.split():
+        name = step[0]
+        if step[1] == "!":
+            acceptors[name] = Acceptor(disks[name])
+            continue
+        if step[1] == "+":
+            acceptors[name].adopt(1)
+            continue
+        attempt, _, voters = step.partition(">")
+        if attempt not in attempts:
+            disks[name], prepare = acceptors[name].new_ballot(NodeId(name.encode()))
+            attempts[attempt] = Proposer(prepare, attempt.encode(), [b"A", b"B", b"C"])
+        for voter in voters:
+            request = dict(attempts[attempt].requests()).get(voter.encode())
+            vote = acceptors[voter].receive(request) if request is not None else None
+            if request is None or vote is None:
+                continue
+            disks[voter] = vote[0] or disks[voter]
+            attempts[attempt].receive(voter.encode(), vote[1])
+            outcome = attempts[attempt].outcome
+            if isinstance(outcome, Chosen):
+                chosen.setdefault(request.epoch, set()).add(outcome.value)
+    return chosen
+
+
+ASK, VOTE = Proposer.receive, Acceptor.receive
+ANSWERS = "return self.state, answer"
+
+RULES = {
+    "a majority decides": (
+        "A1>A A1>A B2>B B2>B",
+        Edit(Proposer._completes_majority, "> len(self._voters)", ">= len(self._voters)"),
+    ),
+    "promises are no acceptances": (
+        "A1>AB A1>C B2>AB B2>C",
+        Edit(ASK, "self._answered.clear()", "pass"),
+    ),
+    "promises are durable": (
+        "A1>AB C2>BC B! A1>AB C2>BC",
+        Edit(VOTE, ANSWERS, "return None if isinstance(request, Prepare) else self.state, answer"),
+    ),
+    "acceptances are durable": (
+        "A1>AB A1>AB B! C2>BC C2>BC",
+        Edit(VOTE, ANSWERS, "return self.state if isinstance(request, Prepare) else None, answer"),
+    ),
+    "a promise is kept": (
+        "A1>AB C2>BC C2>BC A1>AB",
+        Edit(VOTE, "request.ballot < state.promised", "False"),
+    ),
+    "an acceptance is a promise": (
+        "A1>AB B2>AB B2>BC A1>C A3>AC A3>AC",
+        Edit(
+            VOTE, "(state.epoch, request.ballot, request", "(state.epoch, state.promised, request"
+        ),
+    ),
+    "a proposer completes what it finds": (
+        "A1>AB A1>AB C2>BC C2>BC",
+        Edit(ASK, "answer.accepted > self._found", "False"),
+    ),
+    "the highest ballot is completed": (
+        "A1>AB A1>A B2>BC B2>BC C3>CA C3>CA",
+        Edit(ASK, "> self._found", "> NO_BALLOT"),
+    ),
+    "a newer voter refuses": (
+        "A1>AB A1>AB B+ C2>BC C2>BC",
+        Edit(VOTE, "request.epoch < state.epoch", "False"),
+    ),
+    "an older voter fetches the record first": (
+        "A1>AB A1>AB A+ A2>AC A2>AC C3>CB C3>CB",
+        Edit(VOTE, "request.epoch > state.epoch", "False"),
+    ),
+    "a ballot is used once": (
+        "A1>BC A1>B A! A2>CA A2>CA B3>BA B3>BA",
+        Edit(Acceptor.new_ballot, "self.state = self.state._replace(promised=ballot)", "pass"),
+    ),
+}
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_without_this_rule_an_epoch_has_two_values(rule: str) -> None:
+    history, removal = RULES[rule]
+    assert all(len(values) == 1 for values in play(history).values())
+    with removal.applied():
+        assert len(play(history)[0]) == 2
+
+
+# --- random networks ------------------------------------------------------------------------------
+
+
+@pytest.mark.sampled
+@pytest.mark.unmeasured
+@pytest.mark.parametrize("voters", [1, 3, 5])
+def test_random_networks_choose_one_value_and_a_lone_proposer_ends(voters: int) -> None:
+    seen: Counter[str] = Counter()
+    for seed in range(30):
+        network = Network(seed, voters)
+        network.run(800)
+        assert network.attempts_of_a_lone_proposer() <= 10
+        seen += network.seen
+    assert len(seen) == 5, seen
+    assert min(seen.values()) >= 10, seen
+
+
+FOUND_AT_RANDOM = {
+    "the voters of the last record decide": Edit(
+        Network.voters, 'self.chosen[epoch] if epoch else b""', "proposed"
+    ),
+    **{
+        rule: RULES[rule][1]
+        for rule in (
+            "a majority decides",
+            "acceptances are durable",
+            "a proposer completes what it finds",
+            "a newer voter refuses",
+            "an older voter fetches the record first",
+        )
+    },
+}
+
+
+@pytest.mark.parametrize("rule", FOUND_AT_RANDOM)
+def test_random_networks_miss_a_rule(rule: str) -> None:
+    def search() -> None:
+        for seed in range(200):
+            Network(seed, voters=3).run(800)
+
+    with FOUND_AT_RANDOM[rule].applied(), pytest.raises(TwoValues):
+        search()
