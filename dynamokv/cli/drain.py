@@ -51,8 +51,14 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
+    from dynamokv.runtime.shared.directory import SharedDirectory
     from dynamokv.runtime.shared.host import WorkerRuntime, open_shared  # it loads the store
 
+    # systemd runs ExecStop also after a crash, and restarts the service only when that has ended.
+    if (directory := SharedDirectory(config)).is_abandoned():
+        raise dynamokv.JoinError(
+            f"no process runs the member {directory}: nothing is handed over"
+        )
     worker = cast("WorkerRuntime", await open_shared(config, timeout))
     try:
         # The running member decides: without the setting, it could not join again.

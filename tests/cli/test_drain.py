@@ -74,6 +74,22 @@ def test_a_host_that_does_not_stop_returns_to_the_ring(other, url):
         assert worker.get("key", timeout=30) == 1
 
 
+@pytest.mark.slow
+def test_it_waits_for_no_application_that_has_crashed(url, capsys):
+    """It waited ten seconds for a new worker, and so did systemd's restart."""
+    crash = "import dynamokv, os, sys; kv = dynamokv.join(sys.argv[1]); os._exit(0)"
+    subprocess.run([sys.executable, "-c", crash, url], check=True, timeout=60)
+    assert main(["drain", url]) == 1
+    assert "nothing is handed over" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_it_waits_for_the_next_worker_of_an_application_that_lives(url, capsys):
+    dynamokv.join(url).close()
+    assert main(["drain", f"{url}&timeout=0.2"]) == 1
+    assert "within 0.2 s" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("ring", ["", "127.0.0.1:7401", "dynamokv://127.0.0.1:7401"])
 def test_it_needs_the_member_of_this_host(ring, capsys):
     assert main(["drain", ring]) == 2

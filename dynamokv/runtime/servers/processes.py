@@ -32,6 +32,12 @@ def identity(process: int | str) -> str:
     return f"{_read(f'{process}/stat').partition(' ')[0]}-{_field(process, _START)}"
 
 
+def is_running(identified: str) -> bool:
+    """Whether the process with this ``identity`` still runs. A zombie has no command line."""
+    process = identified.partition("-")[0]
+    return identity(process) == identified and _read(f"{process}/cmdline") != ""
+
+
 def forked_from() -> int | None:
     """The parent, if it has the command line of this process."""
     parent = os.getppid()

@@ -43,6 +43,7 @@ from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig
 from dynamokv.errors import ConfigError, DiskFull, StorageError
 from dynamokv.runtime.path_lock import is_path_locked
 from dynamokv.runtime.read_table.files import STAMP
+from dynamokv.runtime.servers import processes
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.runtime.shared.drained import DrainMark
@@ -328,6 +329,14 @@ class SharedDirectory:
             paths = set(self._folder.glob(USERS.format("*")))
             return any(map(_has_users, paths - {self._users} if by_others else paths))
         return False
+
+    def is_abandoned(self) -> bool:
+        """Whether nothing is left to run the member, as after a crash: no process has it open,
+        and no master lives that would replace its worker."""
+        if self.is_open() or self.is_taken() or self.is_used():
+            return False
+        applications = (it.stem.partition("-")[2] for it in self._folder.glob(USERS.format("-*")))
+        return not any(map(processes.is_running, applications))
 
     def leave(self) -> None:
         _release(*self._claims, self._use, self._last)
