@@ -127,6 +127,10 @@ class Runtime:
         guard = None if self.committer is None else self.committer.guard
         return "" if guard is None else guard.loss
 
+    def is_about_to_serve(self) -> bool:
+        """Whether its start waits for nothing but a connection on this host. For any thread."""
+        return False
+
     def when_place_is_lost(self, callback: Callable[[], None]) -> None:
         """Set ``on_place_lost``, and call it if that has happened during the start."""
         self.on_place_lost = callback

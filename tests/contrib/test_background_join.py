@@ -16,6 +16,7 @@ from fastapi.testclient import TestClient
 
 import dynamokv
 from dynamokv.contrib import asgi, wsgi
+from dynamokv.runtime.shared.host import WorkerRuntime
 from tests.support.ports import free_addresses
 from tests.waiting import POLL_SECONDS, SECONDS, pass_time, until, until_async
 
@@ -181,3 +182,28 @@ def test_a_wsgi_worker_that_is_forked_during_the_join_serves_after_it(
             os.waitpid(child, 0)
             until(lambda: not reason(kv), "the parent is ready")
             assert kv.get("from") == "the child"
+
+
+@pytest.mark.parametrize("in_thread", [False, True])
+@pytest.mark.asyncio
+async def test_a_call_waits_for_its_worker_if_the_shared_member_serves_already(
+    in_thread: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One worker passed the host's readiness probe, and the next one refused its requests."""
+    reached, may_go_on = asyncio.Event(), asyncio.Event()
+    refresh = WorkerRuntime.refresh
+
+    async def late(worker: WorkerRuntime) -> None:
+        reached.set()
+        await may_go_on.wait()
+        await refresh(worker)
+
+    async with dynamokv.AsyncNode(shared=True, data_dir=tmp_path, durability="os") as first:
+        await first.put("k", 1)
+        monkeypatch.setattr(WorkerRuntime, "refresh", late)
+        async with served(shared=True, data_dir=tmp_path, **QUICK) as (kv, _):
+            await reached.wait()
+            call = as_handler(asyncio.to_thread(kv.blocking.get, "k") if in_thread else kv.get("k"))
+            await until_async(lambda: call.done() or kv._session.opener._waiters, "the call")
+            may_go_on.set()
+            assert await call == 1

@@ -30,6 +30,9 @@ from dynamokv.runtime.thread import CLOSED, ThreadFuture
 
 log = get_logger("dynamokv.runtime")
 
+ATTACH_SECONDS: Final = 5.0
+"""How long a call waits for its worker to reach a shared member that serves already."""
+
 RETRY_SECONDS: Final = 2.0
 """Pause after an attempt that has failed at once, for example at a port that is taken."""
 
@@ -82,6 +85,13 @@ class Opener:
         return self.life in (Life.NEW, Life.OPENING)
 
     @property
+    def is_attaching(self) -> bool:
+        """Whether only this worker is still joining. Another one may have passed the host's
+        readiness probe, so calls wait for the next state, and are not refused."""
+        starting = self.starting
+        return self.life is Life.JOINING and starting is not None and starting.is_about_to_serve()
+
+    @property
     def is_over(self) -> bool:
         """Whether it has ended before it has started."""
         return self.life in (Life.FAILED, Life.CLOSED) and not self.has_started
@@ -101,6 +111,20 @@ class Opener:
             if self.is_waited_for:
                 await asyncio.wait([future], timeout=seconds)
         return self._outcome()
+
+    def wait_if_attaching(self) -> None:
+        """Wait while ``is_attaching``, but for at most ``ATTACH_SECONDS``."""
+        with self._waiting(future := ThreadFuture()):
+            try:
+                future.wait(ATTACH_SECONDS if self.is_attaching else 0)
+            except TimeoutError as error:
+                raise_interrupt(error)
+
+    async def wait_if_attaching_async(self) -> None:
+        """``wait_if_attaching`` for a task of any loop."""
+        with self._waiting(future := ForeignFuture()):
+            if self.is_attaching:
+                await asyncio.wait([future], timeout=ATTACH_SECONDS)
 
     def refusal(self) -> Unavailable:
         """The error for a call that comes before the member can serve."""

@@ -181,6 +181,10 @@ class ProcessSession(BlockingAccess):
                 "fork: open a new one in the child (with gunicorn --preload: in post_fork; with "
                 "uWSGI: add --lazy-apps; with multiprocessing: use 'spawn', or open it there)"
             )
+        if self.joining is not None and running_loop() is None:
+            self.opener.wait_if_attaching()
+        if (runtime := self._runtime) is not None:
+            return runtime
         if self.joining is not None:
             raise self.opener.refusal()
         raise ClosedError(CLOSED if self._closed else self.hint)
@@ -260,6 +264,8 @@ class ProcessSession(BlockingAccess):
         return self.running()
 
     async def connect(self) -> None:
+        if self.joining is not None:
+            await self.opener.wait_if_attaching_async()
         _ = await self.open() if self.opens_at_first_call else self.running()
 
     def open_soon(self) -> Opener:

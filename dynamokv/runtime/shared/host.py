@@ -185,6 +185,11 @@ class Host:
             self._progress = start.progress
         return self._progress
 
+    def is_served(self) -> bool:
+        """Whether some process runs the member, and has finished its start."""
+        directory = self._directory
+        return directory.is_taken() and directory.start() is None and directory.has_socket()
+
     def why_absent(self) -> str:
         """Why no member answers, and what to do about it."""
         directory = self._directory
@@ -334,6 +339,9 @@ class WorkerRuntime(DirectWorker):
 
     def local_server(self) -> Workers | None:
         return self.host.workers
+
+    def is_about_to_serve(self) -> bool:
+        return self.host.is_served()
 
     async def refresh(self) -> None:
         """Fetch the member's status and metrics."""
