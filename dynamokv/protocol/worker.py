@@ -234,7 +234,7 @@ class WorkerNode:
             # Each of its calls is repeated by itself, under its own token.
             return self._reply(id, call, m.Failed.because(0, m.FailedCode.REPEAT, _LOST))
         if call.lost and type(request) is m.AtomicRequest:
-            request = request._replace(again=is_write(request))
+            request = request._replace(again=request.again or is_write(request))
         elif call.lost and type(request) is m.PutRequest:
             call.lookup = call.lookup or self._look_up(call, request)
             request = call.lookup.question(left_ms)

@@ -198,6 +198,13 @@ def test_reads_and_atomic_calls_are_repeated_as_they_are() -> None:
     assert reply(effects).code == FailedCode.REPEAT
 
 
+def test_a_read_that_no_copy_may_answer_stays_one_when_it_is_repeated() -> None:
+    worker = Worker()
+    worker.ask(read()._replace(again=True))
+    worker.lose()
+    assert sent(worker.link()).again
+
+
 TOUCH = m.Touch(0, 0, 5000, 0, 1000, A)
 
 
