@@ -310,3 +310,23 @@ def test_a_process_watches_a_limited_number_of_keys(ring, monkeypatch):
 def test_bad_arguments_are_named(ring, call, text):
     with pytest.raises(dynamokv.UsageError, match=text):
         call(ring[0])
+
+
+@KINDS
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_a_watch_that_was_paused_says_nothing_until_it_is_confirmed(ring, kind, is_cut_off):
+    """It said "no change" for the whole timeout of its store, however long the pause had been."""
+    watch = bucket_of(ring[1].bucket("b", timeout=1), kind).watch("k")
+    assert not watch.get().exists
+    ring.pause(1)
+    ring.advance(2)
+    bucket_of(ring[0], kind).put("k", 1)
+    ring.advance(4)
+    if is_cut_off:
+        ring.partition([1])
+    ring.resume(1)
+    if is_cut_off:
+        with pytest.raises(dynamokv.ReadFailed):
+            watch.get(timeout=0)
+    else:
+        assert watch.get(timeout=0).value == 1

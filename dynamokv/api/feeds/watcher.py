@@ -7,7 +7,8 @@ Rules:
       data, the earlier state is a change. A read decides which it is.
     - Expiry is no write, so a timer notices it. Nor is it a change when the ring frees the expired
       value later, although that raises the context.
-    - "No change" is an answer only after the ring has confirmed a state. Silence is an error.
+    - "No change" is an answer only while the ring confirms the state. Silence is an error. A
+      process that was paused or busy has yet to count its silence, so it waits for either.
     - Values are decoded by the caller: its serializer never runs on the scheduler.
 """
 
@@ -21,7 +22,7 @@ from typing import Any, Final
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.api.feeds.subscriptions import CHECK_SECONDS, FeedSubscription
+from dynamokv.api.feeds.subscriptions import CHECK_SECONDS, SILENT_SECONDS, FeedSubscription
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler, Task
@@ -41,7 +42,8 @@ from dynamokv.wire.context import context_in, token_of
 
 RECHECK_SECONDS: Final = 0.1
 """Pause before a doubtful state is checked again: a failed atomic read, an expiry that the
-member's clock has not reached, or one from before the seen state, whose write may be under way."""
+member's clock has not reached, or one from before the seen state, whose write may be under way.
+Also between two looks for an overdue confirmation."""
 
 CHECK_LOSS_SECONDS: Final = 1.0
 """The longest wait for the read that decides whether the ring has lost a state, and the pause
@@ -92,8 +94,10 @@ class Watcher(abc.ABC):
         self._key = key
         self._name = scope.name(key)
         self._now = scope.clock.monotonic
+        self._silence_max = SILENT_SECONDS + scope.budget_ms / 1000
         self._keys: WatchedKeys | None = None
         self._latest: tuple[bytes, bytes] | None = None
+        self._subscription: FeedSubscription | None = None
         self._callers: list[_WaitingCaller] = []
 
     @staticmethod
@@ -121,7 +125,7 @@ class Watcher(abc.ABC):
 
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """``keys.Listener``."""
-        self._latest = record, seal
+        self._latest, self._subscription = (record, seal), subscription
         for caller in self._callers:
             caller.wake()
 
@@ -135,7 +139,7 @@ class Watcher(abc.ABC):
         key again, because the ring may have recovered by then."""
         if self._keys is not None:
             self._keys.unlisten(self._name, self)
-        self._keys = self._latest = None
+        self._keys = self._latest = self._subscription = None
         for caller in self._callers:
             caller.end(error)
 
@@ -159,7 +163,9 @@ class Watcher(abc.ABC):
         behind_since = inf
         while not caller.is_over:
             caller.has_news, pause = False, inf
-            if self._latest is not None:
+            if self._latest is not None and self._subscription is not None:
+                # Before the state is read, during which a later one may be reported.
+                holds_until = self._subscription.confirmed + self._silence_max
                 state = yield from self._state(*self._latest)
                 if seen is None:
                     return state
@@ -176,9 +182,10 @@ class Watcher(abc.ABC):
                     return state
                 else:
                     pause = CHECK_LOSS_SECONDS
-                if self._now() >= deadline:
+                now = self._now()
+                if deadline <= now <= holds_until:
                     return None
-                pause = min(pause, deadline - self._now())
+                pause = min(pause, deadline - now if now < deadline else RECHECK_SECONDS)
             if not caller.has_news:
                 yield pause
         return None

@@ -113,9 +113,11 @@ class Application:
 
     Attributes:
         name: of the field of ``Plan`` that says how many users there are.
+        runs_in_workers: besides clients and members.
     """
 
     name: ClassVar[str]
+    runs_in_workers: ClassVar = False
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -137,9 +139,15 @@ class Application:
             self.world.hosts[process] = Host(self.world, process)
         return self.world.hosts[process]
 
+    def processes(self) -> list[Process]:
+        """Where this application may run. After the chaos, a worker needs a member for that."""
+        world = self.world
+        workers = world.workers if self.runs_in_workers else ()
+        return [*world.users(), *(one for one in workers if world.chaos or one.core.linked)]
+
     def some_host(self) -> Host | None:
-        """A client or a member that runs now, if there is one."""
-        processes = [one for one in self.world.users() if one.ready and not one.paused]
+        """One of those processes that runs now, if there is one."""
+        processes = [one for one in self.processes() if one.ready and not one.paused]
         return self.host(self.random.choice(processes)) if processes else None
 
     def latest_wall_ms(self) -> int:

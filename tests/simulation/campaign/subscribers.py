@@ -67,7 +67,7 @@ class _User:
         """Subscribe in this process, if the stay in the last one is over."""
         now_ns = self._world.now_ns
         is_due = self._world.chaos and now_ns >= self._leaves_ns
-        if self._host and self._host.process in self._world.users() and not is_due:
+        if self._host and self._host.process in self._all.processes() and not is_due:
             return
         self.stop()
         self._host, self._leaves_ns = host, now_ns + nanoseconds(self._all.random.choice(STAYS))
@@ -132,6 +132,7 @@ class Subscribers(Application):
     """
 
     name = "subscribers"
+    runs_in_workers = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -9,6 +9,9 @@ Rules:
     - A majority of the owners has each entry, so that no later read returns less.
     - A watcher that has waited for its ``patience`` without an error is not further behind than
       that, and a majority of the owners has answered polls in that time.
+    - "No change" is never older than a watch may be silent, also in a process that was paused.
+    - A watcher that has nothing left to do shows all that its subscription has confirmed. So a
+      change that it has dropped is found at once, before the next write hides that.
     - After healing, every watcher shows a new write soon, and the delete after it at once.
 """
 
@@ -55,6 +58,9 @@ LEVELS: Final = (*[Consistency.QUORUM] * 4, Consistency.ONE, Consistency.ALL)
 
 SILENCE_SECONDS: Final = 2.25
 """A watch without a majority raises within this time plus the timeout of its store."""
+
+DRIFT_SECONDS: Final = 0.1
+"""By how much the fastest clocks of the faults can date a confirmation too late."""
 
 EXPIRY_MS: Final = 100
 """A watcher of an ordinary key sees an expiry within this time."""
@@ -201,6 +207,7 @@ class _User:
         self._watcher: Any = None
         self._seen: StateMark | None = None
         self._began_ns = self._leaves_ns = 0
+        self._ticks: list[tuple[float, int]] = []
         budget = self._world.plan.budget_ms / 1_000
         self._patience_ns = nanoseconds(SILENCE_SECONDS + budget * (1 + key.reads))
 
@@ -208,12 +215,13 @@ class _User:
         """Continue in this process, if the stay in the last one is over."""
         now_ns, random = self._world.now_ns, self._all.random
         is_due = self._world.chaos and now_ns >= self._leaves_ns
-        if self.host and self.host.process in self._world.users() and not is_due:
+        if self.host and self.host.process in self._all.processes() and not is_due:
             return
         self.stop()
         self.host, self._leaves_ns = host, now_ns + nanoseconds(random.choice(STAYS))
         self._watcher = self.key.watcher(host.scheduler, self.key.scope(host), self.key.key)
         self._seen = random.choice((None, self._seen))
+        self._ticks = []
         host.tick(self._while_waiting)
         self._begin()
 
@@ -241,10 +249,17 @@ class _User:
             self._begin()
             return
         if result is None:
-            self._judge(self.shown, self._began_ns, None)
+            self._judge(self.shown, max(self._began_ns, self._quiet_since_ns()), None)
         else:
             self._on_entry(result)
         self._look()
+
+    def _quiet_since_ns(self) -> int:
+        """What "no change" has to include. A clock that stands still hides how old that is."""
+        plan = self._world.plan
+        if "suspension" in dict(plan.families):
+            return 0
+        return self._world.now_ns - nanoseconds(SILENCE_SECONDS + plan.budget_ms / 1_000)
 
     def _on_entry(self, state: WatchedState) -> None:
         self._world.happened["watched states"] += 1
@@ -260,6 +275,7 @@ class _User:
         assert self.host is not None
         now_ns, process = self._world.now_ns, self.host.process
         since_ns, due_ns = max(self._began_ns, self.host.awake_since_ns), now_ns - self._patience_ns
+        self._judge_confirmed(process)
         if since_ns > due_ns:
             return
         if self.shown is None:
@@ -271,6 +287,17 @@ class _User:
         if not self._all.wrong_clocks:
             late_ms = self._patience_ns // 1_000_000 if self.key.reads else EXPIRY_MS
             self._report(self.key.judge.expired(self.shown, process.clock.wall_ms() - late_ms))
+
+    def _judge_confirmed(self, process: Process) -> None:
+        """The clock of the process is read at each tick, because it may drift or stand still."""
+        self._ticks.append((process.clock.monotonic(), self._world.now_ns))
+        watcher = self._watcher
+        callers = [it for it in watcher._callers if not it.is_over]
+        if watcher._latest and any(it.task._sleeps and not it.has_news for it in callers):
+            confirmed = watcher._keys._names[watcher._name]._present.confirmed - DRIFT_SECONDS
+            if due := [at_ns for seconds, at_ns in self._ticks if seconds < confirmed]:
+                self._world.happened["confirmed watches"] += 1
+                self._judge(self.shown, due[-1], None)
 
     def _judge(self, shown: Any, due_ns: int, before: Any) -> None:
         self._report(self.key.judge.why_wrong(shown, due_ns, before, self._all.latest_wall_ms()))
@@ -285,6 +312,7 @@ class Watchers(Application):
     """All watchers of one run."""
 
     name = "watchers"
+    runs_in_workers = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

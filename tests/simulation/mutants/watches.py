@@ -24,6 +24,7 @@ from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
 _CUTS: Final = short_runs(watchers=8)
 _CROWD: Final = short_runs(watchers=32, clients=0, operations_per_second=20.0)
 _LOSSES: Final = short_runs(watchers=8, families=(("loss", 3.0), ("reordering", 3.0)))
+_PAUSES: Final = short_runs(watchers=12, clients=1, workers=1, families=(("pause", 1.0),))
 _MOVES: Final = short_runs(watchers=8, newcomers=3, families=(("join", 3.0), ("leave", 3.0)))
 _AFTERMATH: Final = short_runs(watchers=2, seconds=1.0, families=(), aftermath=True)
 
@@ -76,6 +77,12 @@ WATCHES: Final = (
         "without a majority a watch raises",
         (Edit(watcher.Watcher.on_silence, "seconds > CHECK_SECONDS", "False"),),
         trial=_CUTS,
+    ),
+    Mutant(
+        "a watch that was paused says that nothing has changed",
+        "no change is an answer only while the ring confirms the state",
+        (Edit(watcher.Watcher._next_state, "now <= holds_until", "now"),),
+        trial=_PAUSES,
     ),
     Mutant(
         "a watch hides deletes",
