@@ -20,6 +20,7 @@ from dynamokv.protocol.overload.load_control import LoadControl
 from dynamokv.protocol.ownership import Ownership
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
+from dynamokv.wire.channels import MessageNumbers
 from dynamokv.wire.messages import AtomicDone, FailedCode
 
 NO_MEMBER = NodeId(b"")
@@ -99,6 +100,7 @@ class ProcessState(Ownership):
         seen_up: members that have been up before.
         greeted_by: members whose own connection to this process has worked.
         features: what is known of the members' releases.
+        message_numbers: those of the messages that this process publishes.
         last_id: the request id that was given out last.
         read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
             gets and puts alternate, all gets have even ids.
@@ -129,6 +131,7 @@ class ProcessState(Ownership):
         self.seen_up: set[NodeId] = set()
         self.greeted_by: set[NodeId] = set()
         self.features = PeerFeatures(settings.cluster)
+        self.message_numbers = MessageNumbers()
         self.last_id = self.read_turn = 0
         self.idle_until = -inf
         self.writable, self.has_rate_limits = True, False

@@ -64,6 +64,7 @@ def _client_of(member: Runtime, config: NodeConfig) -> Runtime:
     seeds.pop(member.address, None)
     settings = core_settings(config, seeds=tuple(seeds))
     core = client_core(settings, clock=SystemClock(), rng=SystemRng())
+    core.state.message_numbers = member.state.message_numbers
     with resources.explained():
         transport = ClientTransport(member.loop, keyring=member.transport.keyring)
     forked.watch(transport)

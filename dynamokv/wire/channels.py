@@ -6,18 +6,32 @@
            | 0x01                                      messages may be missing here
            | 0x02 | publisher u64 | number u64 | previous u64 | value
 
+The highest bit of ``previous`` is ``ELSEWHERE``.
+
 Rules: those of ``wire.polls``.
 """
 
 from __future__ import annotations
 
 import struct
+from collections import OrderedDict
 from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
 
 SUBSCRIBED: Final = b"\x00"
 GAP: Final = b"\x01"
+
+ELSEWHERE: Final = 1 << 63
+"""The owner that fans this message out does not remember the previous one, so another owner may
+have taken that. A subscriber of an earlier release reads it as a missing number."""
+
+NUMBERS_PER_SECOND: Final = 1_000_000
+"""A number is a time of its publisher's monotonic clock. So a message tells how long before it the
+previous one was published. Earlier releases count, which makes that seem a moment ago."""
+
+CHANNELS_MAX: Final = 10_000
+"""Channels whose last number a publisher remembers. The one used least recently is forgotten."""
 
 _MESSAGE: Final = 2
 _HEAD: Final = struct.Struct(">BQQQ")
@@ -26,7 +40,7 @@ _HEAD: Final = struct.Struct(">BQQQ")
 class Publish(NamedTuple):
     """Pass a value to the subscribers of the one channel in ``names``. Answered by ``Published``.
 
-    ``publisher`` identifies a process, and is 0 until that process has numbered the request.
+    ``publisher`` identifies a handle, and is 0 until its process has numbered the request.
     ``number`` rises with each of its messages, and ``previous`` is the number of its last one on
     this channel, or 0. By these, subscribers recognise repeated, late and missing messages.
     """
@@ -48,6 +62,30 @@ class Published(NamedTuple):
 
 
 ChannelMessage: TypeAlias = Publish | Published
+
+
+class MessageNumbers:
+    """The numbers of one publisher. They belong to its handle, and pass from core to core when a
+    member leaves or joins again: a new identity would hide the loss of its last messages."""
+
+    def __init__(self) -> None:
+        self.identity = self._number = 0
+        self._last: OrderedDict[bytes, int] = OrderedDict()
+
+    def give(self, publish: Publish, now: float) -> Publish:
+        """The request with the next number. ``identity`` has to be set."""
+        name = publish.names[0]
+        previous = self._last.pop(name, 0)
+        self._last[name] = self._number = max(self._number + 1, int(now * NUMBERS_PER_SECOND))
+        if len(self._last) > CHANNELS_MAX:
+            self._last.popitem(last=False)
+        return Publish(*publish[:5], self.identity, self._number, previous)
+
+    def take_back(self, publish: Publish) -> None:
+        """It was certainly not published. If it is the last of its channel, it leaves no gap."""
+        name = publish.names[0]
+        if publish.publisher == self.identity and self._last.get(name) == publish.number:
+            self._last[name] = publish.previous
 
 
 def encode_message(publish: Publish) -> bytes:

@@ -3,14 +3,17 @@
 import asyncio
 import gc
 import itertools
+from random import Random
 
 import pytest
 
 import dynamokv
 from dynamokv import Message
 from dynamokv.api.feeds import inbox
+from dynamokv.protocol.channels import owner
 from dynamokv.protocol.channels.publisher import owners_in_order
 from dynamokv.testing import Ring
+from dynamokv.testing.simulation.chance import Delay
 from dynamokv.wire import codec
 from dynamokv.wire.channels import Publish
 
@@ -172,6 +175,31 @@ def test_without_a_majority_both_calls_raise_and_go_on_after_healing(ring):
     assert messages.channels == ["news"]
 
 
+def test_a_lost_first_message_is_marked_on_the_next_of_its_publisher(ring):
+    """It went to the second owner, whose cut from the subscriber's member was not noticed yet."""
+    first, second, third = owners_of(ring, "news")
+    publisher, messages = ring.client(), third.subscribe("news")
+    ring.partition([publisher], [first])
+    ring.advance(2)
+    ring.cluster.network.latencies[second.address, third.address] = Delay(Random(0), *[10**11] * 2)
+    publisher.publish("news", "lost")
+    ring.heal()
+    publisher.publish("news", "next")
+    assert messages.get(timeout=1) == Message("next", "news", missed=True)
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_a_message_from_before_the_subscription_is_no_loss(ring, monkeypatch, is_forgotten):
+    if is_forgotten:
+        monkeypatch.setattr(owner, "REMEMBERED_MAX", 0)
+    ring[0].publish("news", "before")
+    ring.advance(1 if is_forgotten else 0.001)
+    messages = ring[1].subscribe("news")
+    ring.advance(1)
+    ring[0].publish("news", "after")
+    assert messages.get(timeout=1) == Message("after", "news", missed=False)
+
+
 def test_a_slow_subscriber_loses_its_oldest_messages_and_slows_no_one(ring, monkeypatch):
     monkeypatch.setattr(inbox, "MESSAGES_MAX", 2)
     slow, quick = ring[1].subscribe("a", "b"), ring[1].subscribe("a")
@@ -196,7 +224,7 @@ def test_an_inbox_is_bounded_by_bytes(ring, monkeypatch):
     [
         ([(1, 0), (1, 0), (2, 1)], [(1, False), (2, False)]),
         ([(1, 0), (3, 2), (4, 3)], [(1, False), (3, True), (4, False)]),
-        ([(2, 1), (1, 0), (3, 2)], [(2, False), (3, True)]),
+        ([(2, 1), (1, 0), (3, 2)], [(2, True), (3, True)]),
     ],
     ids=["repeated", "missing", "overtaken"],
 )

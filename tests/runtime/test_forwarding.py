@@ -7,6 +7,7 @@ import pytest
 
 import dynamokv
 from dynamokv.runtime.shared import directory
+from dynamokv.wire.channels import Published
 from tests.waiting import SECONDS, until
 
 QUICK = {"partitions": 8, "durability": "os", "request_timeout": SECONDS}
@@ -36,6 +37,24 @@ def test_every_kind_of_call_works_after_leaving(join):
     assert goes.atomic("counters").incr("n") == 1
     assert dict(goes.items()) == dict(stays.items()) == {"before": 1, "watched": 2}
     assert goes.status()["state"] == "left"
+
+
+@pytest.mark.slow
+def test_a_message_that_it_has_lost_as_a_member_is_marked_on_its_next_one(join, monkeypatch):
+    """Its client was a new publisher, whose first message followed none."""
+    stays = join()
+    goes = join(seeds=[stays.address])
+    with stays.subscribe("news") as news, monkeypatch.context() as patch:
+        for member in (stays, goes):
+            publisher = member._session.running().member.feeds.publisher
+            patch.setattr(publisher, "_fan_out", lambda _: Published(0))
+        goes.publish("news", "lost")
+        patch.undo()
+        goes.leave()
+        stays.publish("news", "takes the mark of the move")
+        assert news.get(SECONDS).value != "lost"
+        goes.publish("news", "next")
+        assert news.get(SECONDS) == dynamokv.Message("next", "news", missed=True)
 
 
 @pytest.mark.slow

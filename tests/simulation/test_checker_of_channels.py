@@ -36,6 +36,7 @@ def test_complete_marked_and_unfinished_histories_are_right():
         ((1, 0), (0, 1), "after 1 of the same publisher"),
         ((0, 2, 4), (4,), "no mark for message 1"),
         ((0, 1, 4), (0,), "has lost message 2"),
+        ((2,), (), "has lost message 1"),
         ((3,), (), "was not sent"),
     ],
 )

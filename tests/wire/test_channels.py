@@ -5,9 +5,11 @@ from random import Random
 import pytest
 
 from dynamokv import limits
+from dynamokv.wire import channels
 from dynamokv.wire.channels import (
     GAP,
     SUBSCRIBED,
+    MessageNumbers,
     Publish,
     decode_message,
     encode_message,
@@ -52,3 +54,19 @@ def test_a_publish_has_a_size_and_no_level():
 def test_a_malformed_publish_is_refused(change):
     with pytest.raises(ValueError, match="invalid value"):
         unpack(pack(PUBLISH._replace(**change)))
+
+
+def test_numbers_rise_with_the_clock_and_name_the_last_one_of_their_channel(monkeypatch):
+    monkeypatch.setattr(channels, "CHANNELS_MAX", 2)
+    numbers = MessageNumbers()
+    calls = [(b"a", 0.0), (b"b", 0.0), (b"a", 2.0), (b"c", 2.0), (b"b", 2.0)]
+    given = [numbers.give(PUBLISH._replace(names=[name]), now)[6:] for name, now in calls]
+    assert given == [(1, 0), (2, 0), (2_000_000, 1), (2_000_001, 0), (2_000_002, 0)]
+
+
+def test_only_the_last_number_of_this_publisher_is_taken_back():
+    numbers = MessageNumbers()
+    first, second, third = (numbers.give(PUBLISH, 0.0) for _ in range(3))
+    for publish in (first, third, second._replace(publisher=9)):
+        numbers.take_back(publish)
+    assert numbers.give(PUBLISH, 0.0).previous == second.number

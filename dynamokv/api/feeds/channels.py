@@ -8,6 +8,8 @@ Rules:
       overtaken. It is dropped.
     - Listeners get a ``GAP`` wherever messages may be missing: where the member says so, where the
       chain of a publisher's numbers is broken, and where a new session begins.
+    - The chain of a publisher that has not been heard yet is broken if its previous message went
+      to another owner, and is younger than the subscription.
 """
 
 from __future__ import annotations
@@ -18,12 +20,22 @@ from typing import Final
 
 from dynamokv.api.feeds.keys import SharedName, SharedNames
 from dynamokv.api.feeds.subscriptions import FeedSubscription, Subscriptions
-from dynamokv.wire.channels import GAP, SUBSCRIBED, decode_message, is_message
+from dynamokv.wire.channels import (
+    ELSEWHERE,
+    GAP,
+    NUMBERS_PER_SECOND,
+    SUBSCRIBED,
+    decode_message,
+    is_message,
+)
 from dynamokv.wire.polls import Feed
 
 PUBLISHERS_MAX: Final = 10_000
 """Publishers of a channel whose last numbers are remembered. A message is repeated only within the
 timeout of its call, so only those that have published lately matter."""
+
+CLOCK_ERROR_SECONDS: Final = 0.25
+"""By how much the clocks of two hosts may differ over the seconds until a fault is noticed."""
 
 
 class _Channel(SharedName):
@@ -34,6 +46,7 @@ class _Channel(SharedName):
     ) -> None:
         super().__init__(name, subscriptions, on_unused)
         self._last: OrderedDict[int, int] = OrderedDict()
+        self._began = subscriptions.now()
 
     def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         for item in self._in_order(record) if is_message(record) else [record]:
@@ -53,10 +66,17 @@ class _Channel(SharedName):
         self._last[publisher] = max(number, last or 0)
         if len(self._last) > PUBLISHERS_MAX:
             self._last.popitem(last=False)
-        if last is not None and (previous > last or number < last):
+        went_elsewhere, previous = previous >= ELSEWHERE, previous % ELSEWHERE
+        if last is None:
+            if went_elsewhere and self._has_begun_before((number - previous) / NUMBERS_PER_SECOND):
+                yield GAP
+        elif previous > last or number < last:
             yield GAP
         if last is None or number > last:
             yield record
+
+    def _has_begun_before(self, seconds_ago: float) -> bool:
+        return self._began < self._subscriptions.now() - seconds_ago + CLOCK_ERROR_SECONDS
 
 
 class Channels(SharedNames):

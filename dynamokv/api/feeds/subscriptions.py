@@ -121,7 +121,7 @@ class Subscriptions:
         self.confirmed = -inf
         self.why_silent = ""
         self._scheduler = scheduler
-        self._now = now
+        self.now = now
         self._poller = Poller(feed, scheduler.rng)
         self._last_handle = 0
         self._all: dict[int, FeedSubscription] = {}
@@ -191,7 +191,7 @@ class Subscriptions:
 
     def _poll(self) -> None:
         self._next_poll = None
-        poll = self._poller.next_poll(self._now(), min(self._holds, default=HOLD_SECONDS))
+        poll = self._poller.next_poll(self.now(), min(self._holds, default=HOLD_SECONDS))
         if poll is not None:
             self._scheduler.poll(poll, _Answer(partial(self._queue_answer, poll)))
 
@@ -260,7 +260,7 @@ class Subscriptions:
 
     def _check(self) -> None:
         """Tell the subscribers whose confirmations are overdue."""
-        oldest = self._now() - SILENT_SECONDS
+        oldest = self.now() - SILENT_SECONDS
         suspects = self._all if self.confirmed < oldest else self._behind
         silent = [it for it in suspects.values() if it.confirmed < oldest]
         for subscription in set(self._silent).difference(silent):

@@ -1,23 +1,31 @@
 """The owner's side of channels: it fans each message out to the members that have subscribed.
 
-Rule: an owner takes messages only while it reaches a majority of the channel's owners. So the
-subscribers on the larger side of a cut miss nothing that was acknowledged on the smaller side, once
-the cut is noticed.
+Rules:
+    - An owner takes messages only while it reaches a majority of the channel's owners. So the
+      subscribers on the larger side of a cut miss nothing that was acknowledged on the smaller
+      side, once the cut is noticed.
+    - It says if the publisher's previous message has not passed through it. A subscriber that has
+      had none of that publisher could not tell a lost one from one before its time otherwise.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import Final
 
 from dynamokv.protocol.channels.queues import QueuedSessions
 from dynamokv.protocol.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.watch.agreement import is_majority
-from dynamokv.wire.channels import SUBSCRIBED, Publish, Published, encode_message
+from dynamokv.wire.channels import ELSEWHERE, SUBSCRIBED, Publish, Published, encode_message
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import Failed, FailedCode
 
 NO_MAJORITY: Final = "no majority of the channel's owners can be reached"
+
+REMEMBERED_MAX: Final = 50_000
+"""Pairs of publisher and channel whose last message an owner remembers, in about 10 MB. To forget
+one costs a needless mark, if a subscription began right after it."""
 
 
 class OwnedChannels(QueuedSessions[bytes]):
@@ -26,6 +34,8 @@ class OwnedChannels(QueuedSessions[bytes]):
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
         self._subscribers: dict[bytes, dict[tuple[FeedSession[bytes], int], None]] = {}
+        # By publisher and number, also without subscribers: the first may be on its way.
+        self._taken: OrderedDict[tuple[int, int], bool] = OrderedDict()
 
     def fan_out(self, publish: Publish) -> Published | Failed:
         """Queue a message for all subscribers of its channel."""
@@ -33,6 +43,12 @@ class OwnedChannels(QueuedSessions[bytes]):
         if not is_majority(state.up, state.groups(partition_of(state.locate(name)[0]))):
             return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
         state.counters["messages_published"] += 1
+        taken = self._taken
+        if publish.previous and not taken.pop((publish.publisher, publish.previous), False):
+            publish = publish._replace(previous=publish.previous | ELSEWHERE)
+        taken[publish.publisher, publish.number] = True
+        if len(taken) > REMEMBERED_MAX:
+            taken.popitem(last=False)
         record = encode_message(publish)
         for session, handle in self._subscribers.get(name, ()):
             self.put(session, handle, record)

@@ -11,7 +11,6 @@ Rules:
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable
 from itertools import chain
 from math import inf
@@ -27,9 +26,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import partition_of
 
-CHANNELS_MAX: Final = 10_000
-"""Channels whose last number a process remembers. The one used least recently is forgotten."""
-
 CALLS_MAX: Final = 10_000
 CALLS_BYTES_MAX: Final = 64 * limits.MiB
 """Unanswered messages of a process, with those that an owner holds back for a moment."""
@@ -42,9 +38,14 @@ LOOK_SECONDS: Final = 0.05
 
 
 def owners_in_order(state: ProcessState, name: bytes) -> list[NodeId]:
-    """The owners of a channel, the first owner first. The next owners of a move come last."""
+    """The owners of a channel, the first owner first. In a move, those that stay come first, and
+    those that go last: subscribers may give these up a moment before they know it themselves."""
     partition = partition_of(state.locate(name)[0])
-    return list(dict.fromkeys(chain(state.owners[partition], *state.groups(partition))))
+    groups = state.groups(partition)
+    owners = list(dict.fromkeys(chain(state.owners[partition], *groups)))
+    if len(groups) > 1:
+        owners.sort(key=lambda owner: (owner not in groups[1], owner not in groups[0]))
+    return owners
 
 
 class PendingPublish:
@@ -84,8 +85,7 @@ class ChannelPublisher:
         self.calls: dict[int, PendingPublish] = {}
         self.due = inf
         self._state = state
-        self._identity = self._bytes = 0
-        self._last: OrderedDict[bytes, int] = OrderedDict()
+        self._bytes = 0
         self._unsent: set[int] = set()
 
     def begin(self, origin: Origin, request: m.Publish) -> list[Effect]:
@@ -95,7 +95,9 @@ class ChannelPublisher:
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.OVERLOADED, text))]
         id, now = self._state.new_id(), self._state.clock.monotonic()
         if not request.publisher:
-            request = self._numbered(request, id)
+            numbers = self._state.message_numbers
+            numbers.identity = numbers.identity or int.from_bytes(self._state.rng.randbytes(8)) | 1
+            request = numbers.give(request, now)
         self.calls[id] = PendingPublish(id, origin, request, now)
         self._bytes += len(request.value)
         self._unsent.add(id)
@@ -205,15 +207,6 @@ class ChannelPublisher:
     def _why_late(self) -> str:
         return "no owner of the channel has answered in time"
 
-    def _numbered(self, request: m.Publish, number: int) -> m.Publish:
-        name = request.names[0]
-        self._identity = self._identity or int.from_bytes(self._state.rng.randbytes(8)) | 1
-        previous = self._last.pop(name, 0)
-        self._last[name] = number
-        if len(self._last) > CHANNELS_MAX:
-            self._last.popitem(last=False)
-        return m.Publish(*request[:5], self._identity, number, previous)
-
     def _fail(self, call: PendingPublish, why: str) -> list[Effect]:
         failures = [f"{member.hex()[:8]} ({text})" for member, text in call.tried.items()]
         failure = m.Failed(0, m.FailedCode.UNAVAILABLE, 1, 0, failures, why)
@@ -227,12 +220,11 @@ class ChannelPublisher:
         return [answer(call.origin, reply._replace(id=call.origin.id))]
 
     def _remove(self, call: PendingPublish, *, may_be_published: bool) -> None:
-        request, name = call.request, call.request.names[0]
         del self.calls[call.id]
         self._unsent.discard(call.id)
-        self._bytes -= len(request.value)
-        if not may_be_published and self._last.get(name) == call.id:
-            self._last[name] = request.previous
+        self._bytes -= len(call.request.value)
+        if not may_be_published:
+            self._state.message_numbers.take_back(call.request)
 
 
 class WorkerPublisher(ChannelPublisher):

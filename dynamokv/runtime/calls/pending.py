@@ -183,7 +183,7 @@ class Calls:
     def hold(self, retries: Retries) -> HeldCalls:
         """Keep new calls for the next member of this handle, and those that wait for a retry."""
         self._closed = True
-        self._held = held = HeldCalls(self._loop, self._state.settings.restart_seconds)
+        self._held = held = HeldCalls(self._loop, self._state)
         now = self._state.clock.monotonic()
         for shared, call in [*retries.waiting.items()]:
             if call.failure.code in NOT_SERVED:
@@ -259,12 +259,13 @@ class HeldCalls:
     waits within its timeout, and new calls fail at once when the outage has lasted.
 
     Args:
-        seconds: for how long new calls begin to wait.
+        state: that of the member which has lost its place.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, seconds: float) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, state: ProcessState) -> None:
         self._loop = loop
-        self._until = loop.time() + seconds
+        self._until = loop.time() + state.settings.restart_seconds
+        self._message_numbers = state.message_numbers
         self._waiting: dict[int, tuple[Any, ReplyFuture, asyncio.TimerHandle]] = {}
         self._successor: Calls | None = None
         self._new_tickets: dict[int, int] = {}
@@ -290,6 +291,7 @@ class HeldCalls:
     def pass_to(self, successor: Calls) -> None:
         """Start the calls at the new member, with the time that they have left."""
         self._successor = successor
+        successor._state.message_numbers = self._message_numbers
         for ticket, (request, _, timer) in [*self._waiting.items()]:
             if (left := timer.when() - self._loop.time()) > 0:
                 budget_ms = round((left + LAST_ATTEMPT_SECONDS) * 1000)

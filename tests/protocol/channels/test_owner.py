@@ -3,9 +3,10 @@
 import pytest
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.channels import owner as owners
 from dynamokv.protocol.channels import queues
 from dynamokv.wire import messages as m
-from dynamokv.wire.channels import GAP, SUBSCRIBED
+from dynamokv.wire.channels import ELSEWHERE, GAP, SUBSCRIBED, decode_message
 from dynamokv.wire.polls import Feed
 from tests.protocol.channels.members import ME, A, B, C, Member, message, publish
 from tests.protocol.single_node import CLIENT, NAME
@@ -99,3 +100,14 @@ def test_a_session_that_lapses_frees_its_queue(owner, monkeypatch):
     assert owner.poll(C) == [message(3), message(4)]
     owner.after(3.0)
     assert not owner.node.feeds.active
+
+
+def test_an_owner_says_if_it_does_not_remember_the_previous_message(monkeypatch):
+    monkeypatch.setattr(owners, "REMEMBERED_MAX", 1)
+    owner = Owner()
+    owner.publish(1)
+    owner.poll(A, [1])
+    for number, previous in ((2, 1), (4, 3), (5, 4), (6, 2)):
+        owner.send(CLIENT, publish(number)._replace(previous=previous))
+    sent = [decode_message(record)[2] for record in owner.poll(A)]
+    assert sent == [1, 3 | ELSEWHERE, 4, 2 | ELSEWHERE]

@@ -5,14 +5,15 @@ import pytest
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels import publisher
 from dynamokv.protocol.worker import MEMBER
+from dynamokv.wire import channels
 from dynamokv.wire import messages as m
 from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.channels.members import ME, A, B, C, Member, publish
+from tests.protocol.channels.members import ME, A, B, C, D, Member, publish
 from tests.protocol.single_client import MEMBERS, RING, Asking, shown
 from tests.protocol.single_node import CLIENT, NAME, failed, no_reply, of, only, reply, sent
 from tests.protocol.test_worker import Worker
-from tests.ring.records import owned_by, renewed
+from tests.ring.records import joint_with, owned_by, renewed
 
 OWNED = owned_by(RING, *MEMBERS)
 FIRST, SECOND, THIRD = MEMBERS
@@ -125,7 +126,7 @@ def test_only_a_message_that_may_have_been_published_stays_in_the_chain():
 
 
 def test_the_memory_of_a_publisher_is_bounded(monkeypatch):
-    monkeypatch.setattr(publisher, "CHANNELS_MAX", 1)
+    monkeypatch.setattr(channels, "CHANNELS_MAX", 1)
     monkeypatch.setattr(publisher, "CALLS_MAX", 3)
     client = Client()
     assert [client.publish(name).previous for name in (NAME, b"\0other", NAME)] == [0, 0, 0]
@@ -210,3 +211,12 @@ def test_an_owner_does_not_wait_long_for_the_release_of_a_silent_member():
     assert not node.take(m.Published, CLIENT)
     node.after(0.5)
     assert node.take(m.Published, CLIENT) == [m.Published(1)]
+
+
+def test_an_owner_that_a_move_replaces_is_tried_last():
+    """A member that left took its own message when the subscribers had just given it up."""
+    node = Member(ME, A, B)
+    node.learn(joint_with(node.topology, A, C, D))
+    assert publisher.owners_in_order(node.state, NAME) == [A, *sorted([C, D]), *sorted([ME, B])]
+    node.step(e.Request(1, publish()))
+    assert len(node.take(m.Publish, A)) == 1

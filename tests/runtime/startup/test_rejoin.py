@@ -94,6 +94,17 @@ async def test_calls_wait_for_the_new_member_within_their_timeouts(rejoining):
     assert [key for key in "abcdef" if await kv.get(key)] == [*"abcd"]
 
 
+@pytest.mark.asyncio
+async def test_the_new_member_continues_the_chain_of_published_messages(rejoining):
+    """It was a new publisher, so subscribers could not tell that the last ones were missing."""
+    kv, begin, go_on = rejoining
+    numbers = kv._session.running().state.message_numbers
+    await begin()
+    go_on.set()
+    await kv.publish("news", 1, timeout=60)
+    assert numbers.identity
+
+
 @pytest.mark.parametrize("has_lasted", [False, True])
 @pytest.mark.asyncio
 async def test_no_call_waits_after_a_close_or_once_the_join_has_lasted(rejoining, has_lasted):

@@ -14,12 +14,13 @@ import pytest
 from dynamokv.api.feeds.channels import _Channel
 from dynamokv.api.feeds.inbox import Inbox
 from dynamokv.protocol.channels.owner import OwnedChannels
-from dynamokv.protocol.channels.publisher import ChannelPublisher
+from dynamokv.protocol.channels.publisher import ChannelPublisher, owners_in_order
 from dynamokv.protocol.channels.queues import QueuedSessions
 from dynamokv.protocol.channels.subscribers import SubscribedChannels
 from dynamokv.testing import Ring
 from tests.api import test_channels
 from tests.protocol.channels import test_owner, test_publisher, test_subscribers
+from tests.simulation import test_channels_in_moves as in_moves
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
 from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
@@ -55,6 +56,11 @@ def _serving(test: Callable[..., None]) -> Trial:
     return _with(test_subscribers.standing, test)
 
 
+def _a_late_owner_leaves(seed: int) -> tuple[str, list[str]]:
+    test = in_moves.test_an_owner_that_learns_late_of_its_move_loses_no_message_without_a_mark
+    return shown_by(test, seed)(seed)
+
+
 def _ring() -> Ring:
     return Ring(3)
 
@@ -77,6 +83,30 @@ CHANNELS: Final = (
         "a gap between two messages of a publisher is marked on the second",
         (Edit(_Channel._in_order, "previous > last or ", ""),),
         trial=messages_under_faults,
+    ),
+    Mutant(
+        "the first message that arrives of a publisher is never marked",
+        "a loss is marked at the latest on the next message of its publisher",
+        (Edit(_Channel._in_order, "if went_elsewhere and", "if False and"),),
+        trial=_with(
+            _ring, test_channels.test_a_lost_first_message_is_marked_on_the_next_of_its_publisher
+        ),
+    ),
+    Mutant(
+        "an owner remembers no message",
+        "a message from just before a subscription is no loss",
+        (Edit(OwnedChannels.fan_out, "publish.number] = True", "publish.number] = False"),),
+        trial=_with(
+            _ring,
+            test_channels.test_a_message_from_before_the_subscription_is_no_loss,
+            *(pytest.MonkeyPatch, False),
+        ),
+    ),
+    Mutant(
+        "an owner that leaves takes messages to the end",
+        "a message goes to an owner that subscribers keep",
+        (Edit(owners_in_order, "len(groups) > 1", "False"),),
+        trial=_a_late_owner_leaves,
     ),
     Mutant(
         "a new session of a subscriber leaves no mark",

@@ -4,8 +4,8 @@ Rules:
     - A message arrives at most once, and those of one publisher in the order of its calls.
     - A message whose call failed with a certain error does not arrive.
     - An acknowledged message that is missing between two of its publisher has a mark between them.
-    - Any other acknowledged message that is missing has a mark after it, at the latest on a message
-      that was published ``NOTICE_SECONDS`` later.
+    - Any other acknowledged message that is missing has a mark after it: at the latest on the next
+      one of its publisher, or on any that was published ``NOTICE_SECONDS`` later.
 """
 
 from __future__ import annotations
@@ -68,6 +68,9 @@ def _is_unmarked(lost: Sent, sent: Sequence[Sent], got: Sequence[Got]) -> bool:
     for message in got:
         if message.missed and message.at_ns >= lost.began_ns:
             return False
-        if sent[message.value].began_ns >= lost.acknowledged_ns + NOTICE_SECONDS * SECOND:
+        call = sent[message.value]
+        if call.publisher is lost.publisher and call.value > lost.value:
+            return lost.acknowledged_ns < inf
+        if call.began_ns >= lost.acknowledged_ns + NOTICE_SECONDS * SECOND:
             return True
     return False
