@@ -24,7 +24,7 @@ from dynamokv.config import NodeConfig
 from dynamokv.config.url import load
 from dynamokv.errors import DynamoKVError
 from dynamokv.interrupts import ignoring
-from dynamokv.runtime.servers import uwsgi
+from dynamokv.runtime.servers import gunicorn, uwsgi
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect, is_web_server
 
@@ -70,7 +70,7 @@ def start(store: Any) -> None:
 
 def serve(store: Any) -> None:
     """This process is a server: open a handle in the background. A member retries until it runs."""
-    if (session := _lazy_session(store)) is not None:
+    if (session := _lazy_session(store)) is not None and not gunicorn.only_checks():
         if _may_run_member(store) and store.config.server != "command":
             session.keep_open()
         else:

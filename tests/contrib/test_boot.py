@@ -5,6 +5,7 @@ import signal
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 
@@ -103,6 +104,17 @@ def test_a_guest_that_may_not_run_the_member_says_so(stays, tmp_path):
         ("flask --app site shell", Role.COMMAND),
         ("/venv/lib/celery/__main__.py beat", Role.COMMAND),
         ("manage.py migrate", Role.COMMAND),
+        ("flask --app run shell", Role.COMMAND),
+        ("flask -e run --debug jobs run", Role.COMMAND),
+        ("flask --debug --app=shell run", Role.SERVER),
+        ("celery -qA worker beat", Role.COMMAND),
+        ("celery --workdir worker -Aworker inspect worker", Role.COMMAND),
+        ("celery -q -b amqp:// -A beat worker", Role.SERVER),
+        ("manage.py test runserver", Role.COMMAND),
+        ("dynamokv get ring member", Role.COMMAND),
+        ("gunicorn --check-config site:app", Role.COMMAND),
+        ("/venv/lib/waitress/__main__.py site:app", Role.SERVER),
+        ("scripts/daphne.py", Role.UNKNOWN),
         ("report.py run", Role.UNKNOWN),
         ("", Role.UNKNOWN),
     ],
@@ -110,6 +122,31 @@ def test_a_guest_that_may_not_run_the_member_says_so(stays, tmp_path):
 def test_the_command_line_tells_the_role(program, line, role):
     program(line)
     assert detect().role is role
+
+
+@pytest.mark.parametrize(("command", "name"), [("run", "flask"), ("routes", "command")])
+def test_a_script_with_the_commands_of_flask_is_flask(command, name, program, monkeypatch):
+    """A long command of such a script joined the ring."""
+
+    def create_app():
+        with ThreadPoolExecutor(1) as pool:
+            seen.extend([detect().name, pool.submit(detect).result().name])
+        return flask.Flask("site")
+
+    seen = []
+    program("wiki.py")
+    monkeypatch.setattr(os, "environ", os.environ.copy())
+    monkeypatch.setattr(flask.cli, "run_simple", lambda *_, **__: None)
+    flask.cli.FlaskGroup(create_app=create_app).main([command], standalone_mode=False)
+    assert [*seen, detect().name] == [name, name, "unknown"]
+
+
+def test_a_check_of_gunicorn_starts_no_member(program, url):
+    """Django builds its handler there, as it does in a server."""
+    program("gunicorn --check-config site:app")
+    with boot.store_of(url) as kv:
+        boot.serve(kv)
+        assert not kv._session._persists
 
 
 def flask_cache(url):

@@ -57,9 +57,10 @@ def test_the_member_leaves_at_sigterm(command, tmp_path):
         server.process.wait(SECONDS)
 
 
-def test_the_member_stays_when_the_only_worker_is_replaced(tmp_path):
+@pytest.mark.parametrize("command", [GUNICORN, "gunicorn -k asgi"], ids=["uvicorn", "asgi"])
+def test_the_member_stays_when_the_only_worker_is_replaced(command, tmp_path):
     """It left when a watchdog or the limit of requests ended that worker."""
-    with leaving_at_the_end(tmp_path, f"{GUNICORN} --workers=1 --max-requests=4") as found:
+    with leaving_at_the_end(tmp_path, f"{command} --workers=1 --max-requests=4") as found:
         server, members = found
         before, [killed] = members(), server.get()
         os.kill(int(killed), signal.SIGTERM)

@@ -27,6 +27,9 @@ def app(environ, start):
 
 GRACEFULLY = "'--hook-master-start=unix_signal:15 gracefully_kill_them_all'"
 
+TRACED = "--env=PYTHONPATH=tracer"
+"""A tracer imports dynamokv as Python starts, before uWSGI has made its module."""
+
 
 @pytest.fixture
 def first(tmp_path):
@@ -37,6 +40,8 @@ def first(tmp_path):
 @contextmanager
 def uwsgi(first, folder, options):
     """The server, its workers, and the id of its member."""
+    (folder / "tracer").mkdir()
+    (folder / "tracer" / "sitecustomize.py").write_text("import dynamokv.runtime.thread")
     command = f"uwsgi {options}" + " --stats=stats.sock" * ("--master" in options)
     with serving(folder, APPLICATION.format(seed=first.address), command) as server:
         answers = server.answers_of(1 if "--processes=1" in options else 2)
@@ -59,6 +64,7 @@ def is_idle(folder):
         ("--master --lazy-apps", "SIGINT"),
         (f"--master {GRACEFULLY}", "SIGTERM"),
         (f"--master --lazy-apps --threads=2 {GRACEFULLY}", "SIGTERM"),
+        (f"--master {GRACEFULLY} {TRACED}", "SIGTERM"),
         ("--processes=1", "SIGHUP"),  # without a master, that ends it after its request
     ],
 )

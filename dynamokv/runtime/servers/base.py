@@ -99,7 +99,7 @@ class PreForkServer(Program):
         return await lasts(self._has_successor)
 
     def _is_worker(self) -> bool:
-        return spawned_by() == self.name or self.name in processes.program(os.getppid())
+        return spawned_by() == self.name or processes.forked_from() is not None
 
     def _has_successor(self) -> bool:
         """Whether a new worker may still be loading. An older one may just be slow to exit."""
@@ -128,6 +128,8 @@ def spawned_process() -> Any:
 
 
 def spawned_by() -> str:
-    """The package that has started this process through ``multiprocessing``, if any."""
+    """The package that has started this process through ``multiprocessing``, if any. Celery does
+    that with billiard, its own copy of it."""
     target = getattr(spawned_process(), "_target", None)
-    return (getattr(target, "__module__", None) or "").partition(".")[0]
+    package = (getattr(target, "__module__", None) or "").partition(".")[0]
+    return "celery" if package == "billiard" and "celery.worker" in sys.modules else package

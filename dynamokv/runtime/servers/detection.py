@@ -1,16 +1,21 @@
-"""Detection of the program that runs this process. The setting ``server`` overrules it."""
+"""Detection of the program that runs this process. The setting ``server`` overrules it.
+
+Rules:
+    - The evidence is read when it is needed. A tracer imports dynamokv before any server has begun.
+    - What a server has put into this process goes first: its module, its worker, its child process.
+      Then comes the program that was started, with its command.
+    - No other word counts. Any argument, folder, script or module may be named after a server.
+"""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from pathlib import PurePath
 from typing import Final
 
-from dynamokv.runtime.servers import granian, gunicorn, uvicorn
+from dynamokv.runtime.servers import commands, granian, gunicorn, uvicorn, uwsgi
 from dynamokv.runtime.servers.base import DrainedServer, PreForkServer, Program, Role, spawned_by
 from dynamokv.runtime.servers.hypercorn import Hypercorn
-from dynamokv.runtime.servers.uwsgi import Uwsgi
 
 WEB_SERVERS: Final[dict[str, type[Program]]] = {
     "daphne": Program,
@@ -20,18 +25,10 @@ WEB_SERVERS: Final[dict[str, type[Program]]] = {
     "hypercorn": Hypercorn,
     "mod_wsgi": Program,
     "uvicorn": uvicorn.Uvicorn,
-    "uwsgi": Uwsgi,
+    "uwsgi": uwsgi.Uwsgi,
+    "waitress": Program,
     "waitress-serve": Program,
 }
-
-COMMANDS: Final[dict[str, tuple[str, ...]]] = {
-    "celery": ("worker",),
-    "dynamokv": ("member",),
-    **dict.fromkeys(("flask", "quart"), ("run",)),
-    **dict.fromkeys(("django", "django-admin", "manage"), ("run", "runserver")),
-    **dict.fromkeys(("alembic", "ipython"), ()),
-}
-"""Programs that run commands, and those of their commands that serve."""
 
 _CLASSES: Final[dict[str, type[Program]]] = {**WEB_SERVERS, "celery": PreForkServer}
 _ROLES: Final = {"command": Role.COMMAND, "unknown": Role.UNKNOWN}
@@ -58,14 +55,23 @@ def at_exit(end: Callable[[], None]) -> None:
 
 
 def _guess() -> str:
+    return _by_evidence() or _by_command_line()
+
+
+def _by_evidence() -> str | None:
     if gunicorn.worker() is not None:
         return "gunicorn"
-    path = PurePath(sys.argv[0] if sys.argv else "")
-    program = path.parent.name if path.name == "__main__.py" else path.stem
-    embedding = (name for name in ("uwsgi", "mod_wsgi") if name in sys.modules)
-    for name in (*embedding, spawned_by(), program):
-        if name in WEB_SERVERS:
-            return name
-    if any(command in sys.argv[1:] for command in COMMANDS.get(program, ())):
+    if uwsgi.embedding() is not None:
+        return "uwsgi"
+    if hasattr(sys.modules.get("mod_wsgi"), "process_group"):  # its package on PyPI has none
+        return "mod_wsgi"
+    return parent if (parent := spawned_by()) in _CLASSES else None
+
+
+def _by_command_line() -> str:
+    if (name := commands.started_as().name) in WEB_SERVERS:
+        return "command" if gunicorn.only_checks() else name
+    program, command = commands.current()
+    if command in commands.SERVING.get(program, ()):
         return program
-    return "command" if program in COMMANDS or hasattr(sys, "ps1") else "unknown"
+    return "command" if program in commands.SERVING or hasattr(sys, "ps1") else "unknown"

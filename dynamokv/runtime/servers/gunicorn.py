@@ -1,6 +1,9 @@
 """gunicorn, with any class of workers.
 
 Rules:
+    - A worker is known by gunicorn's object for it, which no global name leads to. Most classes of
+      workers handle signals with its methods. The ASGI worker does not, and none does yet in
+      ``post_fork``, so the garbage collector's objects are searched, once in a process.
     - At a shutdown, the master closes its listening sockets before it signals the workers. So a
       worker looks at the master's descriptors. It cannot under ``--user`` or ``--reuse-port``.
     - systemd signals all processes at once, so a worker may end before the master has acted. One
@@ -10,23 +13,48 @@ Rules:
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
-from typing import Any
+import sys
+from collections.abc import Iterable
+from types import MethodType
+from typing import Any, Final
 
+from dynamokv import forks
 from dynamokv.interrupts import ignoring
-from dynamokv.runtime.servers import processes, uvicorn
+from dynamokv.runtime.servers import commands, processes, uvicorn
 from dynamokv.runtime.servers.base import PreForkServer, lasts
-from dynamokv.system import IS_POSIX
 
 
 def worker() -> Any:
-    """gunicorn's object for this process, if it is a worker. Its methods handle the signals."""
-    for number in (signal.SIGUSR1, signal.SIGABRT) if IS_POSIX else ():
-        found = getattr(signal.getsignal(number), "__self__", None)
-        if hasattr(found, "max_requests") and getattr(found, "ppid", None) == os.getppid():
+    """gunicorn's object for this process, if it is a worker."""
+    if (kind := getattr(sys.modules.get("gunicorn.workers.base"), "Worker", None)) is None:
+        return None
+    handlers = map(signal.getsignal, (signal.SIGUSR1, signal.SIGABRT))
+    return _own(kind, handlers) or _searched.get()[0]
+
+
+def _own(kind: type[Any], objects: Iterable[Any]) -> Any:
+    """This process's worker among objects or their methods. ``gc.freeze()`` in the master may hide
+    the worker, but not the methods that it has registered since."""
+    for it in objects:
+        found = it.__self__ if type(it) is MethodType else it
+        if issubclass(type(found), kind) and getattr(found, "pid", None) == os.getpid():
             return found
     return None
+
+
+_searched: Final = forks.PerProcess(
+    lambda: [_own(sys.modules["gunicorn.workers.base"].Worker, gc.get_objects())]
+)
+"""In a list, so that None is remembered too."""
+
+
+def only_checks() -> bool:
+    """Whether gunicorn loads the application to check it, and then exits."""
+    is_asked = not {"--check-config", "--print-config"}.isdisjoint(sys.argv)
+    return is_asked and commands.started_as().name == "gunicorn"
 
 
 class Gunicorn(PreForkServer):

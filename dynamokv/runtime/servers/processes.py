@@ -55,21 +55,6 @@ def children_like_this(parent: int) -> Iterator[int]:
             yield int(path.name)
 
 
-def program(process: int) -> str:
-    """What a process runs: its first word, or the script or module that Python is given. Later
-    words do not count, because any file or argument may be named after a server."""
-    words = iter(_read(f"{process}/cmdline").split("\0"))
-    first = next(words)
-    if not Path(first).name.startswith("python"):
-        return first
-    for word in words:
-        if word in ("-W", "-X"):
-            next(words, None)  # the option's value
-        elif not word.startswith("-"):
-            return word
-    return first
-
-
 def open_file(process: int | str, descriptor: int) -> str:
     """What a descriptor stands for; empty if it is closed, or the process is of another user."""
     with ignoring(OSError):

@@ -35,30 +35,33 @@ from dynamokv.system import IS_POSIX
 
 STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM) if IS_POSIX else ()
 
-_server: Final[Any] = sys.modules.get("uwsgi")
-"""The module that uWSGI makes before it loads an application."""
-
-_is_embedded: Final = hasattr(_server, "has_threads")
 _importer: Final = forks.origin()
 
 _when_loaded: Final = ExitStack()
 _in_workers: Final = ExitStack()
 
 
+def embedding() -> Any:
+    """The module that uWSGI makes before it loads an application, if it runs this process. Python
+    has started by then, and its ``sitecustomize`` may have imported dynamokv."""
+    module = sys.modules.get("uwsgi")
+    return module if hasattr(module, "has_threads") else None
+
+
 class Uwsgi(Program):
     """A signal to one worker looks like a shutdown, so only the last worker acts on it."""
 
     def observe(self) -> None:
-        self.master = (_server.masterpid() or None) if _is_embedded else None
+        self.master = (server.masterpid() or None) if (server := embedding()) else None
 
     def is_stopping(self) -> bool | None:
-        return False if _is_embedded and not _seems_to_stop() else None
+        return False if (server := embedding()) and not _seems_to_stop(server) else None
 
 
 def before_thread() -> None:
     """Prepare for a thread of this library. Raises ``ConfigError`` if uWSGI keeps the GIL between
     requests, which is its default before 2.0.27."""
-    if _is_embedded and not _server.has_threads:
+    if (server := embedding()) and not server.has_threads:
         raise ConfigError("dynamokv needs a thread, which uWSGI does not run: add --enable-threads")
     if is_preloading():
         _await_end_of_loading()
@@ -67,14 +70,14 @@ def before_thread() -> None:
 def is_preloading() -> bool:
     """Whether this is the process from which uWSGI will fork its workers."""
     return bool(
-        _is_embedded
+        (server := embedding())
         and forks.origin() is _importer
-        and not (_server.worker_id() or _server.mule_id() or _server.i_am_the_spooler())
-        and (_server.masterpid() or _server.numproc > 1)
+        and not (server.worker_id() or server.mule_id() or server.i_am_the_spooler())
+        and (server.masterpid() or server.numproc > 1)
     )
 
 
-def _seems_to_stop() -> bool:
+def _seems_to_stop(server: Any) -> bool:
     """Whether this process exits because uWSGI shuts down.
 
     ==============================  =======================  ==================================
@@ -91,9 +94,9 @@ def _seems_to_stop() -> bool:
     """
     if is_preloading():
         return False
-    if not (master := _server.masterpid()):
+    if not (master := server.masterpid()):
         return True
-    if (_server.worker_id(), b"cheap") in [(it["id"], it["status"]) for it in _server.workers()]:
+    if (server.worker_id(), b"cheap") in [(it["id"], it["status"]) for it in server.workers()]:
         return False
     return handles("self", signal.SIGINT) or handles(master, *STOP_SIGNALS)
 
@@ -119,6 +122,7 @@ def _try(action: Callable[[], object]) -> None:
 
 
 def _await_end_of_loading() -> None:
+    _set_hook()
     if threading.current_thread() is not threading.main_thread():
         return
     outermost = sys._getframe()
@@ -142,7 +146,10 @@ def _trace_outermost(_frame: FrameType, event: str, _value: object) -> None:
 
 
 def _set_hook() -> None:
-    _server.post_fork_hook = partial(_start_worker, getattr(_server, "post_fork_hook", None))
+    server = embedding()
+    hook = getattr(server, "post_fork_hook", None)
+    if getattr(hook, "func", None) is not _start_worker:
+        server.post_fork_hook = partial(_start_worker, hook)
 
 
 def _start_worker(replaced: Callable[[], object] | None) -> None:
@@ -150,7 +157,3 @@ def _start_worker(replaced: Callable[[], object] | None) -> None:
     _in_workers.close()
     if replaced is not None:
         replaced()
-
-
-if is_preloading():
-    _set_hook()

@@ -3,32 +3,66 @@
 import asyncio
 import os
 import sys
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
 import dynamokv
-from dynamokv.runtime.servers import base, processes
+from dynamokv.runtime.servers import base, gunicorn, processes
 from dynamokv.runtime.servers.detection import detect
 
 
 @pytest.mark.parametrize(
     ("parent", "is_worker"),
     [
-        (["/venv/bin/python3.11", "/venv/bin/gunicorn", "web:app"], True),
-        (["python", "-u", "-W", "ignore", "-m", "gunicorn", "web:app"], True),
-        (["gunicorn: master [web:app]"], True),
-        (["python", "-m", "pytest", "test_gunicorn.py"], False),
-        (["/srv/gunicorn/bin/python", "job.py"], False),
-        (["sh", "-c", "python job.py; gunicorn web:app"], False),
-        ([], False),
+        ("python /venv/bin/celery worker", True),
+        ("python -m pytest test_celery.py", False),
+        ("python /srv/celery/bin/supervisord", False),
+        ("/bin/start-celery", False),
+        ("", False),
     ],
 )
-def test_only_the_program_of_the_parent_makes_a_worker(parent, is_worker, monkeypatch):
-    """A member stayed, because an argument of its parent had the name of a server in it."""
-    monkeypatch.setattr(processes, "_read", lambda _: "\0".join([*parent, ""]))
-    program = detect("gunicorn")
+def test_no_name_makes_the_parent_a_master(parent, is_worker, monkeypatch):
+    """A member stayed, because its parent had the name of a server in its command line."""
+    own = {"self/cmdline": "python /venv/bin/celery worker"}
+    monkeypatch.setattr(processes, "_read", lambda name: own.get(name, parent).replace(" ", "\0"))
+    program = detect("celery")
     program.observe()
     assert (program.master is not None) == is_worker
+
+
+@pytest.mark.parametrize("name", ["uwsgi", "mod_wsgi"])
+def test_a_module_with_the_name_of_a_server_is_no_server(name, monkeypatch):
+    """With ``mod_wsgi.server`` in ``INSTALLED_APPS``, every command joined the ring."""
+    monkeypatch.setattr(sys, "argv", ["manage.py", "migrate"])
+    monkeypatch.setitem(sys.modules, name, module := ModuleType(name))
+    assert detect().name == "command"
+    vars(module).update(has_threads=1, process_group="")
+    assert detect().name == name
+
+
+@pytest.mark.parametrize("pool", ["billiard.pool", "celery.concurrency.asynpool"])
+def test_a_child_of_celery_is_a_worker_under_any_script(pool, monkeypatch):
+    pytest.importorskip("celery.worker")
+    process = SimpleNamespace(_target=object.__new__(pytest.importorskip(pool).Worker))
+    monkeypatch.setattr(base, "spawned_process", lambda: process)
+    program = detect()
+    program.observe()
+    assert (program.name, program.master) == ("celery", os.getppid())
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_a_worker_of_gunicorn_is_found_without_its_signal_handlers(is_frozen, monkeypatch):
+    kind = pytest.importorskip("gunicorn.workers.base").Worker
+    sibling, own = object.__new__(kind), object.__new__(kind)
+    sibling.pid, own.pid = os.getpid() + 1, os.getpid()
+    objects = [kind, object.__new__(kind), sibling, own.handle_exit if is_frozen else own]
+    monkeypatch.setattr(gunicorn, "gc", SimpleNamespace(get_objects=lambda: objects))
+    gunicorn._searched.pop()
+    try:
+        assert gunicorn.worker() is own
+    finally:
+        gunicorn._searched.pop()
 
 
 @pytest.mark.parametrize(("started_at", "goes_on"), [(99, False), (200, False), (999, True)])
@@ -36,7 +70,7 @@ def test_only_a_new_worker_shows_that_the_application_goes_on(started_at, goes_o
     """A worker that was slow to exit kept the member in the ring."""
     monkeypatch.setattr(base, "SETTLE_SECONDS", 0)
     monkeypatch.setattr(processes, "now", iter([100, 1000]).__next__)
-    monkeypatch.setattr(processes, "program", lambda _: "granian")
+    monkeypatch.setattr(base, "spawned_by", lambda: "granian")
     monkeypatch.setattr(processes, "children_like_this", lambda _: [7])
     monkeypatch.setattr(processes, "started_at", lambda _: started_at)
     program = detect("granian")
