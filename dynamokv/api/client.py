@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Hashable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Self, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from dynamokv.api import calls
 from dynamokv.api.defaults import DEFAULT_CLUSTER, NO_ADDRESSES, given
@@ -97,6 +97,12 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
         """Close this client's connections, within 2 seconds. Later calls raise ``ClosedError``."""
         await self._session.close()
 
+    async def ring(self) -> dict[str, Any]:
+        """Return a dict that says which members store each partition of the key space."""
+        await self._run(calls.nothing())
+        await self._session.here().catch_up()
+        return await super().ring()
+
     async def _open(self) -> None:
         await self._session.open()
 
@@ -123,6 +129,11 @@ class Client(RealClient, BlockingClientRole, ThreadHandle):
         seconds = calls.milliseconds("timeout", timeout) / 1000
         client._session = LazySession(partial(_session, config, seconds), THREAD_NAME, key)
         return client
+
+    def ring(self) -> dict[str, Any]:
+        """Return a dict that says which members store each partition of the key space."""
+        self._session.run(lambda runtime: runtime.catch_up())
+        return super().ring()
 
 
 def connect(

@@ -38,17 +38,22 @@ THREAD_NAME = "dynamokv-node"
 def _session(node: RealMember, seconds: float, hint: str) -> ProcessSession:
     interval = node.config.switch_interval
     if node.config.shared:
-        from dynamokv.runtime.shared.host import open_shared  # most members are not shared
-
-        return ProcessSession(
-            lambda: open_shared(node.config, seconds), hint, switch_interval=interval
-        )
+        return ProcessSession(lambda: _open_worker(node, seconds), hint, switch_interval=interval)
     return ProcessSession(
         lambda: open_node(node.config, seconds),
         hint,
         lambda lost: rejoin(lost, node.config, seconds),
         switch_interval=interval,
     )
+
+
+async def _open_worker(node: RealMember, seconds: float) -> Runtime:
+    from dynamokv.runtime.shared.host import open_shared  # most members are not shared
+
+    worker = cast("WorkerRuntime", await open_shared(node.config, seconds))
+    if isinstance(node, AsyncNode):  # its status() cannot wait for the member
+        worker.keep_reports_current()
+    return worker
 
 
 class RealMember(MemberRole):

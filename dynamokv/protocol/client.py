@@ -125,6 +125,7 @@ class ClientNode:
         self._seeds = seeds.addresses(state)
         self._next_topology_request = 0.0
         self._asked_epoch = 0
+        self.topologies_heard = 0
         self._adopted: list[Any] = []
         self._former = FormerMembers(state)
         self._doubts_since = inf
@@ -279,6 +280,7 @@ class ClientNode:
 
     def _on_topology(self, peer: bytes, fields: list[Any]) -> list[Effect]:
         state = self.state
+        self.topologies_heard += 1
         if fields == self._adopted:
             # Each member that a starting client asks sends the topology, and to decode it takes
             # longer than the rest of the start.

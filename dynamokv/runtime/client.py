@@ -22,7 +22,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.protocol.client import Attempt, ClientNode
-from dynamokv.protocol.effects import Stop
+from dynamokv.protocol.effects import Send, Stop
 from dynamokv.runtime.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.thread import ThreadFuture
@@ -37,6 +37,9 @@ SUCCESSES: Final = frozenset({m.GetDone, m.PutDone, m.AtomicDone})
 
 REQUEST_BYTES_MAX: Final = PART_BYTES // 2
 """Larger requests go through the loop, whose flow control counts their bytes."""
+
+CATCH_UP_POLLS, CATCH_UP_POLL_SECONDS = 100, 0.01
+"""A client waits for the topology for a second. Then the one that it knows has to do."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -72,6 +75,18 @@ class ClientRuntime(DirectRuntime):
     def on_new_ring(self) -> None:
         self._learn_tag()
         super().on_new_ring()
+
+    async def catch_up(self) -> None:
+        """Ask a member for the topology. Only a call that goes to a former owner shows a change."""
+        core, state = self.core, self.state
+        if state.up:
+            heard, request = core.topologies_heard, m.TopologyRequest(0, state.settings.cluster)
+            self.executor.perform([Send(min(state.up), request)])
+            self.flush()
+            for _ in range(CATCH_UP_POLLS):
+                if core.topologies_heard > heard or self.closed:
+                    break
+                await asyncio.sleep(CATCH_UP_POLL_SECONDS)
 
     async def close(self) -> None:
         if not self.closed:

@@ -137,6 +137,9 @@ class Runtime:
         if self.has_lost_place:
             callback()
 
+    async def catch_up(self) -> None:
+        """Fetch the topology, if this process may not have heard of a change. A member has."""
+
     def last_report(self, part: str) -> dict[str, Any] | None:
         """The shared member's last status or metrics reply; None without a shared member."""
         return None

@@ -50,6 +50,9 @@ POLL_SECONDS: Final = 0.25
 ASK_MS: Final = 2000
 """Timeout of a request for the member's status."""
 
+REPORT_SECONDS: Final = 1.0
+"""Interval at which a process whose ``status()`` cannot wait fetches the member's."""
+
 HAND_OVER_POLL_SECONDS: Final = 0.05
 """Interval of the polls whether the member has moved to its fixed address."""
 
@@ -154,7 +157,7 @@ class Host:
         """Pass on the knowledge that the member has left or is drained, from process to process."""
         directory, workers = self._directory, self.workers
         if workers is not None:
-            workers.announce_needs()
+            workers.announce_topology()
         if workers is not None and workers.hand_overs:
             self._returns_at = time.monotonic() + directory.drained.seconds
             workers.hand_overs = [answer for answer in workers.hand_overs if not answer.done()]
@@ -355,8 +358,8 @@ class WorkerRuntime(DirectWorker):
             self.document = {**self.document, "status": {**self.document["status"], **lost}}
 
     async def catch_up(self, *, waits: bool = True) -> None:
-        """Fetch the topology, of which an idle worker learns no changes. ``waits``: also for a
-        member that is changing its process."""
+        """Fetch the topology, whose changes are announced only at the member's next poll.
+        ``waits``: also for a member that is changing its process."""
         if self.core.linked:  # a new link fetches it anyway
             self.executor.perform([self.core.ask_topology()])
         with suppress(TimeoutError):
@@ -414,18 +417,29 @@ class WorkerRuntime(DirectWorker):
 
     def last_report(self, part: str) -> dict[str, Any] | None:
         """The last answer. The next call gets a newer one."""
-        if self._asking is None or self._asking.done():
-            self._asking = self.loop.create_task(self.refresh())
+        self._refresh_soon()
         found: dict[str, Any] = self.document[part]
         return found
 
+    def keep_reports_current(self) -> None:
+        """Refresh from now on, so that ``last_report`` is recent also after an idle time."""
+        if not self.closed:
+            self._refresh_soon()
+            self._next_report = self.loop.call_later(REPORT_SECONDS, self.keep_reports_current)
+
+    def _refresh_soon(self) -> None:
+        if self._asking is None or self._asking.done():
+            self._asking = self.loop.create_task(self.refresh())
+
     _asking: asyncio.Task[None] | None = None
+    _next_report: asyncio.TimerHandle | None = None
 
     async def close(self) -> None:
         """Close the worker first, so that its last calls are answered."""
         if not self.closed:
-            if self._asking is not None:
-                self._asking.cancel()
+            for pending in (self._asking, self._next_report):
+                if pending is not None:
+                    pending.cancel()
             await super().close()
             await self.host.close()
 

@@ -19,7 +19,6 @@ import zmq
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.protocol.coordinator.retries import NOT_SERVED
-from dynamokv.runtime.hand_over import is_needed
 from dynamokv.runtime.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.direct_server import DirectServer, listen_privately
 from dynamokv.runtime.shared.directory import SharedDirectory
@@ -95,7 +94,7 @@ class Workers(Watched):
         self._config = directory.config
         self._settings = described(directory.config)
         self._runtime = runtime
-        self._needs = _needs(runtime)
+        self._announced = runtime.state.topology
         self._path = directory.socket
         self._reader = frames.FrameReader()
         assert runtime.state.topology is not None, "a member that serves has one"
@@ -168,6 +167,7 @@ class Workers(Watched):
         elif self._closing:
             self._send(route, m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING))
         elif type(message) is m.StatusRequest:
+            self.announce_topology()  # so ring() is never behind an earlier status()
             document = {**codec.decode(runtime.describe()), "settings": self._settings}
             self._send(route, m.StatusReply(message.id, codec.encode(document)))
         elif type(message) is m.Poll:
@@ -187,11 +187,11 @@ class Workers(Watched):
             else:
                 runtime.calls.submit(message, answer)
 
-    def announce_needs(self) -> None:
-        """Send the topology to all workers if their exits need another hand-over now. An idle one
-        learns of no change by itself, and may find no member to ask when it exits."""
-        if self._needs != (needs := _needs(self._runtime)):
-            self._needs = needs
+    def announce_topology(self) -> None:
+        """Send a new topology to all workers. An idle one learns of no change by itself: its
+        ``ring()`` would be stale, and it may find no member to ask when it exits."""
+        if self._announced is not (topology := self._runtime.state.topology):
+            self._announced = topology
             for route in self._routes:
                 self._send_topology(route, 0)
 
@@ -255,10 +255,6 @@ class Workers(Watched):
             if not self.waiting and self.loop.time() - self._heard_at >= QUIET_SECONDS:
                 break
         self._flush()
-
-
-def _needs(runtime: Runtime) -> tuple[bool, bool]:
-    return is_needed(runtime, for_good=True), is_needed(runtime, for_good=False)
 
 
 def _bind(socket: zmq.Socket[bytes], path: Path) -> None:
