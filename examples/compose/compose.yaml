@@ -3,10 +3,12 @@ services:
   web:
     image: registry.example/app-with-dynamokv:1
     command: [gunicorn, --workers, "2", --bind, "0.0.0.0:8000", mysite.wsgi]
-    deploy: {replicas: 3}
+    deploy: {replicas: 3}  # apply a change with `up --no-recreate` first; see README.md
+    restart: unless-stopped  # after a crash, a ring of three needs its third member back
     environment:
       # The name of the service resolves to all of its containers.
       CACHE_URL: dynamokv:///var/lib/app/ring?seeds=web&secret_file=/run/secrets/ring&remove_after=1min&leave_on_exit=true
+      DYNAMOKV_DATA_BYTES_MAX: 1GiB  # or each container would size its cache by the host's disk
     secrets: [ring]
     volumes: [/var/lib/app]  # one for each container
     ports: ["8000"]

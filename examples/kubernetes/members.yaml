@@ -44,6 +44,8 @@ spec:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: DYNAMOKV_SEEDS, value: "kv:7401"}
             - {name: DYNAMOKV_EXPECT_MEMBERS, value: "3"}
+            # Not every class of storage holds a volume to the size of its claim.
+            - {name: DYNAMOKV_DATA_BYTES_MAX, value: 8GiB}
             - {name: DYNAMOKV_SECRET, valueFrom: {secretKeyRef: {name: ring, key: secret}}}
           ports:
             - {name: ring, containerPort: 7401}

@@ -16,7 +16,7 @@ kind: Deployment
 metadata:
   name: web
 spec:
-  replicas: 3
+  replicas: 3  # with 4, any pod may crash also while a node is drained
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   minReadySeconds: 30  # the old pod that hands over its share has ended by then
@@ -40,6 +40,8 @@ spec:
           env:
             - name: CACHE_URL
               value: dynamokv:///var/lib/app/ring?seeds=ring&secret_file=/etc/ring/secret&remove_after=1min&leave_on_exit=true
+            # Without it, the cache would size itself by the node's disk, and the pod be evicted.
+            - {name: DYNAMOKV_DATA_BYTES_MAX, value: 1GiB}
           ports:
             - {name: http, containerPort: 8000}
             - {name: ring, containerPort: 7401}
@@ -58,13 +60,13 @@ spec:
               exec:
                 command: [sh, -c, 'python -m dynamokv drain "$CACHE_URL"']
           resources:
-            requests: {cpu: 250m, memory: 256Mi}
+            requests: {cpu: 250m, memory: 256Mi, ephemeral-storage: 3Gi}
             limits: {memory: 1Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/app}
             - {name: secret, mountPath: /etc/ring, readOnly: true}
       volumes:
-        - {name: data, emptyDir: {}}
+        - {name: data, emptyDir: {sizeLimit: 3Gi}}  # also for a store that was set aside
         - {name: secret, secret: {secretName: ring}}
 ---
 apiVersion: v1
