@@ -19,7 +19,8 @@ from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
 from dynamokv.config.url import load_member
 from dynamokv.durations import Duration
-from dynamokv.runtime import metrics, status
+from dynamokv.runtime import metrics, signals, status
+from dynamokv.runtime.leaving import may_hand_over
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.rate_limits import apply_limits, changed
 from dynamokv.runtime.servers import uwsgi
@@ -36,14 +37,20 @@ THREAD_NAME = "dynamokv-node"
 
 
 def _session(node: RealMember, seconds: float, hint: str) -> ProcessSession:
-    interval = node.config.switch_interval
+    interval, hands_over = node.config.switch_interval, may_hand_over(node.config)
     if node.config.shared:
-        return ProcessSession(lambda: _open_worker(node, seconds), hint, switch_interval=interval)
+        return ProcessSession(
+            lambda: _open_worker(node, seconds),
+            hint,
+            switch_interval=interval,
+            hands_over=hands_over,
+        )
     return ProcessSession(
         lambda: open_node(node.config, seconds),
         hint,
         lambda lost: rejoin(lost, node.config, seconds),
         switch_interval=interval,
+        hands_over=hands_over,
     )
 
 
@@ -198,6 +205,8 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
     @classmethod
     def _lazy(cls, config: NodeConfig, timeout: Duration, key: Hashable) -> Self:
         """A member that joins at its first use. Those with equal keys share a connection."""
+        if may_hand_over(config):
+            signals.wrap_handlers()  # its first use may be on a thread that cannot
         node = cls.__new__(cls)
         node.config, node._scope = config, calls.scope_of(config)
         seconds = calls.milliseconds("timeout", timeout) / 1000

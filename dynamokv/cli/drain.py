@@ -19,6 +19,9 @@ from dynamokv.config.url import load_member
 ATTACH_SECONDS: Final = 10.0
 """Default wait for a member whose only worker is just being replaced."""
 
+UNSEEN_SECONDS: Final = 1.5
+"""Wait for a member whose lock cannot be seen, as from another container."""
+
 _TEXTS: Final = {
     "left": "the member has left the ring, and forwards the calls of this host until that stops",
     "stepped_aside": "the member has stepped aside, so the ring serves while this host is down",
@@ -51,14 +54,19 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
+    from dynamokv.runtime.drain_request import DrainRequest  # these load the store
     from dynamokv.runtime.shared.directory import SharedDirectory
-    from dynamokv.runtime.shared.host import WorkerRuntime, open_shared  # it loads the store
+    from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
 
+    directory = SharedDirectory(config)
+    is_unshared = not directory.is_taken() and (directory.is_open() or not directory.was_used())
+    if is_unshared or (directory.is_taken() and directory.start()):  # it has no socket, or none yet
+        patience = timeout if directory.is_open() else min(timeout, UNSEEN_SECONDS)
+        if result := await DrainRequest(config.data_dir).ask(patience):
+            return result
     # systemd runs ExecStop also after a crash, and restarts the service only when that has ended.
-    if (directory := SharedDirectory(config)).is_abandoned():
-        raise dynamokv.JoinError(
-            f"no process runs the member {directory}: nothing is handed over"
-        )
+    if directory.is_abandoned():
+        raise dynamokv.JoinError(f"no process runs the member {directory}: nothing is handed over")
     worker = cast("WorkerRuntime", await open_shared(config, timeout))
     try:
         # The running member decides: without the setting, it could not join again.

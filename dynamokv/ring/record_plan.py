@@ -73,6 +73,17 @@ def newcomers(topology: RingRecord) -> Counter[NodeId]:
     )
 
 
+def is_joining_beside_others(record: RingRecord, node_id: NodeId) -> bool:
+    """Whether other members than this one are still to get their share, or are leaving."""
+    settled = set[NodeId]().union(*record.owners) - newcomers(record).keys()
+    return any(
+        member.state is MemberState.LEAVING
+        or (member.state is MemberState.UP and member.node_id not in settled)
+        for member in record.members
+        if member.node_id != node_id
+    )
+
+
 def depends_on(record: RingRecord, node_id: NodeId, *, or_soon: bool = False) -> bool:
     """Whether a ring with data directories is too small for a majority without this member: it is
     the only voter, or one of at most two owners of a partition that should have more.

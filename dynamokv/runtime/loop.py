@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from dynamokv import limits
+from dynamokv.errors import JoinError
 from dynamokv.logs import get_logger
 from dynamokv.ports import CopyReader
 from dynamokv.protocol import effects as e
@@ -60,6 +61,7 @@ class Runtime:
         member_table: the table that the core writes, of a member only.
         has_lost_place: this member is in no ring any more, and is to join again as a new one.
         before_close: runs first when the application closes this process, while it still serves.
+        after_failed_start: runs with the error or cancellation of ``start``, before the close.
         on_place_lost: called if the ring has removed this member while it was away.
         on_ring_lost: called if the ring was founded again, and this process follows the new one.
         client: runs the calls of a member that has left (``forwarding``).
@@ -87,6 +89,7 @@ class Runtime:
         self.on_ring_lost: Callable[[], None] = lambda: None
         self.has_lost_place = False
         self.before_close: BeforeClose | None = None
+        self.after_failed_start: Callable[[BaseException], Awaitable[None]] | None = None
         self.keys_error = ""
         self.observer = CallObserver()
         self.client: Runtime | None = None
@@ -154,7 +157,12 @@ class Runtime:
             JoinError: a member refused this process, and said why.
         """
         self.begin()
-        await self.startup.wait(timeout)
+        try:
+            await self.startup.wait(timeout)
+        except (JoinError, asyncio.CancelledError) as error:
+            if self.after_failed_start is not None:
+                await self.after_failed_start(error)
+            raise
 
     def begin(self) -> None:
         """``start``, without the wait."""

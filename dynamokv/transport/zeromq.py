@@ -121,11 +121,14 @@ class ZeroMQTransport:
         for link in dict.fromkeys(self._links.values()):
             link.on_new_keys()
 
+    def has_link(self) -> bool:
+        """Whether any link works."""
+        return any(link.working is not None for link in self._links.values())
+
     def refused_links(self) -> list[tuple[str, int]]:
         """The IP addresses and ports of peers that refuse the handshake, unless any link works."""
         links = self._links.values()
-        works = any(link.working is not None for link in links)
-        return [] if works else [link.leads_to for link in links if link.refused]
+        return [] if self.has_link() else [link.leads_to for link in links if link.refused]
 
     def new_socket(self, kind: int) -> zmq.Socket[bytes]:
         """A socket with all limits and timeouts set."""

@@ -8,6 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.cli import main
+from dynamokv.runtime.drain_request import DRAIN, DrainRequest
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -88,6 +89,34 @@ def test_it_waits_for_the_next_worker_of_an_application_that_lives(url, capsys):
     dynamokv.join(url).close()
     assert main(["drain", f"{url}&timeout=0.2"]) == 1
     assert "within 0.2 s" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_a_member_that_is_not_shared_leaves_serves_and_returns(other, tmp_path):
+    """``drain`` found no socket, and failed after ten seconds."""
+    settings = {"seeds": [other.address], "leave_on_exit": True, "grace_period": 1.5}
+    with dynamokv.join(data_dir=tmp_path / "host", durability="os", **settings) as kv:
+        old = kv.node_id
+        assert drain(f"{tmp_path}/host") == "left"
+        kv["key"] = 1
+        until(lambda: kv.node_id != old, "it joins again", 30)
+        assert set(kv.status()["members"]) == {other.node_id, kv.node_id}
+        assert kv.get("key", timeout=30) == 1
+
+
+@pytest.mark.slow
+def test_a_member_that_is_not_shared_steps_aside(other, tmp_path):
+    settings = {"seeds": [other.address], "server": "manual", "durability": "os"}
+    with dynamokv.join(data_dir=tmp_path / "host", **settings) as kv:
+        assert drain(f"{tmp_path}/host") == "stepped_aside"
+        kv["key"] = 1
+    other["key"] += 1
+    assert other["key"] == 2
+
+
+def test_the_request_of_a_command_that_was_killed_drains_no_member(tmp_path):
+    (tmp_path / DRAIN).write_text("?")
+    assert not DrainRequest(tmp_path).acknowledge()
 
 
 @pytest.mark.parametrize("ring", ["", "127.0.0.1:7401", "dynamokv://127.0.0.1:7401"])

@@ -6,7 +6,13 @@ from random import Random
 import pytest
 
 from dynamokv.ring.record import MemberState, MovePhase
-from dynamokv.ring.record_plan import depends_on, has_share, newcomers, stepped_aside
+from dynamokv.ring.record_plan import (
+    depends_on,
+    has_share,
+    is_joining_beside_others,
+    newcomers,
+    stepped_aside,
+)
 from dynamokv.ring.replanning import Presence, replan
 from tests.ring.records import ids, newcomer, owned_by, settled_record
 
@@ -138,3 +144,16 @@ def test_a_shrinking_move_that_needs_an_absent_owner_is_aborted():
     record = settled_record(3).begun({0: ids(1, 2)})
     assert planned(record, down=[2]) == {0: {0, 1, 2}}
     assert planned(record, down=[2], awaited=[2]) == {}
+
+
+def test_a_newcomer_is_beside_others_that_copy_wait_for_their_share_or_leave():
+    [me] = ids(3)
+    alone = settled_record(3).with_member(newcomer(3)).begun({0: ids(0, 1, 3)})
+    assert not is_joining_beside_others(alone, me)
+    assert not is_joining_beside_others(alone.marked(*ids(2), MemberState.LOST), me)
+    assert is_joining_beside_others(leaving(alone, 2), me)
+    waiting = alone.with_member(newcomer(4))
+    assert is_joining_beside_others(waiting, me)
+    copying = replace(waiting, owners=(*waiting.owners[:-1], ids(0, 1, 4)))
+    assert not is_joining_beside_others(copying, me)
+    assert is_joining_beside_others(copying.begun({1: ids(0, 1, 4)}), me)

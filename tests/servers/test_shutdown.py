@@ -8,6 +8,7 @@ import pytest
 
 import dynamokv
 from tests.servers.server import SECONDS, has_ended, serving
+from tests.support.half_joins import HALF_WAY, await_alone, await_owners
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
@@ -77,6 +78,80 @@ def test_a_worker_that_is_stuck_in_a_request_does_not_keep_the_member(tmp_path):
         server.answers_of(2)
         server.get("/stuck")
         server.process.terminate()
+
+
+STREAMS = """
+import asyncio, os, pathlib
+import dynamokv
+
+kv = dynamokv.from_url({url!r})
+kv.start()
+
+async def app(scope, receive, send):
+    assert scope["type"] == "http"
+    await send(dict(type="http.response.start", status=200, headers=[]))
+    await send(dict(type="http.response.body", body=str(os.getpid()).encode()))
+    while scope["path"] == "/stuck":
+        if pathlib.Path("left").exists():
+            kv["served"] = True
+        await asyncio.sleep(0.1)
+"""
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_the_member_leaves_while_a_request_goes_on_which_it_still_serves(workers, tmp_path):
+    """uvicorn waited for the request until it was killed, and only a close handed over."""
+    command = f"uvicorn --lifespan=off --workers={workers}"
+    with dynamokv.join(data_dir=tmp_path / "first", durability="os") as first:
+        url = f"dynamokv://{tmp_path}/host?address={free_addresses(1)[0]}&seeds={first.address}"
+        with serving(tmp_path, STREAMS.format(url=f"{url}&leave_on_exit=on"), command) as server:
+            server.answers_of(workers)
+            server.get("/stuck")
+            server.process.terminate()
+            await_alone(first)
+            (tmp_path / "left").touch()
+            until(lambda: first.get("served"), "the request writes", SECONDS)
+            assert list(first.status()["members"]) == [first.node_id]
+
+
+JOINS_AT_IMPORT = """
+import dynamokv
+
+kv = dynamokv.join({url!r})
+
+def app(environ, start):
+    pass
+"""
+
+JOINS_IN_LIFESPAN = """
+from dynamokv.contrib.asgi import lifespan
+from starlette.applications import Starlette
+
+app = Starlette(lifespan=lifespan({url!r}, startup_wait=None))
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "web"),
+    [
+        ("gunicorn", JOINS_AT_IMPORT),
+        ("granian --interface=wsgi", JOINS_AT_IMPORT),
+        ("uvicorn", JOINS_IN_LIFESPAN),
+        ("hypercorn", JOINS_IN_LIFESPAN),
+    ],
+    ids=["gunicorn", "granian", "uvicorn", "hypercorn"],
+)
+def test_a_server_that_is_stopped_while_it_joins_leaves_and_ends(command, web, tmp_path):
+    """It waited for the join until it was killed, and took its partitions with it."""
+    with dynamokv.join(data_dir=tmp_path / "first", durability="os") as first:
+        url = f"dynamokv://{tmp_path}/host?address={free_addresses(1)[0]}&seeds={first.address}"
+        web = HALF_WAY + web.format(url=f"{url}&leave_on_exit=on&timeout=600")
+        with serving(tmp_path, web, command) as server:
+            await_owners(first, 2)
+            server.process.terminate()
+            await_alone(first)
+            if "granian" not in command:  # its workers drop a signal that comes while they load
+                server.process.wait(SECONDS)
 
 
 LOADS_UNTIL_STOPPED = """

@@ -26,6 +26,7 @@ from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.startup import readiness
+from dynamokv.runtime.stopping import is_retried
 from dynamokv.runtime.thread import CLOSED, ThreadFuture
 
 log = get_logger("dynamokv.runtime")
@@ -170,6 +171,7 @@ class Opener:
         self, attempt: Callable[[], Awaitable[Any]], on_failed: Callable[[], None] | None
     ) -> None:
         readiness.on_start.set(self._on_start)
+        is_retried.set(lambda: self.persists or self.has_started)
         while True:
             try:
                 await attempt()

@@ -35,7 +35,7 @@ from dynamokv.api.sessions.requests import (
 from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.runtime import switch_interval
+from dynamokv.runtime import signals, stopping, switch_interval
 from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.inspection.observer import SLOW_SECONDS
 from dynamokv.runtime.loop import Runtime
@@ -63,6 +63,7 @@ class ProcessSession(BlockingAccess):
         hint: what to do if it was not opened.
         again: opens it again after it has lost its place in the ring. None: it stays as it is.
         switch_interval: Python's switch interval is lowered to this while the session is open.
+        hands_over: it is of a member that may have to hand over at a stop signal.
 
     Attributes:
         thread: runs the event loop for the blocking API; None for the asyncio API.
@@ -78,7 +79,9 @@ class ProcessSession(BlockingAccess):
         again: Callable[[Runtime], Coroutine[Any, Any, Runtime]] | None = None,
         *,
         switch_interval: float | None = None,
+        hands_over: bool = False,
     ) -> None:
+        self._hands_over = hands_over
         self.thread: LoopThread | None = None
         self.opener = Opener()
         self._switch_interval = switch_interval
@@ -127,10 +130,17 @@ class ProcessSession(BlockingAccess):
     def begin(self, thread_name: str) -> None:
         """Begin to open on a thread of its own, for the blocking API. The caller has to ``end`` the
         session if this raises."""
+        self._prepare_for_stop()
         self.thread = LoopThread(thread_name)
         self._shares_thread = is_patched()
         _started.add(self)
         self.thread.post(self.opener.begin, self.open, self._on_failed)
+
+    def _prepare_for_stop(self) -> None:
+        """Before the join, because a stop may come in the middle of it."""
+        if self._hands_over:
+            signals.listen(self)
+            at_exit(_end_started)
 
     def _on_failed(self) -> None:
         """End the thread, because there may be no caller that waits."""
@@ -164,7 +174,12 @@ class ProcessSession(BlockingAccess):
         thread = self.thread
         if thread is not None and thread.alive:
             first = runtime.before_close if (runtime := self._runtime) else None
-            thread.end(self.close, patient=lambda: first is not None and first.takes_long())
+
+            def takes_long() -> bool:
+                return stopping.has_begun(thread.loop) or bool(first and first.takes_long())
+
+            thread.end(self.close, patient=takes_long)
+        signals.forget(self)
         if thread is None or not thread.alive:
             # Otherwise it is still closing, and the end of the interpreter waits for that.
             _started.discard(self)
@@ -260,7 +275,14 @@ class ProcessSession(BlockingAccess):
         async with self._opening:
             if self._runtime is None and not self._closed:
                 self.note_loop()
-                await self._run(self._open_runtime())
+                if self.thread is None:
+                    self._prepare_for_stop()
+                try:
+                    await self._run(self._open_runtime())
+                except BaseException:
+                    if self.opener.life is Life.NEW:  # otherwise the opener retries, or closes it
+                        signals.forget(self)
+                    raise
         return self.running()
 
     async def connect(self) -> None:
@@ -280,7 +302,7 @@ class ProcessSession(BlockingAccess):
             opened = self._opener_task
             if opened.done() and not opened.cancelled() and opened.exception() is None:
                 # It was open already when the call was cancelled.
-                await opened.result().close()
+                await self._close(opened.result())
             if not self._closed:
                 raise
         else:
@@ -335,6 +357,7 @@ class ProcessSession(BlockingAccess):
         if self._closing_task is not None and not self._closing_task.done():
             # If this call is cancelled, the closing continues.
             await asyncio.shield(self._closing_task)
+        signals.forget(self)
 
     async def _close(self, runtime: Runtime) -> None:
         try:

@@ -31,6 +31,11 @@ def is_recycled() -> bool:
     return not getattr(_stopped, "should_exit", True)
 
 
+def has_heard(handler: object) -> bool:
+    """Whether this is the signal handler of a server that was told to stop while it was loading."""
+    return getattr(getattr(handler, "__self__", None), "should_exit", None) is True
+
+
 def at_exit(end: Callable[[], None]) -> None:
     """Call ``end`` before uvicorn kills this process."""
     server = getattr(sys.modules.get("uvicorn.server"), "Server", None)

@@ -41,6 +41,7 @@ from xxhash import xxh3_64_hexdigest
 from dynamokv.classes import NamedTuple
 from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig
 from dynamokv.errors import ConfigError, DiskFull, StorageError
+from dynamokv.runtime.leaving import may_hand_over
 from dynamokv.runtime.path_lock import is_path_locked
 from dynamokv.runtime.read_table.files import STAMP
 from dynamokv.runtime.servers import processes
@@ -96,6 +97,8 @@ class SharedDirectory:
         direct_socket: the path of the socket for direct calls, in the same folder.
         in_memory: the data is lost with the host.
         attaches: this process never runs the member.
+        is_closing: this process has asked whether it is the last one.
+        may_hand_over: the ring may need the member when this process stops.
         program: what runs this process.
         drained: says that the member has handed over, and its host is about to stop.
 
@@ -109,6 +112,7 @@ class SharedDirectory:
         require_posix()
         self.in_memory = config.data_dir is None
         self.attaches = config.shared == "attach"
+        self.may_hand_over = may_hand_over(config)
         if config.data_dir is not None:
             if config.memory_bytes_max is not None:
                 raise ConfigError(BOUND_WITH_DIRECTORY)
@@ -129,7 +133,7 @@ class SharedDirectory:
         self._claims: list[_Lock | None] = []
         self._last: _Lock | None = None
         self._use: _Lock | None = None
-        self._is_exiting = False
+        self._is_exiting = self.is_closing = self._is_stopping = False
         self._renews_at: float | None = None
         self.program = detect(config.server)
         self.program.observe()
@@ -304,9 +308,23 @@ class SharedDirectory:
         while self._use is None or self._use.is_deleted():
             self._use = _locked(self._users, fcntl.LOCK_SH)
 
+    def note_stop(self, *, is_due: bool) -> None:
+        """A process that is told to stop is no user, though its last requests may take long. But
+        it keeps the place of a successor that is known to come."""
+        is_due = is_due and self.program.is_stopping() is not False
+        if self.attaches or self.is_closing or is_due == self._is_stopping:
+            return
+        self._is_stopping = is_due
+        if is_due:
+            _release(self._use)
+        else:
+            self._use = None
+            self._begin_use()
+
     @contextmanager
     def reserving_last(self) -> Iterator[None]:
         """This process closes. No other one becomes the last meanwhile."""
+        self.is_closing = True
         self._last = _locked(self._folder / LAST, fcntl.LOCK_EX | fcntl.LOCK_NB)
         _release(self._use)
         yield
@@ -316,6 +334,7 @@ class SharedDirectory:
 
     def close_as_last(self) -> bool:
         """This process closes. Returns whether it is the last one."""
+        self.is_closing = True
         _release(self._use)
         if not self.attaches and not self.is_used():
             self._last = self._last or _locked(self._folder / LAST, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -24,12 +24,12 @@ from dynamokv.config import NodeConfig
 from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageError
 from dynamokv.logs import get_logger
 from dynamokv.protocol.worker import MEMBER, WorkerNode
-from dynamokv.runtime import forked, hand_over
+from dynamokv.runtime import forked, hand_over, leaving, stopping
 from dynamokv.runtime.inspection.reporter import CallReporter
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.direct_worker import DirectWorker
 from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, SharedDirectory, Start
-from dynamokv.runtime.shared.leaving import SharedExit
+from dynamokv.runtime.shared.leaving import SharedExit, SharedStop
 from dynamokv.runtime.shared.server import Workers
 from dynamokv.runtime.shared.settings import differences, is_fixed
 from dynamokv.runtime.startup.client import client_state
@@ -79,6 +79,7 @@ class Host:
         self.workers: Workers | None = None
         self.failure: DynamoKVError | None = None
         self._progress = ""
+        self._stop: SharedStop | None = None
         # When a member that has handed over starts again, if its host has not stopped by then.
         self._returns_at: float | None = None
         self._wake = asyncio.Event()
@@ -144,14 +145,20 @@ class Host:
         self._publish_progress(member)
         life = member.member.life
         stored = life.stored_topology
-        self._returns_at = None
+        directory, self._returns_at = self._directory, None
+        if directory.may_hand_over:
+            self._stop = SharedStop(member, directory)
         if stored is None or stored.member(member.node_id):
             return
-        if seconds := self._directory.drained.seconds_left():
+        mark = directory.drained
+        if seconds := mark.seconds if self._is_stop_due() else mark.seconds_left():
             self._returns_at = time.monotonic() + seconds
-        if seconds or self._directory.has_left():
+        if seconds or directory.has_left():
             life.left = True
             member.on_ready()
+
+    def _is_stop_due(self) -> bool:
+        return leaving.is_stop_due(self._directory.program, self._directory.config)
 
     def _note_leaving(self) -> None:
         """Pass on the knowledge that the member has left or is drained, from process to process."""
@@ -164,6 +171,8 @@ class Host:
             if workers.hand_overs:
                 directory.drained.renew()
         has_left = self.member is not None and self.member.member.life.left
+        if has_left and self._stop is not None and self._stop.returns_at is not None:
+            self._returns_at = self._stop.returns_at
         with suppress(StorageError):  # its directory may be deleted by then
             directory.has_left(knows=has_left and self._returns_at is None)
 
@@ -223,6 +232,7 @@ class Host:
         )
 
     async def _follow(self) -> None:
+        stopping.is_retried.set(lambda: True)
         while True:
             pause = POLL_SECONDS
             try:
@@ -242,6 +252,7 @@ class Host:
     async def _poll(self) -> None:
         directory = self._directory
         self._note_leaving()
+        directory.note_stop(is_due=(is_stop_due := self._is_stop_due()))
         if not directory.renew_locks():
             return
         if self.member is None:
@@ -250,8 +261,8 @@ class Host:
         elif directory.must_yield() and not self.member.lost_directory:
             log.info("a server, or a process with a fixed address, takes over the shared member")
             await self._give_up()
-        elif self._returns_at is not None and time.monotonic() > self._returns_at:
-            log.warning("this host was drained but has not stopped, so its member starts again")
+        elif self._returns_at and time.monotonic() > self._returns_at and not is_stop_due:
+            log.warning(leaving.RETURNS)
             directory.drained.clear()
             await self._give_up()
         elif self.workers and not self._changing.locked():
@@ -277,6 +288,11 @@ class Host:
                 self._directory.wipe()
             self._directory.give_back()
         self.wake()
+
+    async def after_failed_start(self, error: BaseException) -> None:
+        """The worker's start may have been cancelled just after the member's has succeeded."""
+        if isinstance(error, asyncio.CancelledError) and self.member and self._stop:
+            await self._stop.hand_over_if_it_ends()
 
     async def close(self) -> None:
         """Let another process run the member."""
@@ -305,6 +321,8 @@ class Host:
         if self._stepping_aside is not None:
             self._stepping_aside.cancel()
         if member is not None:
+            if self._stop is not None:
+                await self._stop.finish()
             self._note_leaving()
             if workers is not None:
                 await workers.hand_over()
@@ -314,7 +332,7 @@ class Host:
                 state = member.state
                 state.settings = state.settings._replace(durable=True)
             await member.close()
-            self.member = self.workers = None
+            self.member = self.workers = self._stop = None
 
 
 class WorkerRuntime(DirectWorker):
@@ -472,10 +490,13 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
                 if is_fixed(config.address) and not directory.attaches:
                     await _until_at_fixed_address(worker, timeout)
                 _warn_of_differences(directory, worker)
-            except BaseException:
-                await worker.close()
+            except BaseException as error:
+                try:
+                    await host.after_failed_start(error)
+                finally:
+                    await worker.close()
                 raise
-            if not directory.attaches and (config.leave_on_exit or not directory.in_memory):
+            if directory.may_hand_over:
                 worker.before_close = SharedExit(worker, directory)
             return worker
     except BaseException:
@@ -531,6 +552,7 @@ def _worker(config: NodeConfig, directory: SharedDirectory, host: Host) -> Worke
     runtime = WorkerRuntime(loop, core, transport, directory.direct_socket)
     runtime.host, runtime.document, runtime.limits = host, {}, {}
     runtime.observer = CallReporter(runtime, lambda: [MEMBER] * core.linked)
+    runtime.after_failed_start = host.after_failed_start
     host.follow()
     runtime.startup.progress = host.progress
     return runtime

@@ -1,6 +1,8 @@
 """The exit of a process that shares a member: which of them asks for the hand-over, and when.
 
 Rules:
+    - A process that is told to stop no longer counts as a user. Once no user is left, the process
+      that runs the member hands over, whether it has been closed or not.
     - If a server is known to stop, each of its workers asks at once, unless another application
       uses the member. So a worker that is stuck in a request until the kill holds nothing up.
     - Otherwise the last process decides. The one that runs the member waits a moment to be the
@@ -14,7 +16,8 @@ from contextlib import suppress
 from typing import Protocol
 
 from dynamokv.errors import StorageError
-from dynamokv.runtime.leaving import application_ends
+from dynamokv.runtime.leaving import MemberStop, application_ends
+from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.servers.base import lasts
 from dynamokv.runtime.shared.directory import SharedDirectory
 
@@ -25,6 +28,31 @@ class MemberLink(Protocol):
     async def catch_up(self, *, waits: bool = True) -> None: ...
     def needs_hand_over(self, *, for_good: bool) -> bool: ...
     async def drain(self, *, for_good: bool, is_guess: bool) -> bool: ...
+
+
+class SharedStop(MemberStop):
+    """The stop of a shared member, in the process that runs it."""
+
+    def __init__(self, member: Runtime, directory: SharedDirectory) -> None:
+        super().__init__(member, directory.config, directory.program)
+        self._directory = directory
+
+    async def _application_ends(self) -> bool:
+        directory, program = self._directory, self._program
+        if directory.is_closing:
+            return False  # ``SharedExit`` decides
+        if await program.goes_on():
+            return False
+        directory.note_stop(is_due=True)
+        if program.is_stopping():
+            return not directory.is_used(by_others=True)
+        return not await lasts(directory.is_used)
+
+    def _on_drain(self) -> None:
+        self._directory.drained.renew()
+
+    def _return(self) -> None:
+        """``Host`` does that, because it outlives this run of the member."""
 
 
 class SharedExit:

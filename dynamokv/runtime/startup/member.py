@@ -27,7 +27,7 @@ from dynamokv.runtime.directory_guard import DirectoryGuard
 from dynamokv.runtime.forwarding import forward_after_leaving
 from dynamokv.runtime.inspection.member import MemberObserver
 from dynamokv.runtime.key_files import open_keys
-from dynamokv.runtime.leaving import Exit
+from dynamokv.runtime.leaving import watch_stop
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.path_lock import PathLock
 from dynamokv.runtime.rate_limits import apply_limits
@@ -123,6 +123,7 @@ async def open_node(
         while True:
             member = await _member(config, timeout, in_memory, follows_kill)
             is_durable = member.state.settings.durable
+            watch_stop(member, config)
             on_built(member)
             try:
                 await arrived(member, timeout)
@@ -137,8 +138,6 @@ async def open_node(
     access.tell_if_open(config, member.transport)
     if notice := why_alone(member.member.state):
         tell_alone(config, notice)
-    if not config.shared and (config.leave_on_exit or config.data_dir is not None):
-        member.before_close = Exit(member, config)
     return member
 
 

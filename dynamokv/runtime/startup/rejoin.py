@@ -31,7 +31,7 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
     succeeds or is cancelled."""
     life = lost.member.life
     lost.before_close = None  # it has nothing to hand over
-    if not (life.yielding.successor or lost.lost_directory):
+    if not (life.yielding.successor or lost.lost_directory or life.left):
         log.warning(
             "this member was away for too long, and the ring has removed it: joining again as a "
             "new member"

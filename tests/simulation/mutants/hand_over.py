@@ -10,6 +10,7 @@ from dynamokv.protocol.range_transfer.backpressure import set_pace
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.range_transfer.leftovers import Leftovers
 from dynamokv.ring.record import choose_voters
+from dynamokv.ring.record_plan import is_joining_beside_others
 from dynamokv.ring.replanning import Presence, Replanning
 from tests.protocol.eviction import test_shedding as shedding
 from tests.protocol.membership.leaving import test_hand_over as stops
@@ -250,6 +251,12 @@ HAND_OVER = (
         _SERVES,
         Edit(HandOver.begin, "or_soon=True", "or_soon=False"),
         stops.test_a_member_that_stops_on_its_way_back_is_not_made_an_owner,
+    ),
+    _mutant(
+        "a newcomer overlooks another that owns some partitions already",
+        _SERVES,
+        Edit(is_joining_beside_others, " - newcomers(record).keys()", ""),
+        plans.test_a_newcomer_is_beside_others_that_copy_wait_for_their_share_or_leave,
     ),
     _mutant(
         "a member that starts is not told who is away",

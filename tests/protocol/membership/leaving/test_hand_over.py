@@ -16,7 +16,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.features import Feature
 from dynamokv.wire.messages import Management
 from dynamokv.wire.stops import StopNotice
-from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
+from tests.protocol.membership.changing_ring import KEYS, ChangingRing, core_of, in_order, record_of
 from tests.testing.simulation.clusters import held, put, values
 
 pytestmark = pytest.mark.slow
@@ -90,6 +90,29 @@ def is_leaving(member):
 
 
 # --- permanently ----------------------------------------------------------------------------------
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("owned", [0, 1, 8])
+@pytest.mark.parametrize(
+    ("old", "new", "action"),
+    [(1, 1, STEP_ASIDE), (1, 1, HAND_OVER), (1, 2, HAND_OVER), (2, 3, HAND_OVER)],
+)
+def test_newcomers_hand_over_at_any_point_of_their_join(old, new, action, owned):
+    ring, *_ = ring_of(old, partitions=128)
+    joining = [ring.start(f"new{number}") for number in range(new)]
+
+    def have_come_so_far():
+        records = [it.state.topology for it in joining]
+        mine = joining[0].state.node_id
+        return all(records) and sum(mine in it for it in records[0].owners) >= owned
+
+    ring.cluster.run_until(have_come_so_far, 30, every=0.001)
+    assert not joining[0].ready
+    stop(ring, action, *joining, seconds=10)
+    ring.cluster.run(10)
+    ring.write(KEYS)
+    assert len(record_of(ring.members[0]).members) == old + (action is STEP_ASIDE)
 
 
 def test_a_ring_shrinks_to_its_last_member_and_fills_up_again():

@@ -1,0 +1,102 @@
+"""The request of ``drain`` to a member that has no local socket: one that is not shared, or is
+still joining.
+
+The request is a file, which the member polls. So it needs no address and no secret, and only those
+can make it who could delete the member's data.
+
+Rules:
+    - A request holds while the command has a lock on the file. So one that was killed drains no
+      later member.
+    - Both sides only append. The command writes ``?``, and the member ``.`` at each poll, as a sign
+      of life, and then its result and a line feed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.storage.files import open_private, owner_of, whose
+from dynamokv.system import IS_POSIX, fcntl
+
+DRAIN: Final = "DRAIN.lock"
+
+POLL_SECONDS: Final = 0.05
+"""Interval of the command's polls for an answer."""
+
+
+class DrainRequest:
+    """The file in a data directory. A member without one gets no requests."""
+
+    def __init__(self, directory: Path | None) -> None:
+        self._path = directory.resolve() / DRAIN if IS_POSIX and directory else None
+
+    # --- for the member ---------------------------------------------------------------------------
+
+    def acknowledge(self) -> bool:
+        """Whether a command waits for an answer. It is told that one will come."""
+        return self._append(".")
+
+    def answer(self, result: str) -> None:
+        self._append(f"{result}\n")
+
+    def _append(self, text: str) -> bool:
+        if self._path is None:
+            return False
+        flags = os.O_RDWR | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
+        is_open = False
+        with suppress(OSError), os.fdopen(os.open(self._path, flags), "r+b", 0) as file:
+            is_open = not _lock(file.fileno()) and not file.read().endswith(b"\n")
+            if is_open:
+                file.write(text.encode())  # a full disk does not keep it from handing over
+        return is_open
+
+    # --- for the command --------------------------------------------------------------------------
+
+    async def ask(self, patience: float) -> str | None:
+        """The member's result; None once it has given no sign of life for ``patience`` seconds.
+
+        Raises:
+            StorageError: the file cannot be written.
+        """
+        path = self._path
+        if path is None or owner_of(path.parent) is None:
+            return None
+        try:
+            descriptor = open_private(path, os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW)
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_SH)
+                os.write(descriptor, b"?")
+                return await _answer_in(descriptor, patience)
+            finally:
+                if _lock(descriptor):  # no other command waits
+                    path.unlink(missing_ok=True)
+                os.close(descriptor)
+        except OSError as error:
+            text = f"{path} cannot be written: {error.strerror}{whose(error)}"
+            raise StorageError(text) from error
+
+
+async def _answer_in(descriptor: int, patience: float) -> str | None:
+    clock = asyncio.get_running_loop().time
+    said, until = b"", clock() + patience
+    while b"\n" not in said:
+        if clock() > until:
+            return None
+        await asyncio.sleep(POLL_SECONDS)
+        if more := os.read(descriptor, 4096):
+            said, until = said + more, clock() + patience
+    return said.partition(b"\n")[0].lstrip(b".?").decode(errors="replace")
+
+
+def _lock(descriptor: int) -> bool:
+    """Lock the file exclusively, unless another process has a lock."""
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
