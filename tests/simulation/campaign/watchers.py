@@ -293,7 +293,10 @@ class _User:
         self._ticks.append((process.clock.monotonic(), self._world.now_ns))
         watcher = self._watcher
         callers = [it for it in watcher._callers if not it.is_over]
-        if watcher._latest and any(it.task._sleeps and not it.has_news for it in callers):
+        is_idle = any(it.task._sleeps and not it.has_news for it in callers)
+        # A caller also sleeps between two attempts to read an atomic key.
+        is_read = not self.key.reads or (watcher._read and watcher._read[0] is watcher._latest)
+        if watcher._latest and is_idle and is_read:
             confirmed = watcher._keys._names[watcher._name]._present.confirmed - DRIFT_SECONDS
             if due := [at_ns for seconds, at_ns in self._ticks if seconds < confirmed]:
                 self._world.happened["confirmed watches"] += 1
