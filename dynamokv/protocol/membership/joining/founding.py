@@ -28,13 +28,13 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring import planner
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import candidate, voters_of
-from dynamokv.types import ClusterId
+from dynamokv.ring.ring_id import new_ring_id
 
 
 def founding_topology(state: NodeState, members: tuple[RingMember, ...]) -> RingRecord:
     """The first record of a new ring, in epoch 1."""
     settings, rng = state.settings, state.rng
-    count = settings.partitions
+    count, now_ms = settings.partitions, state.clock.wall_ms()
     durable = any(member.durable for member in members)
     moves = planner.plan(
         [candidate(member, durable=durable) for member in members],
@@ -44,7 +44,7 @@ def founding_topology(state: NodeState, members: tuple[RingMember, ...]) -> Ring
     )
     owners = {move.partition: move.owners for move in moves}
     record = RingRecord(
-        cluster_id=ClusterId(rng.randbytes(16)),
+        cluster_id=new_ring_id(rng.randbytes(16), now_ms, is_guess=bool(state.seeds)),
         cluster=settings.cluster,
         epoch=1,
         partitions=count,

@@ -1,0 +1,38 @@
+"""Ring ids, which tell when and how a ring was founded, as a UUID of version 7 tells its time.
+
+::
+
+    ring id = 6 random bytes | founding time, u48 in ms since 1970 | "seed" or "solo"
+
+``seed`` says that the founder had seeds, none of which knew of a ring. That is a guess, because the
+site's ring may only have been down. The ids of earlier releases are 16 random bytes. Such a ring
+counts as founded on purpose, and before all others.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.types import ClusterId
+
+PROVISIONAL_MS: Final = 3_600_000
+"""How long a ring that was founded on a guess gives way to an older one. A reboot or a repair takes
+less. Later, it is more likely that the older ring is a forgotten disk."""
+
+_GUESSED: Final = b"seed"
+_INTENDED: Final = b"solo"
+
+
+def new_ring_id(random: bytes, now_ms: int, *, is_guess: bool) -> ClusterId:
+    """The id of a ring that is founded now, from six random bytes or more."""
+    return ClusterId(random[:6] + now_ms.to_bytes(6) + (_GUESSED if is_guess else _INTENDED))
+
+
+def founded_ms(ring: bytes) -> int:
+    """When a ring was founded, by its founder's clock; 0 if its id does not say."""
+    return int.from_bytes(ring[6:12]) if ring.endswith((_GUESSED, _INTENDED)) else 0
+
+
+def is_provisional(ring: bytes, now_ms: int) -> bool:
+    """Whether a ring is so new that it may still turn out to be a mistake."""
+    return ring.endswith(_GUESSED) and now_ms < founded_ms(ring) + PROVISIONAL_MS
