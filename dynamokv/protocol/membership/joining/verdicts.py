@@ -1,0 +1,145 @@
+"""The decision table for two processes that meet: which ring is the site's, and who gives way.
+
+A *history* is a ring as some members have lived it. A site gets a second history if an empty host
+founds a ring while the first is out of reach, if a directory is copied, or if members that a
+recovery has removed go on by themselves. Histories cannot merge, so of two *rivals* only one may
+serve. Both sides read the same table with the same two introductions, and so agree on which.
+
+``tests/protocol/membership/joining/model.py`` searches all short lives of a site with this table.
+
+Rules:
+    - The cluster name says which site a process belongs to. Nothing else makes it a stranger.
+    - Within one ring the higher epoch wins, also if its record no longer names the other member.
+    - A process gives way for good only to a rival that serves, or if it has nothing to lose. So two
+      processes whose facts are a moment old never both give way.
+    - If two rings that are not provisional both hold writes, an operator has to choose. The weaker
+      one only stops serving, and goes on once the other is gone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import Final
+
+from dynamokv.ring.ring_id import founded_ms
+from dynamokv.wire.introductions import Introduction, Reach, Stake
+
+
+class RingVerdict(Enum):
+    """What a process does about another."""
+
+    SAME = auto()
+    """Nothing: both have the same record, or both look for a ring."""
+    IGNORE = auto()
+    """Nothing, and the other counts as silent."""
+    TELL = auto()
+    """Go on, and tell the other of this ring."""
+    LEARN = auto()
+    """Fetch the other's record before serving."""
+    STOP = auto()
+    """Serve nothing while the other is there. A process that is starting is refused."""
+    FOLLOW = auto()
+    """Set the store aside, if there is one, and join the other's ring."""
+
+
+SAME, IGNORE, TELL, LEARN, STOP, FOLLOW = RingVerdict
+
+TABLE: Final[dict[str, tuple[Callable[[Introduction, Introduction], object], RingVerdict]]] = {
+    "itself": (lambda me, it: me.run == it.run, IGNORE),
+    "another site": (lambda me, it: not same_name(me.cluster, it.cluster), IGNORE),
+    "the holder of its address": (lambda me, it: _is_squatter(me, it), STOP),
+    "a newcomer like it": (lambda me, it: not (me.ring or it.ring) and _fit(me, it), SAME),
+    "a newcomer unlike it": (lambda me, it: not (me.ring or it.ring), IGNORE),
+    "a newcomer": (lambda me, it: not it.ring, TELL),
+    "a ring to join": (lambda me, it: not me.ring and _fit(me, it), FOLLOW),
+    "a ring with other settings": (lambda me, it: not me.ring, STOP),
+    "a newer record": (lambda me, it: _is_peer(me, it) and it.epoch > me.epoch, LEARN),
+    "an older record": (lambda me, it: _is_peer(me, it) and it.epoch < me.epoch, TELL),
+    "the same record": (lambda me, it: not is_rival(me, it), SAME),
+    "a weaker rival": (lambda me, it: not _outranks(it, me), TELL),
+    "a rival to join": (lambda me, it: _may_follow(me, it), FOLLOW),
+    "a stronger rival": (lambda me, it: True, STOP),
+}
+"""By what the other process is: how to tell, and the verdict. The first row that applies counts."""
+
+
+def meet(me: Introduction, it: Introduction) -> RingVerdict:
+    """What the first process does about the second."""
+    return next(verdict for applies, verdict in TABLE.values() if applies(me, it))
+
+
+def same_name(ours: object, theirs: object) -> bool:
+    """Whether two settings agree, apart from quotes and line ends around the cluster's name.
+
+    Earlier versions kept those when they read the name from a file, and a ring keeps the name that
+    it was founded with.
+    """
+    around = " \t\r\n\"'"
+    if isinstance(ours, str) and isinstance(theirs, str):
+        return ours.strip(around) == theirs.strip(around)
+    return ours == theirs
+
+
+def is_rival(me: Introduction, it: Introduction) -> bool:
+    """Whether two processes of a site have different histories: two rings, two copies of one
+    member, or two records of one epoch."""
+    is_fork = me.epoch == it.epoch and me.lineage != it.lineage
+    return bool(me.ring and it.ring) and (is_fork or not _is_peer(me, it))
+
+
+def is_fellow(me: Introduction, it: Introduction) -> bool:
+    """Whether they are two members of one history."""
+    return bool(me.ring and it.ring) and same_name(me.cluster, it.cluster) and not is_rival(me, it)
+
+
+def _is_peer(me: Introduction, it: Introduction) -> bool:
+    return me.ring == it.ring and me.member != it.member
+
+
+def _is_squatter(me: Introduction, it: Introduction) -> bool:
+    return not me.ring and me.address == it.address and me.member != it.member
+
+
+def _fit(me: Introduction, it: Introduction) -> bool:
+    return (me.partitions, me.n) == (it.partitions, it.n)
+
+
+def _outranks(it: Introduction, me: Introduction) -> bool:
+    """Whether the first of two rivals stays. It is never true in both directions."""
+    if it.member == me.member:
+        return _is_original(it, me)
+    if it.stake != me.stake:
+        return it.stake > me.stake
+    # A ring without a majority may be the last disk of one that was given up.
+    if it.reach == Reach.MINORITY or _is_mistake(it, me):
+        return False
+    # Otherwise the incumbent stays, so that a host which starts never stops one that serves.
+    its, mine = ((p.reach, p.size, -founded_ms(p.ring), p.ring, p.lineage) for p in (it, me))
+    return _is_mistake(me, it) or its > mine
+
+
+def _is_mistake(me: Introduction, it: Introduction) -> bool:
+    """Whether the first ring was founded only because the second was out of reach."""
+    return me.is_provisional and founded_ms(it.ring) < founded_ms(me.ring)
+
+
+def _is_original(it: Introduction, me: Introduction) -> bool:
+    """Which of two processes with one node id is that member."""
+    if it.size > 1 or me.size > 1:
+        # Other members hold the writes, so it only matters which process they count on.
+        its, mine = ((p.reach, p.is_home, p.epoch, -p.started_ms, p.run) for p in (it, me))
+        return its > mine
+    first, second = sorted((it, me), key=lambda p: (p.started_ms, p.run))
+    # The second has a later state of the directory. It is a snapshot of the first, unless that
+    # state is from before the first began, or the first is the one that came from elsewhere.
+    is_no_snapshot = second.used_ms <= first.started_ms or second.is_home > first.is_home
+    return it is (second if first.used_ms < second.used_ms and is_no_snapshot else first)
+
+
+def _may_follow(me: Introduction, it: Introduction) -> bool:
+    """Whether a process that is outranked gives way without an operator."""
+    serves = it.reach == Reach.SERVING
+    if me.ring != it.ring and me.stake == Stake.NOTHING:
+        return _fit(me, it) and (serves or it.stake > me.stake)
+    return _fit(me, it) and serves and me.rejoins and (me.ring == it.ring or _is_mistake(me, it))

@@ -1,0 +1,429 @@
+"""An exhaustive model of one site, whose hosts decide by the product's table (``verdicts.py``).
+
+    python -m tests.protocol.membership.joining.model [EVENTS]
+
+Up to four hosts live through every sequence of EVENTS *events*: a host boots with an empty, its
+own, an outdated or a cloned directory, or for another site; it stops, is cut off, leaves, is
+removed or recovered away; an hour passes. In between, any *reactions* happen in any order: two
+hosts meet, a host stops waiting for its seeds, a cut heals. A ring with users writes at once. No
+meeting has to happen, which stands for DNS that shows any subset of the hosts, or fails.
+
+A host's number is its address. A change of the record is one step of a majority, which
+``agreeing/`` has to provide. A process knows what its fellows hold, which ``meetings.py`` does.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from functools import cache
+from itertools import combinations, permutations
+from typing import NamedTuple
+
+from dynamokv.protocol.membership.joining import verdicts
+from dynamokv.protocol.membership.joining.verdicts import FOLLOW, LEARN, STOP, TELL
+from dynamokv.ring.record import RECOVERY_STEP
+from dynamokv.ring.ring_id import new_ring_id
+from dynamokv.wire.introductions import Reach, Stake, newcomer
+
+HOSTS = range(4)
+OFF, STARTING, WAITING, SERVING, OUT = "off", "starting", "waiting", "serving", "out"
+"""``WAITING``: an empty host that knows of a ring. ``OUT``: a removed member that stays out."""
+USERS = frozenset({("users", None)})
+"""Among the writes of a store, it marks a ring that gets requests."""
+
+
+class Store(NamedTuple):
+    """A directory. ``ring`` is the time of its founding, ``members`` has ids and addresses."""
+
+    ring: int
+    member: tuple
+    epoch: int
+    members: frozenset
+    writes: frozenset = frozenset()
+    used: int = 0
+
+    @property
+    def record(self):
+        return self.ring, self.epoch, self.members
+
+
+class Host(NamedTuple):
+    """``copied``: in this run, its directory is a copy. ``stopped_by``: the stronger rival."""
+
+    phase: str = OFF
+    store: Store | None = None
+    site: str = "shop"
+    started: int = 0
+    is_home: bool = True
+    copied: bool = False
+    is_cut: bool = False
+    stopped_by: int | None = None
+
+
+class World(NamedTuple):
+    """``now`` counts events. ``kept``: the writes in stores that were set aside for good."""
+
+    hosts: tuple
+    image: Store
+    rejoins: bool
+    acknowledged: frozenset
+    kept: frozenset = frozenset()
+    now: int = 1
+    hour_at: int = 0
+
+    def but(self, at, **changes):
+        hosts = list(self.hosts)
+        hosts[at] = hosts[at]._replace(**changes)
+        return self._replace(hosts=tuple(hosts))
+
+    def stores(self, at, **changes):
+        return self.but(at, store=self.hosts[at].store._replace(**changes))
+
+    def held(self):
+        return self.kept.union(*(host.store.writes for host in self.hosts if host.store))
+
+
+class Broken(AssertionError):
+    """A promise does not hold."""
+
+
+def site(size, *, rejoins):
+    """A ring that has served for long, and a disk image from when it was one host."""
+    members = frozenset(((at,), at) for at in range(size))
+    stores = [Store(0, (at,), size, members, USERS) for at in range(size)]
+    hosts = [Host(SERVING, store) for store in stores] + [Host()] * (len(HOSTS) - size)
+    image = Store(0, (0,), 1, frozenset({((0,), 0)}), USERS)
+    return written(World(tuple(hosts), image, rejoins, frozenset()))
+
+
+# --- what hosts see -------------------------------------------------------------------------------
+
+
+def can_meet(world, at, other):
+    pair = world.hosts[at], world.hosts[other]
+    return all(host.phase not in (OFF, OUT) and not host.is_cut for host in pair)
+
+
+@cache
+def fellows(world, at):
+    """This host, and those that it reaches at the addresses in its record, with that record."""
+    mine = world.hosts[at].store
+    others = (
+        other
+        for other, host in enumerate(world.hosts)
+        if other != at and can_meet(world, at, other) and host.store and mine
+        if host.store.record == mine.record and host.store.member != mine.member
+        if (host.store.member, other) in mine.members
+    )
+    return at, *others
+
+
+def has_majority(world, at):
+    return 2 * len(fellows(world, at)) > len(world.hosts[at].store.members)
+
+
+def is_ready(world, at):
+    host = world.hosts[at]
+    return host.phase == SERVING and host.stopped_by is None and has_majority(world, at)
+
+
+def introduction(world, at):
+    host, store = world.hosts[at], world.hosts[at].store
+    empty = newcomer(host.site, 8, 3, repr(store.member if store else at).encode(), str(at), at)
+    if store is None:
+        return empty
+    reach = Reach.MAJORITY if has_majority(world, at) else Reach.MINORITY
+    is_written = any(world.hosts[it].store.writes for it in fellows(world, at))
+    return empty._replace(
+        ring=new_ring_id(bytes(6), store.ring, is_guess=True),
+        epoch=store.epoch,
+        lineage=tuple(sorted(store.members)),
+        size=len(store.members),
+        is_provisional=store.ring > 10 * world.hour_at + 9,
+        reach=Reach.SERVING if is_ready(world, at) else reach,
+        stake=Stake.WRITES if is_written else Stake.NOTHING,
+        rejoins=world.rejoins,
+        is_home=host.is_home,
+        used_ms=store.used,
+        started_ms=host.started,
+    )
+
+
+# --- reactions ------------------------------------------------------------------------------------
+
+
+def decided(world, group, members, step=1):
+    """These hosts agree on the next record, and have each other's writes."""
+    stores = [world.hosts[at].store for at in group]
+    writes = frozenset().union(*(store.writes for store in stores))
+    for at in group:
+        world = world.stores(at, epoch=stores[0].epoch + step, members=members, writes=writes)
+    return world
+
+
+def set_aside(world, at, *, for_good):
+    """Any other store is taken as deleted, because the next one replaces it."""
+    kept = world.kept | world.hosts[at].store.writes if for_good else world.kept
+    return world._replace(kept=kept).but(at, phase=WAITING, store=None, stopped_by=None)
+
+
+def learn(world, at, newer):
+    """``Lifecycle.adopt``."""
+    mine = world.hosts[at].store
+    is_named = any(member == mine.member for member, _ in newer.members)
+    is_known = mine.members <= newer.members or (mine.member, at) in newer.members
+    if is_named and (len(mine.members) > 1 or is_known):
+        world = world.stores(at, epoch=newer.epoch, members=newer.members)
+        return world if (mine.member, at) in newer.members else world.but(at, phase=STARTING)
+    if not world.rejoins:
+        return world.but(at, phase=OUT)
+    is_recovered = mine.epoch // RECOVERY_STEP != newer.epoch // RECOVERY_STEP
+    return set_aside(world, at, for_good=is_recovered or len(mine.members & newer.members) < 2)
+
+
+def join(world, at, other):
+    world, ring = world.but(at, phase=WAITING), world.hosts[other].store
+    if not is_ready(world, other):
+        return world
+    member, group = (at, world.now, ring.ring, ring.epoch), fellows(world, other)
+    members = frozenset({(member, at), *(it for it in ring.members if it[1] != at)})
+    world = world.but(at, phase=SERVING, store=ring._replace(member=member), is_home=True)
+    return decided(world.but(at, copied=False), (*group, at), members)
+
+
+@cache
+def meet(world, at, other):
+    """One host acts on the introduction of another."""
+    verdict = verdicts.meet(introduction(world, at), introduction(world, other))
+    mine, theirs = world.hosts[at], world.hosts[other]
+    after = world.but(at, stopped_by=None) if mine.stopped_by == other else world
+    if verdict is STOP:
+        after = after.but(at, stopped_by=other)
+    elif verdict is FOLLOW and mine.store:
+        after = set_aside(after, at, for_good=True)
+    elif verdict is FOLLOW:
+        after = join(after, at, other)
+    elif verdict is LEARN:
+        after = learn(after, at, theirs.store)
+    elif verdict is TELL and not theirs.store:
+        after = after.but(other, phase=WAITING)
+    elif verdict is TELL and mine.store.ring == theirs.store.ring:
+        is_older = (
+            mine.store.member != theirs.store.member and mine.store.epoch > theirs.store.epoch
+        )
+        after = learn(after, other, mine.store) if is_older else after
+    check_meeting(world, after, at, other)
+    return after
+
+
+def serve(world, at):
+    """A host stops waiting for its seeds: it founds a ring, or records its address."""
+    host, store = world.hosts[at], world.hosts[at].store
+    if host.phase != STARTING or host.stopped_by is not None:
+        return world
+    if store is None:
+        member, founded = (at, world.now), 10 * world.now + at
+        store = Store(founded, member, 1, frozenset({(member, at)}))
+        return world.but(at, phase=SERVING, store=store)
+    (old,) = (address for member, address in store.members if member == store.member)
+    if old == at:
+        return world.but(at, phase=SERVING)
+    there, group = world.hosts[old], fellows(world, at)
+    is_there = can_meet(world, at, old) and there.store and there.store.member == store.member
+    if not has_majority(world, at) or (len(group) > 1 and is_there):
+        return world  # the leader refuses it
+    members = store.members - {(store.member, old)} | {(store.member, at)}
+    return decided(world.but(at, phase=SERVING), group, members)
+
+
+@cache
+def written(world):
+    """Each ring that is ready and has users takes a write for each of its records."""
+    for at, host in enumerate(world.hosts):
+        if is_ready(world, at) and host.store.writes:
+            value = {(min(group := fellows(world, at)), host.store.record)}
+            for it in group:
+                world = world.stores(it, writes=world.hosts[it].store.writes | value)
+            world = world._replace(acknowledged=world.acknowledged | value)
+    return world
+
+
+def reactions(world):
+    for at, host in enumerate(world.hosts):
+        if host.phase == STARTING:
+            yield f"{at} stops waiting", (after := serve(world, at))
+            if not host.store and after.hosts[at].store and host.site == "shop":
+                yield f"{at} founds a ring, which gets users", after.stores(at, writes=USERS)
+        if host.is_cut:
+            yield f"the cut of {at} heals", world.but(at, is_cut=False)
+        if host.stopped_by is not None and not can_meet(world, at, host.stopped_by):
+            yield f"{at} misses its rival", world.but(at, stopped_by=None)
+    for at, other in permutations(HOSTS, 2):
+        if can_meet(world, at, other):
+            yield f"{at} meets {other}", meet(world, at, other)
+
+
+# --- events ---------------------------------------------------------------------------------------
+
+
+def boot(world, at, store, *, site="shop", copied=False):
+    """An operator who overwrites the last copy of a write has deleted it."""
+    is_home = store is None or (store.member, at) in store.members
+    hosts = list(world.hosts)
+    hosts[at] = Host(STARTING, store, site, 10 * world.now, is_home, copied)
+    after = world._replace(hosts=tuple(hosts))
+    return after._replace(acknowledged=after.acknowledged & after.held())
+
+
+def as_on_disk(world, at):
+    host = world.hosts[at]
+    is_used = host.store and host.phase != OFF
+    return host.store._replace(used=10 * world.now - 5) if is_used else host.store
+
+
+def boots(world, at):
+    host = world.hosts[at]
+    yield f"{at} boots empty", boot(world, at, None)
+    yield f"{at} boots for another site", boot(world, at, None, site="staging")
+    yield f"{at} boots from the old image", boot(world, at, world.image, copied=True)
+    if host.store:
+        yield f"{at} boots", boot(world, at, host.store, site=host.site)
+    for other, source in enumerate(world.hosts):
+        if other != at and source.store and source.site == "shop":
+            copy = as_on_disk(world, other)
+            yield f"{at} boots as a clone of {other}", boot(world, at, copy, copied=True)
+
+
+def changes(world, at):
+    """Of the ring, asked for at a member that serves."""
+    store, group = world.hosts[at].store, fellows(world, at)
+    if is_ready(world, at) and len(group) > 1:
+        after = decided(world, group, store.members - {(store.member, at)})
+        yield f"{at} leaves", after.but(at, phase=OFF, store=None)
+    if at == min(group):
+        present = frozenset(it for it in store.members if it[1] in group)
+        if present != store.members and has_majority(world, at):
+            yield f"{at} removes the absent", decided(world, group, present)
+        elif present != store.members:
+            step = RECOVERY_STEP - store.epoch % RECOVERY_STEP + 100 * (4 * world.now + at)
+            yield f"{at} recovers", decided(world, group, present, step)
+
+
+def events(world):
+    world = world._replace(now=world.now + 1)
+    unused = [at for at, host in enumerate(world.hosts) if host == Host()]
+    for at, host in enumerate(world.hosts):
+        if host.phase == OFF:
+            yield from boots(world, at) if at not in unused[1:] else ()
+            continue
+        off = Host(OFF, as_on_disk(world, at), host.site)
+        yield f"{at} stops", world.but(at, **off._asdict())
+        if not host.is_cut:
+            yield f"{at} is cut off", world.but(at, is_cut=True)
+        if host.phase == SERVING and host.stopped_by is None:
+            yield from changes(world, at)
+    if any(host.store and host.store.ring > 10 * world.hour_at + 9 for host in world.hosts):
+        yield "an hour passes", world._replace(hour_at=world.now - 1)
+
+
+# --- promises -------------------------------------------------------------------------------------
+
+
+def check_meeting(before, after, at, other):
+    """No newcomer or stranger makes a host with data unready, or keeps one out."""
+    mine, theirs = before.hosts[at], before.hosts[other]
+    now = after.hosts[at]
+    if mine.site != theirs.site:
+        if (now.phase, now.store) != (mine.phase, mine.store) or now.stopped_by == other:
+            raise Broken(f"{at} is disturbed by a host of another site")
+    elif not mine.store:
+        if now.stopped_by == other or (theirs.store and is_ready(before, other) and not now.store):
+            raise Broken(f"{at} is kept out of its site's ring")
+    elif now.store is None or now.phase == OUT or now.stopped_by == other:
+        if mine.store.writes and _is_newcomer(before, at, other):
+            raise Broken(f"{at} has the data, and gives way to the newcomer {other}")
+        if other in fellows(before, at):
+            raise Broken(f"{at} gives way to its fellow {other}")
+
+
+def _is_newcomer(world, at, other):
+    mine, theirs = world.hosts[at], world.hosts[other]
+    if not theirs.store:
+        return True
+    if mine.store.ring != theirs.store.ring:
+        is_unwritten = not any(world.hosts[it].store.writes for it in fellows(world, other))
+        return is_unwritten or theirs.store.ring > max(mine.store.ring, 10 * world.hour_at + 9)
+    # A copy of the original's directory that has no other members yet, and no later record.
+    is_original = mine.store.member == theirs.store.member and mine.is_home and not mine.copied
+    is_current = mine.store.ring == 0 and mine.store.member == (at,) and theirs.copied
+    if len(mine.store.members) == len(theirs.store.members) == 1:
+        is_ahead = mine.store.used > theirs.store.used or mine.started < theirs.started
+        return is_original and is_current and is_ahead
+    return is_original and is_ready(world, at) and theirs.phase == STARTING
+
+
+def check_one_history(world, at, other):
+    """Once two hosts have met and told their fellows, the ready ones are one store."""
+    group = sorted({*fellows(world, at), *fellows(world, other)})
+    seen = set()
+    while world not in seen:
+        seen.add(world)
+        for one, two in permutations(group, 2):
+            world = meet(world, one, two) if can_meet(world, one, two) else world
+        for one in group:
+            world = serve(world, one) if world.hosts[one].store else world
+    ready = [world.hosts[it].store for it in group if is_ready(world, it)]
+    if len({it.record for it in ready}) > 1 or len({it.member for it in ready}) < len(ready):
+        raise Broken(f"two histories are ready after {at} has met {other}")
+    if any(is_ready(it, at) or is_ready(it, other) for it in seen) and not ready:
+        stores = [world.hosts[it].store for it in group if world.hosts[it].phase != OUT]
+        if not any(stores):
+            raise Broken(f"{at} and {other} have both given way")
+
+
+def check(world):
+    if lost := world.acknowledged - world.held():
+        raise Broken(f"the acknowledged writes {set(lost)} are deleted")
+    for at, other in combinations(HOSTS, 2):
+        is_same_site = world.hosts[at].site == world.hosts[other].site
+        if is_same_site and can_meet(world, at, other) and other not in fellows(world, at):
+            check_one_history(world, at, other)
+
+
+def search(start, events_max):
+    """Visit every state within so many events. Returns their number, or raises ``Broken``."""
+    paths, queue = {start: ()}, deque([start])
+    try:
+        while queue:
+            world = queue.popleft()
+            check(world)
+            further = events(world) if world.now - start.now < events_max else ()
+            for name, step in (*reactions(world), *further):
+                if (after := written(step)) not in paths:
+                    paths[after] = (*paths[world], name)
+                    queue.append(after)
+            if fellows.cache_info().currsize > 100_000:
+                _forget()
+    except Broken as broken:
+        raise Broken(f"{broken}, after: {'; '.join(paths[world])}") from None
+    finally:
+        _forget()
+    return len(paths)
+
+
+def _forget():
+    fellows.cache_clear()
+    meet.cache_clear()
+    written.cache_clear()
+
+
+def search_all(events_max):
+    """The number of states, from sites of one, two and three hosts, with both kinds of settings."""
+    sites = [site(size, rejoins=rejoins) for size in (1, 2, 3) for rejoins in (True, False)]
+    return sum(search(start, events_max) for start in sites)
+
+
+if __name__ == "__main__":
+    count = search_all(int(sys.argv[1]) if sys.argv[1:] else 3)
+    sys.stdout.write(f"all promises hold in {count:,} states\n")
