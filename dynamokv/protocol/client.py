@@ -123,6 +123,7 @@ class ClientNode:
         self.feeds = FeedClient(state, relay, ChannelPublisher(state))
         self.ready = False
         self._seeds = seeds.addresses(state)
+        self._refusals: dict[bytes, str] = {}
         self._next_topology_request = 0.0
         self._asked_epoch = 0
         self.topologies_heard = 0
@@ -169,7 +170,7 @@ class ClientNode:
             f"no member answered at {asked}: check that a dynamokv member is running at one of "
             "these addresses, and is reachable from this host. A member does not answer clients "
             "until it has joined a ring: see its log"
-        )
+        ) + "".join(f". At {seed.decode()}, {text}" for seed, text in self._refusals.items())
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
@@ -252,7 +253,10 @@ class ClientNode:
                 return self.pending.fail(message.id, peer, message.detail, untouched=True)
             if self.ready:
                 return self._on_stranger(peer)
-            return [e.JoinFailed(message.reason, message.detail)]
+            # The address of one seed may have gone to another site.
+            self._refusals[peer] = message.detail
+            is_final = self._refusals.keys() >= self._seeds.keys()
+            return [e.JoinFailed(message.reason, message.detail)] if is_final else []
         if type(message) is m.WrongCluster:
             return self._on_stranger(peer)
         if type(message) is m.Identified:

@@ -25,7 +25,7 @@ from dynamokv.protocol.atomic.dispatch import REQUESTS, AtomicCoordinator
 from dynamokv.protocol.atomic.operation import AtomicState
 from dynamokv.protocol.atomic.replica import on_claim_stored
 from dynamokv.protocol.clearing.dispatch import Clearing
-from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath, FastPut
+from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.handover import Handover
 from dynamokv.protocol.coordinator.inspection import inspect
@@ -50,7 +50,7 @@ from dynamokv.protocol.membership.health.health_log import HealthLog
 from dynamokv.protocol.membership.joining.seeker import on_seed_resolved
 from dynamokv.protocol.membership.leaving import shutdown
 from dynamokv.protocol.membership.lifecycle import Lifecycle
-from dynamokv.protocol.membership.replies import identify
+from dynamokv.protocol.membership.phase import ENDED, SERVING, Phase
 from dynamokv.protocol.membership.request_gate import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
@@ -63,15 +63,16 @@ from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import blocks, marks, rivals, rounds, stops
+from dynamokv.wire import blocks, marks, rounds, stops
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import READ
 from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.inspection import Inspect, ReadSample, SlowCall
+from dynamokv.wire.introductions import Introduction
 from dynamokv.wire.probes import PROBES
 from dynamokv.wire.read_leases import Invalidate
-from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having, is_write
+from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
 ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
@@ -138,8 +139,7 @@ class MemberNode:
         )
         self.hint_delivery = hint_delivery = HintDelivery(state)
         reach.on_return += [anti_entropy.on_return, hint_delivery.on_return]
-        self.gate = RequestGate(state, lambda: life.replaced or life.yielding.seal)
-        life.yielding.is_writing = self._is_writing
+        self.gate = RequestGate(state)
         self.feeds = FeedServer(state, reach, self._why_no_feeds)
         self.stream_source = StreamSource(state, life.copies)
         self.streams = streams = StreamReceiver(
@@ -147,7 +147,7 @@ class MemberNode:
             life.copies,
             on_ended=anti_entropy.on_stream_ended,
             on_caught_up=anti_entropy.wake,
-            may_write=lambda: life.identified,
+            may_write=lambda: life.identity.is_durable,
         )
         self.catching_up = CatchingUp(state, collector.resync.is_open)
         self.witnesses = Witnesses(state, mark_table, self._on_loss, anti_entropy.wake)
@@ -264,10 +264,10 @@ class MemberNode:
             m.JoinRequest: life.on_join_request,
             m.JoinAnswer: life.on_join_answer,
             m.Identify: lambda peer, message: (
-                identify(state, peer, message) + self.witnesses.on_link(NodeId(peer))
+                life.on_identify(peer, message) + self.witnesses.on_link(NodeId(peer))
             ),
             m.Identified: life.on_identified,
-            **dict.fromkeys((rivals.Rival, rivals.Yield), life.on_rivalry),
+            Introduction: life.on_introduction,
             **dict.fromkeys(
                 (rounds.Round, rounds.BusyRound),
                 serve(lambda _, *received: collector.serve_round(*received)),
@@ -294,7 +294,7 @@ class MemberNode:
 
     @property
     def ready(self) -> bool:
-        return self.life.ready
+        return self.life.phase is SERVING
 
     def start(self) -> list[Effect]:
         """The first effects: make this run's identity durable, then reconnect to the ring or join
@@ -385,18 +385,18 @@ class MemberNode:
             effects += self.pending.restart_outdated()
         if self.gate.parked:
             effects += take_due(state, self.gate.parked)
-        if life.replaced and self.pending.operations:
+        if state.refusal and life.phase in ENDED and self.pending.operations:
             effects += self.pending.give_up_reads()
         if self.feeds.active:
             effects = self.feeds.flush(effects)
-        if state.closing or not life.identified:
+        if state.closing or not life.identity.is_durable:
             effects += state.trees.while_clean(effects, stopping=state.closing)
         self.fast_path.healthy_others.clear()
         # Requests on the fast path leave the background deadlines as they are.
         self._background_due, state.idle_until = None, -inf
         doubts = state.amnesia or state.unprepared or state.horizons.doubtful or self.gate.parked
-        abstains = state.doubt.partitions or self.witnesses.is_waiting or life.yielding.seal
-        settled = life.ready and life.identified and not (doubts or state.closing or life.replaced)
+        abstains = state.doubt.partitions or self.witnesses.is_waiting
+        settled = life.phase is SERVING and not (doubts or state.closing or state.refusal)
         self._steady = settled and not abstains and state.settings.fast_path
         served = self._guarded if confirmations.is_needed(state) else self.fast_path.messages
         self._served = served if self._steady else {}
@@ -471,13 +471,14 @@ class MemberNode:
 
     def _coordinate(self, origin: Origin, request: Any) -> list[Effect]:
         state = self.state
-        if self.life.replaced or state.closing or self.life.yielding.seal:
-            if self.life.left and self.forwards and origin.peer == e.LOCAL:
+        if state.refusal or state.closing:
+            phase = self.life.phase
+            if phase is Phase.LEFT and self.forwards and origin.peer == e.LOCAL:
                 return [e.Forward(origin.id, request)]
-            text = self.life.replaced or self.life.yielding.seal or m.CLOSING
+            text = state.refusal or m.CLOSING
             failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
-            is_rejoining = self.life.replaced and self.life.rejoins and not self.life.left
-            serves_soon = (is_rejoining or self.life.yielding.seal) and not state.closing
+            is_rejoining = phase is Phase.OUT and self.life.rejoins
+            serves_soon = (is_rejoining or phase not in ENDED) and not state.closing
             if serves_soon and origin.peer == e.LOCAL and type(request) not in _OF_FEEDS:
                 deadline = state.clock.monotonic() + request.budget_ms / 1000
                 call = FailedCall(state.new_id(), request, deadline, failed)
@@ -513,11 +514,6 @@ class MemberNode:
             self.witnesses.distrust_actor()
         return self.pending.start(kind(state.new_id(), origin, request, now), now)
 
-    def _is_writing(self) -> bool:
-        """Whether a write may be under way without a row yet. A fast put has its row."""
-        slow = (it for it in self.pending.operations.values() if type(it) is not FastPut)
-        return any(is_write(operation.request) for operation in slow)
-
     def _may_write(self) -> bool:
         """Whether this member may make versions of its own accord."""
         if self.ready:
@@ -528,8 +524,8 @@ class MemberNode:
         counted = self.hint_delivery.on_write_failed()
         self.state.terms.end_own()
         counted += self.reach.set_passed_over(self.eviction.is_passed_over)
-        if not self.life.has_failed_write:
-            self.life.has_failed_write = True
+        if not self.life.identity.has_failed_write:
+            self.life.identity.has_failed_write = True
             self.state.writable = False
             self.state.take_new_actor()
         # The engine's error text must fit into the answer to a client.
@@ -554,7 +550,7 @@ class MemberNode:
     def _why_no_feeds(self) -> str:
         if self.state.closing:
             return m.CLOSING
-        return self.life.replaced or ("" if self.state.topology else "no ring here yet")
+        return self.state.refusal or ("" if self.state.topology else "no ring here yet")
 
     def _on_changed(self, event: e.Changed) -> list[Effect]:
         self.feeds.replicas.on_changed(event.keys)
@@ -632,7 +628,7 @@ class MemberNode:
         effects = self.reach.on_link(peer, up=False)
         self.state.load.queue_delay.forget(peer)
         self.state.features.forget(peer)
-        self.life.seed_check.on_link_down(peer)
+        self.life.meetings.on_link_down(peer)
         self.life.changes.on_peer_down(peer)
         self.anti_entropy.on_peer_down(peer)
         self.streams.on_peer_down(peer)
@@ -645,7 +641,8 @@ class MemberNode:
         return effects + self.pending.peer_down(peer)
 
     def _on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
-        return self._on_peer_down(e.PeerDown(peer)) + self.life.on_other_ring(peer, message)
+        effects = [] if self.life.meetings.asks(peer) else self._on_peer_down(e.PeerDown(peer))
+        return effects + self.life.on_other_ring(peer, message)
 
     def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:
         message: Any = event.message

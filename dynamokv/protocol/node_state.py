@@ -73,6 +73,7 @@ class NodeState(ProcessState):
         lacks_writes: it was taken because the store lacks a write, and that is not reported yet.
         is_arriving: this member owns nothing, or has been missing since then from a partition that
             lacks copies.
+        refusal: why this member serves nothing: it is in no ring any more, or a rival outranks it.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         grants, copies, answers: the read leases that it has granted, what it may show under those
             that it holds, and the answers that wait for holders (``lease_state/``).
@@ -118,6 +119,7 @@ class NodeState(ProcessState):
         self.returned: dict[NodeId, float] = {}
         self.amnesia = self.lacks_writes = False
         self.closing = self.is_arriving = False
+        self.refusal = ""
         self.trees = MerkleTrees(reader)
         self.horizons = HorizonTable(reader, clock, self.counters)
         self.terms = NodeTerms(reader)

@@ -35,6 +35,10 @@ JUST_STARTED: Final = Condition(
     "just started: it waits for other members to confirm that its data is current",
     lambda state, _: state.in_grace,
 )
+REFUSING: Final = Condition(
+    "this member is in no ring any more, or another history of its site outranks it",
+    lambda state, _: bool(state.refusal),
+)
 ANY_DOUBT: Final = Condition(
     "this member may have lost writes",
     lambda state, _: bool(state.doubt.partitions),
@@ -63,7 +67,7 @@ DAMAGED: Final = Condition("rows of the partition wait for repair from other own
 
 Use: TypeAlias = tuple[Condition, ...]
 
-READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT)
+READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT, REFUSING)
 """Answer a read at ``ONE``. Any thread may ask. The order matters, because a doubt begins before
 the grace period ends. Other uses involve peers, whose messages wait (``doubt/witnesses.py``)."""
 
@@ -83,7 +87,7 @@ PROMISE: Final[Use] = (UNPREPARED, IN_DOUBT, DAMAGED)
 PROPOSE: Final[Use] = (READ_ONLY, *PROMISE)
 """Coordinate an atomic key, or confirm it in advance for its coordinator."""
 
-HOLD_LEASE: Final[Use] = (MOVING, ANY_DOUBT, READ_ONLY)
+HOLD_LEASE: Final[Use] = (MOVING, ANY_DOUBT, READ_ONLY, REFUSING)
 """Hold read leases. A lease covers many partitions, and leaves out only those that move."""
 
 STREAM: Final[Use] = (UNREADABLE,)
@@ -116,6 +120,7 @@ def why_not(state: _State, use: Use, partitions: Iterable[int] = ()) -> Conditio
     # knows of a new quarantine, and ``DAMAGED`` comes last in every use that has it.
     if state.writable and not (
         state.in_grace
+        or state.refusal
         or state.doubt.partitions
         or state.unprepared
         or state.trees.unreadable

@@ -124,7 +124,7 @@ class ExecutorListener(Protocol):
 
 log = get_logger("dynamokv.runtime")
 
-_ON_ITS_CONNECTION = frozenset({m.JoinRequest, m.Identify})
+_ON_ITS_CONNECTION = frozenset({m.JoinRequest, m.Identify, m.Introduction})
 """Messages that are answered on the connection by which they came: two processes may claim one id,
 and the address of a member may have another process."""
 

@@ -26,6 +26,7 @@ from typing import Any, Final
 
 from dynamokv.config import NodeConfig
 from dynamokv.logs import get_logger
+from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.ring.record_plan import is_joining_beside_others, stepped_aside
 from dynamokv.runtime import hand_over, signals, stopping
 from dynamokv.runtime.drain_request import DrainRequest
@@ -175,13 +176,13 @@ class MemberStop:
 
     def _end_join(self) -> None:
         life = self._member.member.life
-        if life.left or (self._was_new and life.could_serve):
+        if life.phase is Phase.LEFT or (self._was_new and life.could_serve):
             self._member.on_ready()
 
     def _go_on(self) -> None:
         """Nothing says that the host stops."""
         member = self._member
-        if member.member.life.left:
+        if member.member.life.phase is Phase.LEFT:
             if self.returns_at is not None and time.monotonic() > self.returns_at:
                 self._return()
         elif self._was_called_off and member.startup.over and self._mark is not None:
@@ -212,7 +213,7 @@ class MemberStop:
 
     def _is_needed(self) -> bool:
         member = self._member
-        if member.member.life.replaced:
+        if member.member.life.phase in ENDED:
             return False
         return hand_over.is_needed(member, for_good=self._leaves())
 

@@ -40,6 +40,7 @@ from dynamokv.wire.clears import ClearMessage, ClearRequest
 from dynamokv.wire.features import Features as Features
 from dynamokv.wire.inspection import Inspect as Inspect
 from dynamokv.wire.inspection import InspectionMessage
+from dynamokv.wire.introductions import Introduction as Introduction
 from dynamokv.wire.keys import partition_of
 from dynamokv.wire.loans import LoanMessage
 from dynamokv.wire.marks import MarkMessage
@@ -594,6 +595,7 @@ Message: TypeAlias = (
     | VoteRequest
     | VoteAnswer
     | WrongCluster
+    | Introduction
     | Rival
     | Yield
     | StatusRequest
@@ -643,7 +645,7 @@ Message: TypeAlias = (
 
 BEFORE_THE_RING: Final = (
     *(TopologyRequest, TopologyReply, JoinRequest, JoinAnswer),
-    *(WrongCluster, Identify, Identified, Rival),
+    *(WrongCluster, Identify, Identified, Introduction, Rival),
 )
 
 

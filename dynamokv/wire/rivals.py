@@ -1,4 +1,5 @@
-"""The messages by which one of two rings yields to the other (``joining/yielding.py``)."""
+"""The messages by which a ring of release 0.3 yields to another. This release sends none
+(``introductions.py``), and reads them only so that their frames are not taken for damaged."""
 
 from __future__ import annotations
 

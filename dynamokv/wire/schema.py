@@ -27,7 +27,7 @@ from dynamokv.classes import NamedTuple
 from dynamokv.merkle import messages as trees
 from dynamokv.merkle.messages import CompareKeys, CompareLeaves, CompareRoot, CompareRoots
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
-from dynamokv.types import NODE_ID_BYTES, Consistency
+from dynamokv.types import CLUSTER_ID_BYTES, NODE_ID_BYTES, Consistency
 from dynamokv.wire import (
     atomic,
     blocks,
@@ -162,6 +162,7 @@ POSITION = FieldKind(bytes, lambda value: 2 <= len(value) <= row_keys.ROW_KEY_BY
 
 PARTITION = FieldKind(int, lambda value: value <= limits.PARTITIONS_MAX)
 NODE_ID = FieldKind(bytes, lambda value: len(value) == NODE_ID_BYTES)
+RING_ID = FieldKind(bytes, lambda value: len(value) in (0, CLUSTER_ID_BYTES))
 BLOBS = FieldKind(list, _blobs)
 VALUES = FieldKind(list, _values)
 ROWS = FieldKind(list, _rows)
@@ -371,6 +372,14 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
     (131, inspection.SampleReads, (DURATION,)),
     (132, inspection.ReadSample, (COUNT, TOPICS, COUNTS)),
     (133, inspection.SlowCall, (TEXT, TEXT, ANY_NAME, NUMBER, COUNT, DURATION, NUMBER)),
+    (
+        134,
+        m.Introduction,
+        (
+            *(TEXT, NUMBER, NUMBER, NODE_ID, TEXT, NUMBER, RING_ID, NUMBER, NUMBER, NUMBER, FLAG),
+            *(NUMBER, NUMBER, FLAG, FLAG, NUMBER, NUMBER, NUMBER),
+        ),
+    ),
 )
 
 TAG_OF: dict[type[Any], int] = {cls: tag for tag, cls, _ in _TAGS}

@@ -83,10 +83,12 @@ def test_a_seed_may_stand_for_other_addresses_later() -> None:
     assert set(sent(m.TopologyRequest, asking.after(0.0))) == asked
 
 
-def test_another_rings_name_ends_it() -> None:
+def test_another_rings_name_at_all_seeds_ends_it() -> None:
     asking = Asking(known=False)
     answer = m.JoinAnswer(0, m.JoinReason.MISMATCH, "this ring is 'other'")
     expected = [e.JoinFailed(m.JoinReason.MISMATCH, "this ring is 'other'")]
+    assert asking.receive(OTHER_SEED, answer) == []
+    assert "this ring is 'other'" in asking.client.why_not_ready()
     assert asking.receive(SEED, answer) == expected
 
 

@@ -158,6 +158,10 @@ MESSAGES: tuple[Message, ...] = (
     vitals.ClockLead(178),
     rivals.Rival(True, "rival", 177, 178, True, b"c" * 16, "rival:1", True),
     rivals.Yield(179, rivals.YieldStep.COMMIT, "rival:1"),
+    m.Introduction(
+        *("site", 184, 185, b"m" * 16, "host:1", 186, b"r" * 16, 187, 188, 189, True),
+        *(2, 1, True, True, 190, 191, 2),
+    ),
     stops.Absence(b"d" * 16, 180),
     read_leases.Invalidate(181, 182, 183, ROWS, [b"one", b"other"]),
     uses.Reads(185, [0, 186], [1, 8], [0, 187]),

@@ -13,7 +13,7 @@ from typing import get_args
 import pytest
 
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic, codec, frame, pages, polls, rivals, rounds
+from dynamokv.wire import atomic, codec, frame, introductions, pages, polls, rivals, rounds
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.probes import ProbedState
@@ -178,6 +178,12 @@ TAGS = [
     (131, "SampleReads", "duration_ms"),
     (132, "ReadSample", "total names counts"),
     (133, "SlowCall", "process action name keys since_ms duration_ms cpu_ms"),
+    (
+        134,
+        "Introduction",
+        "cluster partitions n member address run ring epoch lineage size is_provisional reach "
+        "stake rejoins is_home used_ms started_ms intent",
+    ),
 ]
 
 
@@ -253,6 +259,9 @@ def test_every_message_has_one_tag() -> None:
         ),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),
         (rivals.YieldStep, {"PREPARE": 1, "PREPARED": 2, "VETO": 3, "COMMIT": 4}),
+        (introductions.Reach, {"MINORITY": 0, "MAJORITY": 1, "SERVING": 2}),
+        (introductions.Stake, {"NOTHING": 0, "INDEPENDENCE": 1, "WRITES": 2}),
+        (introductions.Intent, {"ANSWER": 0, "QUESTION": 1, "RELAY": 2}),
         (m.PutError, {"CONTEXT": 1, "SIBLINGS": 2}),
         (ProbedState, {"ALIVE": 0, "SLOW": 1, "SUSPECT": 2, "DOWN": 3}),
         (
@@ -268,7 +277,7 @@ def test_numbers_on_the_wire_are_append_only(enum: type[IntEnum], numbers: dict[
 
 def test_only_these_travel_before_the_ring_is_known() -> None:
     assert {cls.__name__ for cls in m.BEFORE_THE_RING} == {
-        "Rival",
+        "Introduction", "Rival",
         "TopologyRequest", "TopologyReply", "JoinRequest", "JoinAnswer", "WrongCluster",
         "Identify", "Identified",
     }  # fmt: skip

@@ -449,7 +449,7 @@ OTHER_ANSWERS = {
 NOTICES = {
     *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
     *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
-    *("Rival", "Yield", "Absence", "WantClear", "Swept"),
+    *("Introduction", "Rival", "Yield", "Absence", "WantClear", "Swept"),
     *("Vitals", "ClockLead", "CacheRoom"),
     *("PartialLeaseRequest", "TakeTerms", "PromiseTerms", "LoanReturned", "Recalling"),
     *("SampleReads", "ReadSample", "SlowCall"),

@@ -1,4 +1,5 @@
 """Member lifecycle: the state machine from a store's first start to a member that serves.
+``phase.py`` has its states.
 
 Rules:
     - Before the identity row of this run is durable, the node creates no version and asks for no
@@ -19,9 +20,9 @@ Rules:
       partitions that it gets as a newcomer have moved.
     - A member that was replaced or removed while it was unreachable stops serving as soon as it
       learns of that, and says why. It lacks the writes acknowledged since.
-    - A member that returns at another address is not ready until the ring has the new address. If a
-      process still answers at the old one, both use copies of one data directory, and this one
-      stops.
+    - A member that returns at another address is not ready until the ring has the new address.
+    - A member that gives way to another history notes that in its store, which is then set aside
+      and kept. It may hold acknowledged writes that the other history lacks.
     - If the topology row is damaged, an older version of it only tells whom to ask. By that record,
       the member could serve alone, or delete partitions that it owns. Only a member that knows of
       no other process goes on with it.
@@ -29,7 +30,8 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from dynamokv import limits
@@ -52,14 +54,15 @@ from dynamokv.protocol.membership.health.alerts import losses
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.address_change import AddressChange
 from dynamokv.protocol.membership.joining.join_server import JoinServer
-from dynamokv.protocol.membership.joining.seed_check import SeedCheck
+from dynamokv.protocol.membership.joining.meetings import Meetings
+from dynamokv.protocol.membership.joining.profile import Profile
 from dynamokv.protocol.membership.joining.seeker import Seeker
-from dynamokv.protocol.membership.joining.yielding import YIELDS, Yielding
+from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.own_rows import OwnRowRepair
-from dynamokv.protocol.membership.replies import report_other_ring, same_name
+from dynamokv.protocol.membership.phase import ENDED, Phase
+from dynamokv.protocol.membership.replies import turn_away
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.process_state import NO_MEMBER
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode, encode, is_known
@@ -68,7 +71,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire.rivals import Rival, Yield
+from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Introduction
 from dynamokv.wire.votes import VoteAnswer
 
 
@@ -77,11 +80,13 @@ class IdentityRows:
 
     Attributes:
         is_written: a write of the row is on its way.
+        is_durable: the row of this run is on the disk.
+        has_failed_write: a write has failed since the row was last stored.
     """
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
-        self.is_written = False
+        self.is_written = self.is_durable = self.has_failed_write = False
 
     @property
     def is_due(self) -> bool:
@@ -134,6 +139,8 @@ LEFT = (
     "this member has left the ring on request; to join again, start it with an empty data directory"
 )
 
+GAVE_WAY = "this member gives way to another history of its site, and sets its store aside"
+
 NOBODY_TO_ASK = (
     "this member's stored topology is damaged: pass the addresses of other members as seeds, so "
     "that it gets theirs; if the ring has no other member, start with an empty data directory, and "
@@ -145,12 +152,10 @@ class Lifecycle:
     """The lifecycle of one member.
 
     Attributes:
-        seeker: the search for a ring; ``None`` once this node has a place.
-        replaced: why this node no longer serves, if it is no member any more.
-        left: it is no member any more because it was told to leave. Set before ``start`` if a
-            process of its host knows that, because the store does not.
-        has_failed_write: a write has failed since the identity was last stored.
-        identified: the identity of this run is durable.
+        phase: where it is in its life. A process of its host that knows that it has left sets
+            ``LEFT`` before ``start``, because the store does not know.
+        seeker: the search for a ring, in the phase ``SEEKING``.
+        successors: addresses of the history to which it has given way; empty if it has not.
     """
 
     def __init__(
@@ -173,21 +178,18 @@ class Lifecycle:
         self.recovery = Recovery(state, self.changes, self.decided)
         self.manager = Manager(state, self.join_server, self.recovery, self.copies)
         self.hand_over = self.manager.hand_over
-        self.move = AddressChange(state, self.changes)
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state, greet)
-        self.yielding = Yielding(state, self._on_yielded)
-        self.seed_check = SeedCheck(state, self.gossip.topology_for, self.yielding)
+        self.profile = Profile(reach, stored_topology)
+        self.meetings = Meetings(self.profile, self.gossip.topology_for, self._give_way)
+        self.move = AddressChange(self.changes, self.meetings)
         self.identity = IdentityRows(state)
         self.own_rows = OwnRowRepair(
             state, marks, self.ballots, self.copies.leftovers, self.identity.write
         )
-        self.ready = False
-        self.replaced = ""
-        self.left = False
+        self.phase = Phase.SEEKING if stored_topology is None else Phase.CHECKING
+        self.successors: tuple[str, ...] = ()
         self.stored_topology = stored_topology
-        self.identified = self.has_failed_write = False
-        self._newcomer = False
         for part in (self.copies, self.move_rate, self.changes, self.manager):
             state.topology_listeners.append(part.on_topology_changed)
         reach.on_return += [self.changes.removals.on_return, self.changes.attendance.on_return]
@@ -203,63 +205,72 @@ class Lifecycle:
             known = addresses_of(stored)
             others = [address for peer, address in known.items() if peer != self.state.node_id]
             if others or seeds.addresses(self.state):
-                self.seeker = seeker = Seeker(self.state, self.ballots, is_member=True)
-                return effects + seeker.connect() + seeker.also_ask(self.state, others)
+                return effects + self._seek(is_member=True, also=others)
             if stored is None:
-                self.replaced = NOBODY_TO_ASK
-                return [*effects, e.JoinFailed(m.JoinReason.REFUSED, NOBODY_TO_ASK)]
-        if stored is not None and self.yielding.load():
+                return effects + self._end(Phase.OUT, NOBODY_TO_ASK, m.JoinReason.REFUSED)
+        if stored is None:
+            return effects + self._seek()
+        with suppress(StorageError):  # a damaged store stays
+            row = self.state.reader.newest(row_keys.SUCCESSOR_ROW) or b""
+            self.successors = tuple(row.decode(errors="replace").split())
+        if self.successors:
             self.state.adopt(stored)
-            return effects + self._on_yielded()
-        if stored is not None and not _names(stored, self.state.node_id):
+            return effects + self._end(Phase.OUT, GAVE_WAY)
+        if not _names(stored, self.state.node_id):
             return effects + self._lost_place(stored)
-        if stored is not None:
-            self.state.stored_epoch = stored.epoch
-            # It was restarted before it had its first share.
-            self._newcomer = self.state.node_id not in stepped_aside(stored).union(*stored.owners)
-            self.manager.stay_after_exit()
-            return effects + self._enter(stored) + self.seed_check.begin()
-        self.seeker = Seeker(self.state, self.ballots)
-        return effects + self.seeker.connect()
+        self.state.stored_epoch = stored.epoch
+        self.manager.stay_after_exit()
+        return effects + self._enter(stored) + self._meet(self.state.clock.monotonic())
+
+    def _seek(self, *, is_member: bool = False, also: Sequence[str] = ()) -> list[Effect]:
+        self.phase = Phase.SEEKING
+        self.seeker = seeker = Seeker(self.state, self.ballots, is_member=is_member)
+        return seeker.connect() + seeker.also_ask(self.state, also)
 
     def tick(self, now: float) -> list[Effect]:
-        if self.replaced:
+        if self.phase in ENDED:
             return []
-        effects: list[Effect] = []
-        if self.identity.is_due:
-            effects.append(self.identity.write())
+        effects: list[Effect] = [self.identity.write()] if self.identity.is_due else []
         if self.seeker is not None:
-            return effects + (self.seeker.tick(self.state, now) if self.identified else [])
-        self.yielding.tick(now)
+            return effects + (self.seeker.tick(self.state, now) if self.identity.is_durable else [])
         topology = self.state.topology
         if topology is not None and self.state.stored_epoch < topology.epoch:
             effects.append(_store(self.state, topology))
-        if self.identified:
+        if self.identity.is_durable:
             effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)
         return (
             effects
             + self.join_server.tend_links()
             + self.join_server.checks.tick(now)
-            + self.seed_check.tick(now)
             + self.changes.departures.tick(now)
             + self.changes.removals.tick(now)
             + self.former.tick(now)
-            + self.move.tick(now)
             + self.gossip.tick(now)
-            + ([] if self._newcomer else self._become_ready())  # Its seeds may have stayed silent.
+            + self._meet(now)
+            + self.move.tick()
         )
+
+    def _meet(self, now: float) -> list[Effect]:
+        was_refusing, is_checking = self.state.refusal, self.phase is Phase.CHECKING
+        effects = self.meetings.tick(now, is_starting=is_checking)
+        return self._after_meeting(effects) if is_checking or was_refusing else effects
+
+    def _after_meeting(self, effects: list[Effect]) -> list[Effect]:
+        if self.phase is Phase.CHECKING and not self.meetings.is_waiting:
+            self.phase = Phase.JOINING if self._is_newcomer() else Phase.RETURNING
+        return effects + self._become_ready()
 
     @property
     def due(self) -> float:
         """When ``change`` has something to do, in the clock's monotonic seconds."""
-        if self.replaced or not self.identified:
+        if self.phase in ENDED or not self.identity.is_durable:
             return min(self.manager.due, self.hand_over.due)
         due = min(self.copies.due, self.changes.due, self.ballots.due)
         return min(due, self.manager.due, self.hand_over.due, self.recovery.due)
 
     def change(self, now: float) -> list[Effect]:
         """Go on with what changes in the ring."""
-        if self.replaced or not self.identified:
+        if self.phase in ENDED or not self.identity.is_durable:
             return self.manager.tick(now) + self.hand_over.tick(now)
         effects = self.copies.tick(now) + self.ballots.tick(now) + self.changes.tick(now)
         return effects + self.manager.tick(now) + self.hand_over.tick(now) + self.recovery.tick(now)
@@ -276,8 +287,8 @@ class Lifecycle:
             news = self.reach.on_disk_refused()
             return [report, *news] if news else []
         self.state.hybrid.raise_ceiling(event.ceiling)
-        self.state.writable, self.has_failed_write = not self.reach.is_passed_over, False
-        self.identified = self.reach.speaks = True
+        self.state.writable, self.identity.has_failed_write = not self.reach.is_passed_over, False
+        self.identity.is_durable = self.reach.speaks = True
         effects: list[Effect] = [e.LossAcknowledged()] if self.state.store_forgot else []
         self.state.store_forgot = False
         if self.seeker is not None:
@@ -288,29 +299,34 @@ class Lifecycle:
     def could_serve(self) -> bool:
         """Whether it is ready, or would be without ``wait``. It then coordinates for the others,
         which already send it the keys of the partitions that it has got."""
-        has_place = self.identified and self.state.topology is not None and not self.replaced
-        return has_place and not self.move.is_needed
+        has_place = self.identity.is_durable and self.state.topology is not None
+        return has_place and not self.state.refusal and not self.move.is_needed
 
     @property
     def rejoins(self) -> bool:
         """Whether it joins again as a new member, once it has lost its place."""
         settings = self.state.settings
-        return settings.rejoins or not settings.durable or bool(self.yielding.successor)
+        return settings.rejoins or not settings.durable or bool(self.successors)
 
     @property
     def ring_addresses(self) -> tuple[str, ...]:
         """Where that new member looks for its ring, besides the seeds."""
-        successor = self.yielding.successor
-        return (successor,) if successor else tuple(addresses_of(self.state.topology).values())
+        return self.successors or tuple(addresses_of(self.state.topology).values())
 
     def _become_ready(self) -> list[Effect]:
-        if self.ready or not self.could_serve or self.seed_check.holds_back:
+        if self.phase not in (Phase.JOINING, Phase.RETURNING) or not self.could_serve:
             return []
-        if self._newcomer and self.state.settings.wait and self._moves():
+        if self.phase is Phase.JOINING and self.state.settings.wait and self._moves():
             return []
-        self.ready = True
-        self.seed_check.on_ready()
-        return [*self.move.arrived(), *self.reach.begin(), e.Ready()]
+        self.phase = Phase.SERVING
+        return [*self.reach.begin(), e.Ready()]
+
+    def _is_newcomer(self) -> bool:
+        """Whether it has not had its first share yet, also in an earlier run."""
+        topology = self.state.topology
+        if self.phase is not Phase.CHECKING or topology is None:
+            return self.phase is Phase.JOINING
+        return self.state.node_id not in stepped_aside(topology).union(*topology.owners)
 
     def _moves(self) -> bool:
         """Whether partitions are still moving to this node for the first time, or will when others
@@ -326,16 +342,15 @@ class Lifecycle:
         node's old address. Or the address of a member is vacant."""
         self.changes.departures.on_link_up(link)
         if self.seeker is None:
-            askers = (self.move, self.join_server.checks, self.seed_check)
-            return [effect for asker in askers for effect in asker.on_link_up(link)]
-        return self.seeker.ask(self.state, link) if self.identified else []
+            return self.join_server.checks.on_link_up(link) + self.meetings.on_link_up(link)
+        return self.seeker.ask(self.state, link) if self.identity.is_durable else []
 
     # --- topology ---------------------------------------------------------------------------------
 
     def adopt(self, fields: list[Any], peer: bytes) -> list[Effect]:
         """Adopt a topology from a peer, if it is newer and of this ring."""
         state = self.state
-        if state.topology is not None and is_known(fields, state.topology):
+        if self.phase in ENDED or (state.topology is not None and is_known(fields, state.topology)):
             return []
         try:
             topology = decode(fields)
@@ -346,7 +361,7 @@ class Lifecycle:
                 return self.seeker.on_topology(state, topology, peer) if self.seeker else []
         elif topology.cluster_id != state.topology.cluster_id or topology.epoch <= state.epoch:
             return []
-        elif not _names(topology, state.node_id):
+        elif not _names(topology, state.node_id) or _is_of_a_copy(state, topology):
             return self._lost_place(topology)
         if not topology.context_key:
             return []
@@ -356,30 +371,39 @@ class Lifecycle:
         """Handle a topology without this node. One that never served has lost nothing that counted,
         and looks for a place again. A full member stops."""
         state, before = self.state, self.state.topology
-        if self.replaced:
-            return []
         mine = before.member(state.node_id) if before is not None else None
         left = mine is not None and mine.state is MemberState.LEAVING and not self.manager.stays
-        left |= self.hand_over.leaving_since() is not None
-        if before is not None and self._newcomer and not self.ready and not left:
+        left |= self.hand_over.leaving_since() is not None or self.phase is Phase.LEFT
+        if self._is_newcomer() and not left:
             links = [member for member in state.member_ids if member != state.node_id]
             state.leave_ring()
-            self.seeker = Seeker(state, self.ballots)
-            effects: list[Effect] = [e.Disconnect(link) for link in links]
-            return effects + self.seeker.connect() + self.seeker.on_topology(state, topology, b"")
-        self.left = left = left or self.left
-        state.adopt(topology)
-        self.ready = False
-        self.replaced = text = LEFT
-        if not left:
-            self.replaced = text = (
-                f"member {state.node_id.hex()[:8]} was replaced or removed while it was away, in "
-                f"epoch {topology.epoch} or before, so its data directory is out of date: start "
-                "with an empty data directory"
-            )
-        kept = _store(self.state, topology)._replace(then=None, otherwise=None)
-        gone: list[Effect] = [kept]
-        return gone if left else [kept, e.JoinFailed(m.JoinReason.REPLACED, text)]
+            effects = [*map(e.Disconnect, links), *self.meetings.close(), *self._seek()]
+            assert self.seeker is not None
+            return effects + self.seeker.on_topology(state, topology, b"")
+        text = (
+            f"member {state.node_id.hex()[:8]} was replaced or removed while it was away, in "
+            f"epoch {topology.epoch} or before, so its data directory is out of date"
+        )
+        if before and not left and self.profile.sketch().rejoins and _may_lack(topology, before):
+            return self._give_way([*addresses_of(topology).values()], text)
+        effects = []
+        if not _names(topology, state.node_id):
+            state.adopt(topology)
+            effects = [_store(state, topology)._replace(then=None, otherwise=None)]
+        if left:
+            return effects + self._end(Phase.LEFT, LEFT)
+        return effects + self._end(Phase.OUT, f"{text}: start with an empty data directory")
+
+    def _give_way(self, addresses: list[str], why: str) -> list[Effect]:
+        """Leave this history for the one at these addresses."""
+        self.successors = tuple(addresses)
+        rows = self.state.reader.stage([(row_keys.SUCCESSOR_ROW, " ".join(addresses).encode())])
+        report = e.Report("ring", "WARNING", f"{GAVE_WAY}: {why}")
+        return [e.Write(rows, None, None, synced=True), report, *self._end(Phase.OUT, GAVE_WAY)]
+
+    def _end(self, phase: Phase, why: str, reason: int = m.JoinReason.REPLACED) -> list[Effect]:
+        self.phase, self.state.refusal = phase, why
+        return self.meetings.close() + ([] if phase is Phase.LEFT else [e.JoinFailed(reason, why)])
 
     def _enter(self, topology: RingRecord) -> list[Effect]:
         """Switch to this topology, and connect to its members."""
@@ -391,7 +415,8 @@ class Lifecycle:
         self.reach.adopt(state.member_ids)
         new = addresses_of(topology)
         if self.seeker is not None:
-            self._newcomer = not (self.seeker.is_member and state.owns_data)
+            is_back = self.seeker.is_member and state.owns_data
+            self.phase = Phase.RETURNING if is_back else Phase.JOINING
             effects += [e.Disconnect(link) for link in self.seeker.seeds]
             self.seeker = None
         self.former.add(peer for peer in old if peer not in new)
@@ -440,6 +465,8 @@ class Lifecycle:
     def on_join_request(self, peer: bytes, message: m.JoinRequest) -> list[Effect]:
         """Answer a process that asks for a place, or for a new address."""
         origin = Origin(peer, message.id)
+        if refusal := turn_away(self.profile.sketch(), origin, message):
+            return refusal
         if self.seeker is not None:
             return self.seeker.on_join_request(self.state, origin, message)
         return self.join_server.on_join_request(origin, message)
@@ -474,41 +501,58 @@ class Lifecycle:
         told = dict.fromkeys((*before, *self.state.member_ids))
         return effects + [Send(peer, message) for peer in told if peer != self.state.node_id]
 
+    # --- meetings ---------------------------------------------------------------------------------
+
+    def on_identify(self, peer: bytes, message: m.Identify) -> list[Effect]:
+        """Tell a peer who answers at this address."""
+        if message.id == ASKS_INTRODUCTION:
+            return [self._introduce(peer)]
+        return [Send(peer, m.Identified(message.id, self.state.node_id, self.state.epoch))]
+
+    def _introduce(self, peer: bytes) -> Effect:
+        """A former member belongs to no site any more."""
+        me = self.profile.full()
+        return e.AskAnyRing(peer, me._replace(cluster="") if self.phase in ENDED else me)
+
+    def on_introduction(self, peer: bytes, it: Introduction) -> list[Effect]:
+        effects: list[Effect] = []
+        if self.seeker is not None:
+            effects = self.seeker.on_introduction(self.state, peer, it)
+        elif self.phase not in ENDED:
+            effects = self._after_meeting(self.meetings.on_introduction(peer, it))
+        return [*effects, self._introduce(peer)] if it.intent == Intent.QUESTION else effects
+
     def on_identified(self, peer: bytes, message: m.Identified) -> list[Effect]:
         if self.seeker is not None:
             return self.seeker.on_identified(self.state, peer, message)
-        if self.seed_check.asks(peer):
-            return self.seed_check.on_answer(peer, message) + self._become_ready()
-        self.yielding.defectors.discard(peer)
-        self._on_greeted(peer, is_stranger=message.node_id != peer)
+        if self.meetings.asks(peer):
+            return self._after_meeting(self.meetings.on_earlier_release(peer, message))
+        self.changes.removals.on_greeted(NodeId(peer), is_stranger=message.node_id != peer)
         self.join_server.on_identified(peer, message)
-        checked = self.join_server.checks.on_identified(peer, message)
-        return checked + self.move.on_identified(peer, NodeId(message.node_id))
+        return self.join_server.checks.on_identified(peer, message)
 
     def on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
         """A process of another ring answers at the address of a member or a seed."""
-        if self.seed_check.asks(peer):
-            return self.seed_check.on_other_ring(peer)
-        self._on_greeted(peer, is_stranger=True)
-        self.yielding.defectors |= {peer}.intersection(self.state.member_ids)
-        moved = self.move.on_identified(peer, NO_MEMBER)
-        return moved + report_other_ring(self.state, peer, message)
+        self.state.counters["wrong_cluster"] += 1
+        if self.meetings.asks(peer):
+            return self._after_meeting(self.meetings.on_other_ring(peer, message))
+        self.changes.removals.on_greeted(NodeId(peer), is_stranger=True)
+        text = f"the address of {peer.hex()} now belongs to another ring, {message.cluster!r}"
+        return [e.Report("ring", "ERROR", text)]
 
-    def on_rivalry(self, peer: bytes, message: Rival | Yield) -> list[Effect]:
-        """Handle a message about which of two rings yields."""
-        if self.state.topology is None or self.replaced:
-            return []
-        if isinstance(message, Yield):
-            return self.yielding.on_step(peer, message) if self.state.is_member(peer) else []
-        return self.seed_check.on_rival(peer, message) + self.yielding.on_rival(peer, message)
 
-    def _on_yielded(self) -> list[Effect]:
-        self.ready, self.replaced = False, YIELDS
-        return [e.JoinFailed(m.JoinReason.REPLACED, YIELDS)]
+def _is_of_a_copy(state: NodeState, newer: RingRecord) -> bool:
+    """Whether another process has run as this member. An only member chooses each record itself,
+    so it knows all addresses that it has had."""
+    known = state.settings.address, state.address_of(state.node_id)
+    return len(state.member_ids) == 1 and addresses_of(newer)[state.node_id] not in known
 
-    def _on_greeted(self, peer: bytes, *, is_stranger: bool) -> None:
-        self.seed_check.on_greeted(peer, is_stranger=is_stranger)
-        self.changes.removals.on_greeted(NodeId(peer), is_stranger=is_stranger)
+
+def _may_lack(newer: RingRecord, mine: RingRecord) -> bool:
+    """Whether a record without this member may come from a history that never got its writes: one
+    that a recovery has forced, or one that grew from a copy of a single member."""
+    shared = addresses_of(mine).items() & addresses_of(newer).items()
+    return newer.recoveries != mine.recoveries or len(shared) < 2
 
 
 def _is_lost(state: NodeState, key: bytes) -> bool:

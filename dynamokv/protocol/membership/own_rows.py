@@ -8,7 +8,7 @@ safe substitute:
 
     terms      refusal of all terms so far (``stored/terms.py``)
     votes      none, and no new vote until the other voters have ended the epoch (``ballots.py``)
-    topology   that of another member (``joining.py``)
+    topology   that of another member (``joining/seeker.py``)
     horizons   none; the other owners bring them back (``tombstone_gc/resync.py``)
     copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
     doubt      all partitions are in doubt (``stored/doubt.py``)

@@ -1,28 +1,30 @@
-"""The join request, and the replies to join requests, management calls and ``Identify``."""
+"""The join request, and the replies to join requests and management calls."""
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from dynamokv import limits
-from dynamokv.protocol.effects import Effect, Origin, Report, Send, answer
+from dynamokv.protocol.effects import Effect, Origin, answer
+from dynamokv.protocol.membership.joining.verdicts import (
+    IGNORE,
+    STOP,
+    meet,
+    same_name,
+)
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
+from dynamokv.wire.introductions import Introduction, newcomer
 from dynamokv.wire.messages import (
     Failed,
     FailedCode,
-    Identified,
-    Identify,
     JoinAnswer,
     JoinReason,
     JoinRequest,
     StatusReply,
-    WrongCluster,
 )
-
-_AROUND: Final = " \t\r\n\"'"
 
 
 def join_request(state: NodeState) -> JoinRequest:
@@ -47,17 +49,6 @@ def no(origin: Origin, reason: JoinReason, detail: str) -> list[Effect]:
     return [answer(origin, JoinAnswer(origin.id, reason, detail[: limits.TEXT_BYTES_MAX]))]
 
 
-def same_name(ours: object, theirs: object) -> bool:
-    """Whether two settings agree, apart from quotes and line ends around the cluster's name.
-
-    Earlier versions kept those when they read the name from a file, and a ring keeps the name that
-    it was founded with.
-    """
-    if isinstance(ours, str) and isinstance(theirs, str):
-        return ours.strip(_AROUND) == theirs.strip(_AROUND)
-    return ours == theirs
-
-
 def alive(member: RingMember) -> str:
     """Why a second process with the identity of a live member is refused."""
     return (
@@ -67,11 +58,11 @@ def alive(member: RingMember) -> str:
     )
 
 
-def taken(holder: RingMember) -> str:
+def taken(address: str, holder: bytes) -> str:
     """Why the address of a live member is refused to a process with another identity."""
     return (
-        f"address {holder.address} belongs to member {holder.node_id.hex()[:8]}: start that "
-        "member with its data directory, or choose another address"
+        f"address {address} belongs to member {holder.hex()[:8]}: start that member with its data "
+        "directory, or choose another address"
     )
 
 
@@ -83,22 +74,29 @@ def member_of(request: JoinRequest, state: MemberState = MemberState.UP) -> Ring
     )
 
 
-def disagreement(partitions: int, n: int, cluster: str, request: JoinRequest) -> str:
-    """The settings that differ between a joining process and the ring; empty if they agree."""
+def as_newcomer(state: NodeState) -> Introduction:
+    """This process, without its ring."""
+    settings, run = state.settings, state.load.queue_delay.life
+    layout = settings.cluster, settings.partitions, settings.n
+    return newcomer(*layout, state.node_id, settings.address, run)
+
+
+def turn_away(me: Introduction, origin: Origin, request: JoinRequest) -> list[Effect]:
+    """Refuse a place if the table keeps the asker from this process; nothing otherwise."""
+    layout = request.cluster, request.partitions, request.n
     try:
-        member_of(request)
+        asker = newcomer(*layout, member_of(request).node_id, request.address, me.run ^ 1)
     except ValueError as error:
-        return str(error)
-    differences = [
+        return no(origin, JoinReason.MISMATCH, str(error))
+    if meet(asker, me) not in (IGNORE, STOP):
+        return []
+    differences = "; ".join(
         f"{name} is {ours!r} in the ring and {theirs!r} in the joining process"
-        for name, ours, theirs in (
-            ("cluster", cluster, request.cluster),
-            ("partitions", partitions, request.partitions),
-            ("n", n, request.n),
-        )
+        for name, ours, theirs in zip(("cluster", "partitions", "n"), me, layout, strict=False)
         if not same_name(ours, theirs)
-    ]
-    return "; ".join(differences)
+    )
+    reason = JoinReason.MISMATCH if differences else JoinReason.DUPLICATE
+    return no(origin, reason, differences or taken(me.address, me.member))
 
 
 def done(origin: Origin, result: dict[str, Any]) -> Effect:
@@ -110,15 +108,3 @@ def refused(origin: Origin, text: str) -> list[Effect]:
     """The answer to a call that cannot succeed."""
     failed = Failed.because(origin.id, FailedCode.USAGE, text[: limits.TEXT_BYTES_MAX])
     return [answer(origin, failed)]
-
-
-def identify(state: NodeState, peer: bytes, message: Identify) -> list[Effect]:
-    """Tell a peer who answers at this address."""
-    return [Send(peer, Identified(message.id, state.node_id, state.epoch))]
-
-
-def report_other_ring(state: NodeState, peer: bytes, message: WrongCluster) -> list[Effect]:
-    """Count and log that another ring answers at a peer's address."""
-    state.counters["wrong_cluster"] += 1
-    text = f"the address of member {peer.hex()} now belongs to another ring, {message.cluster!r}"
-    return [Report("ring", "ERROR", text)]

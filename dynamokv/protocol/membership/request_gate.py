@@ -67,12 +67,12 @@ def is_outdated(state: NodeState, message: Any) -> bool:
     )
 
 
-def _of_no_member(state: NodeState, peer: bytes, message: Any, why: str) -> m.Message:
+def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
     """The answer of a node that has no place in a ring. A former member sends clients to the new
     owners, because they may know no other process that would."""
     if state.topology is not None and not state.is_member(peer) and is_outdated(state, message):
         return m.Refresh(message.id, state.epoch)
-    return m.Refused(message.id, m.RefusedReason.NOT_READY, why or "no ring here yet")
+    return m.Refused(message.id, m.RefusedReason.NOT_READY, state.refusal or "no ring here yet")
 
 
 def catch_up_soon(state: NodeState, refused: m.Message) -> None:
@@ -118,17 +118,13 @@ class RequestGate:
     """Lets a handler serve only requests for which both sides name the same owners, and whose
     budget is not spent.
 
-    Args:
-        replaced: returns why this node serves nothing any more, if it is no member.
-
     Attributes:
         parked: the requests that wait.
     """
 
-    def __init__(self, state: NodeState, replaced: Callable[[], str]) -> None:
+    def __init__(self, state: NodeState) -> None:
         self.state = state
         self.parked: Parked = []
-        self._replaced = replaced
         # The latest epoch that was asked for, and when it may be asked for again.
         self._fetching = (0, 0.0)
 
@@ -141,8 +137,8 @@ class RequestGate:
                 state.load.queue_delay.expired += 1
                 catch_up_soon(state, message)
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
-            if state.topology is None or self._replaced():
-                return [Send(peer, _of_no_member(state, peer, message, self._replaced()))]
+            if state.topology is None or state.refusal:
+                return [Send(peer, _of_no_member(state, peer, message))]
             if has_to_wait(state, message):
                 return park(state, self.parked, peer, message)
             if is_outdated(state, message):
@@ -163,7 +159,7 @@ class RequestGate:
         """The same for requests of votes, which only have to wait."""
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
-            if (self.state.topology is None and message.epoch) or self._replaced():
+            if (self.state.topology is None and message.epoch) or self.state.refusal:
                 return []
             if has_to_wait(self.state, message):
                 return park(self.state, self.parked, peer, message)

@@ -23,6 +23,7 @@ from dynamokv import resources
 from dynamokv.config import NodeConfig
 from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageError
 from dynamokv.logs import get_logger
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.worker import MEMBER, WorkerNode
 from dynamokv.runtime import forked, hand_over, leaving, stopping
 from dynamokv.runtime.inspection.reporter import CallReporter
@@ -154,7 +155,7 @@ class Host:
         if seconds := mark.seconds if self._is_stop_due() else mark.seconds_left():
             self._returns_at = time.monotonic() + seconds
         if seconds or directory.has_left():
-            life.left = True
+            life.phase = Phase.LEFT
             member.on_ready()
 
     def _is_stop_due(self) -> bool:
@@ -170,7 +171,7 @@ class Host:
             workers.hand_overs = [answer for answer in workers.hand_overs if not answer.done()]
             if workers.hand_overs:
                 directory.drained.renew()
-        has_left = self.member is not None and self.member.member.life.left
+        has_left = self.member is not None and self.member.member.life.phase is Phase.LEFT
         if has_left and self._stop is not None and self._stop.returns_at is not None:
             self._returns_at = self._stop.returns_at
         with suppress(StorageError):  # its directory may be deleted by then

@@ -17,7 +17,7 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.legacy.conversion import ConversionError, read_stored
-from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
@@ -32,6 +32,12 @@ class Remembered(NamedTuple):
     votes: AcceptorState | None = None
     was_clean: bool = True
     damaged: bool = False
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """Those in its record. The first is its own, which is empty if it is no member any more."""
+        members = addresses_of(self.topology)
+        return (members.pop(self.identity.node_id, ""), *members.values()) if members else ()
 
 
 def remembered(engine: StorageEngine, rng: Rng) -> Remembered:

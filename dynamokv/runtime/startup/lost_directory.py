@@ -19,6 +19,7 @@ from typing import Final
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
+from dynamokv.protocol.membership.phase import ENDED
 from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.directory_guard import DirectoryGuard
 from dynamokv.runtime.loop import Runtime
@@ -44,7 +45,7 @@ def replacement_of(member: MemberNode) -> Replacement | None:
     has_only_copy = any(
         {*owners} & {*state.member_ids} == {state.node_id} for owners in state.owners
     )
-    if has_only_copy or member.life.left or member.life.replaced:
+    if has_only_copy or member.life.phase in ENDED:
         return None
     return Replacement(member.life.ring_addresses, state.node_id.hex())
 

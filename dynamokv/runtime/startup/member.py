@@ -17,7 +17,7 @@ from dynamokv.errors import ClusterMismatch, DataDirLocked, JoinRefused, JoinTim
 from dynamokv.logs import get_logger
 from dynamokv.ports import Bound, Bounded, Row, StorageEngine
 from dynamokv.protocol.eviction.candidates import candidate_of
-from dynamokv.protocol.membership.replies import same_name
+from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.ring.record import RingRecord
 from dynamokv.runtime import forked, metrics
@@ -111,7 +111,7 @@ async def open_node(
     earlier run. ``on_built``: gets the member before it starts.
 
     Under ``remove_after`` or ``leave_on_exit``, a member that finds that it has lost its place sets
-    its data aside, and joins as a new one. So does one whose ring has yielded.
+    its data aside, and joins as a new one. So does one that gives way to another history.
 
     Raises:
         JoinError: no ring, another ring, or a refusal.
@@ -149,11 +149,12 @@ async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
         Path(config.data_dir or "", REMOVED),
     )
     await lost.close()
-    addresses = lost.member.life.ring_addresses
+    life = lost.member.life
+    move = partial(set_aside, config, life.ring_addresses, keep=bool(life.successors))
     deadline = lost.loop.time() + timeout
     while True:
         try:
-            return await in_thread("dynamokv-set-aside", lambda: set_aside(config, addresses))
+            return await in_thread("dynamokv-set-aside", move)
         except DataDirLocked:
             if lost.loop.time() > deadline:
                 raise
@@ -193,7 +194,7 @@ async def _member(
         transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)
         try:
-            own = await own_address.find(config, transport.names, timeout)
+            own = await own_address.find(config, transport.names, timeout, known.addresses)
             had_place = _had_place(config, known, own)
             async with other_site.check_member(config, own, had_place=had_place):
                 bound = await _listen(transport, config, own.bind, timeout)
@@ -247,8 +248,7 @@ def _had_place(config: NodeConfig, known: boot.Remembered, own: own_address.OwnA
     """Whether this directory is, or was, that of the member at this address."""
     if known.topology is None:
         return bool(former_ring(config))
-    mine = known.topology.member(known.identity.node_id)
-    return mine is None or mine.address == (config.advertise or own.advertise or own.bind)
+    return known.addresses[0] in ("", config.advertise or own.advertise or own.bind)
 
 
 def _hint_bytes(config: NodeConfig) -> int:
@@ -330,10 +330,7 @@ def compare(config: NodeConfig, topology: RingRecord | None) -> None:
 def _own_address(known: boot.Remembered, address: str) -> str:
     """This member's address, spelled as in the stored topology. Earlier versions stored addresses
     as people typed them, and the protocol takes another spelling for another address."""
-    identity, topology = known.identity, known.topology
-    mine = topology.member(identity.node_id) if topology is not None else None
-    if mine is not None:
-        with suppress(ValueError):
-            if spelled(mine.address) == address:
-                return mine.address
+    with suppress(ValueError, IndexError):
+        if spelled(known.addresses[0]) == address:
+            return known.addresses[0]
     return address

@@ -28,6 +28,10 @@ from typing import Any, Final
 from dynamokv.addresses import split_address
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.errors import AddressInUse, ConfigError, JoinError
+from dynamokv.protocol.membership.joining.verdicts import (
+    STOP,
+    meet,
+)
 from dynamokv.ring.record import addresses_of
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.startup import own_address, seeds
@@ -38,6 +42,7 @@ from dynamokv.storage.files import LOCK_NAME, open_private
 from dynamokv.system import fcntl
 from dynamokv.transport import host_names
 from dynamokv.wire import codec
+from dynamokv.wire.introductions import newcomer
 from dynamokv.wire.messages import StatusReply, StatusRequest
 
 REFUSED: Final = "REFUSED"
@@ -109,11 +114,14 @@ async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
     except JoinError:
         return False
     try:
-        return bool((await _status_at(client, address)).get("data_dir", mine) != mine)
+        theirs = (await _status_at(client, address)).get("data_dir", mine)
     except TimeoutError:
-        return True
+        theirs = None
     finally:
         await client.close()
+    # This process has no id yet, so the path of a directory stands for its member.
+    me = newcomer(config.cluster, config.partitions, config.n, repr(mine).encode(), address, 0)
+    return meet(me, me._replace(member=repr(theirs).encode(), run=1)) is STOP
 
 
 async def _status_at(client: Runtime, address: str) -> dict[str, Any]:

@@ -5,6 +5,8 @@ Rules:
     - A seed that is an address of this machine is this member. Any other machine takes the address
       from which it reaches the seeds. If several addresses qualify, none is guessed.
     - Names and routes may appear after the process has started, so it waits for them.
+    - A member that knows its ring does not need them. If no seed resolves, it takes the address
+      that it had, or else the one from which it reaches the other members.
     - Many systems resolve their own host name to a loopback address, which peers cannot reach.
       The member then listens at all addresses, and advertises the name.
     - If all seeds have been given with ports, and run on this machine already, the member is a
@@ -17,13 +19,18 @@ import asyncio
 import errno
 import socket
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
 
 from dynamokv.addresses import DEFAULT_PORT, FREE_PORT, is_auto, is_loopback, split_address
 from dynamokv.classes import NamedTuple
 from dynamokv.config import NodeConfig
 from dynamokv.errors import ConfigError, JoinTimeout
 from dynamokv.runtime.startup import seeds
-from dynamokv.transport.host_names import HostNames
+from dynamokv.transport.host_names import HostNames, literal
+
+LOOK_UP_SECONDS: Final = 1.0
+"""How long a member that knows its ring waits for a name server."""
 
 
 class OwnAddress(NamedTuple):
@@ -33,8 +40,11 @@ class OwnAddress(NamedTuple):
     advertise: str | None = None
 
 
-async def find(config: NodeConfig, names: HostNames, timeout: float) -> OwnAddress:
-    """The address of a member with these settings.
+async def find(
+    config: NodeConfig, names: HostNames, timeout: float, known: Sequence[str] = ()
+) -> OwnAddress:
+    """The address of a member with these settings. ``known``: the addresses in its stored record,
+    its own first.
 
     Raises:
         ConfigError: several addresses could be meant.
@@ -46,7 +56,11 @@ async def find(config: NodeConfig, names: HostNames, timeout: float) -> OwnAddre
     try:
         async with asyncio.timeout(timeout):
             while True:
-                if found := choose(await _resolved(config.seeds, names), port):
+                resolved: dict[str, tuple[str, ...]] = dict.fromkeys(config.seeds, ())
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_UP_SECONDS if known else None):
+                        resolved = await _resolved(config.seeds, names)
+                if found := choose(resolved, port, known):
                     return found
                 await asyncio.sleep(seeds.SEEKING_SECONDS)
     except TimeoutError:
@@ -63,7 +77,9 @@ async def _resolved(given: Sequence[str], names: HostNames) -> dict[str, tuple[s
     return {seed: seeds.processes(seed, found) for seed, found in zip(given, numbers, strict=True)}
 
 
-def choose(resolved: Mapping[str, Sequence[str]], port: int) -> OwnAddress | None:
+def choose(
+    resolved: Mapping[str, Sequence[str]], port: int, known: Sequence[str] = ()
+) -> OwnAddress | None:
     """The address of this member, given the IP addresses and ports that each seed stands for. None
     if there is none yet. ``port``: of a member that is no seed; 0 for that of the seeds."""
     everyone = sorted({address for found in resolved.values() for address in found})
@@ -76,8 +92,14 @@ def choose(resolved: Mapping[str, Sequence[str]], port: int) -> OwnAddress | Non
     remote = [address for address in everyone if not _is_loopback(address)]
     if own := [address for address in own if address in (remote or everyone)]:
         return _only(own, "are seeds")
-    ports = {split_address(seed)[1] for seed in resolved}
-    port = port or (ports.pop() if len(ports) == 1 else DEFAULT_PORT)
+    ports = {port} if port else {split_address(seed)[1] for seed in resolved}
+    numbers = [it for it in known if it and literal(split_address(it)[0])]
+    # At another port, it ran without these seeds, where they cannot reach it.
+    had = [it for it in numbers if it == known[0] and split_address(it)[1] in ports]
+    if had and not all(resolved.values()) and _is_own(had[0]):
+        return OwnAddress(had[0])
+    remote = remote or [address for address in numbers if not _is_loopback(address)]
+    port = ports.pop() if len(ports) == 1 else DEFAULT_PORT
     return _only(_sources(remote, port), "lead to the seeds")
 
 

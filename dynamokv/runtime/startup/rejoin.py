@@ -1,9 +1,9 @@
 """Rejoining: a member that was away for too long has lost its place. It joins again under a new id,
 and the application keeps its handle.
 
-A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``, or if its
-ring has yielded, or its directory is lost. Otherwise it was removed on purpose, or its place was
-given away.
+A member with a data directory rejoins only under ``remove_after`` or ``leave_on_exit``, or if it
+gives way to another history, or its directory is lost. Otherwise it was removed on purpose, or its
+place was given away.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Final
 from dynamokv.config import NodeConfig
 from dynamokv.errors import DynamoKVError
 from dynamokv.logs import get_logger
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.management import finish_requests
 from dynamokv.runtime.startup.member import open_node
@@ -31,7 +32,7 @@ async def rejoin(lost: Runtime, config: NodeConfig, timeout: float) -> Runtime:
     succeeds or is cancelled."""
     life = lost.member.life
     lost.before_close = None  # it has nothing to hand over
-    if not (life.yielding.successor or lost.lost_directory or life.left):
+    if not (life.successors or lost.lost_directory or life.phase is Phase.LEFT):
         log.warning(
             "this member was away for too long, and the ring has removed it: joining again as a "
             "new member"

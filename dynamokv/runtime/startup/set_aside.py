@@ -2,7 +2,10 @@
 join again as a new member. The old store is kept in the folder ``removed``, for an operator.
 
 Rules:
-    - Only the latest old store is kept, so the space is bounded.
+    - The ring has the writes of a member that it has removed. Only the latest such store is kept,
+      so the space is bounded.
+    - The store of a history that gave way may have the only copies of acknowledged writes. It gets
+      the file ``KEEP``, and a later store does not replace it: it moves on to ``removed.1``.
     - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
       the next start finishes what a crash has interrupted.
     - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
@@ -15,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import closing, suppress
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -27,13 +31,16 @@ from dynamokv.storage.lsm.file_names import DAMAGED, UNNUMBERED, is_ours
 REMOVED: Final = "removed"
 UNFINISHED: Final = "removed.tmp"
 ADDRESSES: Final = "ADDRESSES"
+KEEP: Final = "KEEP"
 REPLACES: Final = "REPLACES"
 
-_STAYING: Final = (LOCK_NAME, REMOVED, UNFINISHED, "lost+found")
+_STAYING: Final = (LOCK_NAME, "lost+found")
 _STAYING_SUFFIXES: Final = (".lock", ".sock", ".stamp")
 
 
-def set_aside(config: NodeConfig, addresses: Iterable[str] | None = None) -> None:
+def set_aside(
+    config: NodeConfig, addresses: Iterable[str] | None = None, *, keep: bool = False
+) -> None:
     """Move the closed store away. Without the ring's ``addresses``, only finish an earlier move.
 
     Raises:
@@ -48,7 +55,7 @@ def set_aside(config: NodeConfig, addresses: Iterable[str] | None = None) -> Non
         try:
             with closing(RealFiles()) as files:
                 if addresses is not None:
-                    _begin(files, directory / UNFINISHED, addresses)
+                    _begin(files, directory / UNFINISHED, addresses, keep=keep)
                 _finish(files, directory, config)
         finally:
             lock.release()
@@ -95,9 +102,11 @@ def forget_replacement(config: NodeConfig) -> bool:
     return False
 
 
-def _begin(files: RealFiles, target: Path, addresses: Iterable[str]) -> None:
-    _delete(target.with_name(REMOVED))  # first, to make room
+def _begin(files: RealFiles, target: Path, addresses: Iterable[str], *, keep: bool = False) -> None:
+    _vacate(files, target.with_name(REMOVED))  # first, to make room
     files.make_dir(target)
+    if keep:
+        write_file(files, target / KEEP, [])
     with closing(files.open_append(target / ADDRESSES)) as file:
         file.append_synced("".join(f"{address}\n" for address in addresses).encode())
 
@@ -109,9 +118,16 @@ def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
             files.replace(directory / name, target / name)
     files.sync_dir(target)
     files.sync_dir(directory)
-    _delete(directory / REMOVED)
+    _vacate(files, directory / REMOVED)
     files.replace(target, directory / REMOVED)
     files.sync_dir(directory)
+
+
+def _vacate(files: RealFiles, path: Path) -> None:
+    if (path / KEEP).exists():
+        names = (path.with_suffix(f".{number}") for number in count(1))
+        files.replace(path, next(name for name in names if not name.exists()))
+    _delete(path)
 
 
 def _delete(path: Path) -> None:
@@ -130,4 +146,5 @@ def _is_of_store(path: Path, config: NodeConfig) -> bool:
         return name in UNNUMBERED or is_ours(name)
     keys = (file.resolve() for file in (config.secret_file, config.authorized_keys) if file)
     holds_keys = any(file.is_relative_to(path.resolve()) for file in keys)
-    return not (name in _STAYING or name.endswith(_STAYING_SUFFIXES) or holds_keys)
+    stays = name in _STAYING or path.stem == REMOVED or name.endswith(_STAYING_SUFFIXES)
+    return not (stays or holds_keys)

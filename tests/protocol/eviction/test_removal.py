@@ -6,6 +6,7 @@ import pytest
 
 from dynamokv.protocol.eviction.candidates import candidate_of
 from dynamokv.protocol.eviction.removal import POLL_SECONDS, Remover
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor, Consistency
@@ -158,7 +159,8 @@ def test_a_member_that_may_not_write_removes_nothing(why):
     state = cache.first.state
     if why == "in doubt":
         state.doubt.begin(range(len(state.owners)), Cause.DAMAGE)
-    cache.first.core.life.ready, state.writable = why != "not ready", why != "no disk"
+    cache.first.core.life.phase = Phase.JOINING if why == "not ready" else Phase.SERVING
+    state.writable = why != "no disk"
     assert remove(cache, judged(cache)) == 0
     assert cache.holds("key")
 

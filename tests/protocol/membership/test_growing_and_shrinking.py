@@ -98,7 +98,7 @@ def test_a_member_that_has_left_says_so_and_needs_an_empty_directory() -> None:
     leaving = ring.members[1]
     ring.leave(leaving)
     assert leaving.refused == []
-    assert "this member has left the ring" in core_of(leaving).life.replaced
+    assert "this member has left the ring" in core_of(leaving).state.refusal
     again = ring.back(leaving)
     ring.cluster.run(2.0)
     assert not again.ready

@@ -97,7 +97,7 @@ def test_what_its_store_forgot_is_taken_in_with_the_new_identity_and_once() -> N
 
 def test_ready_only_at_the_address_of_the_record() -> None:
     bench = comes_back(address="moved:1")
-    assert of(e.Ready, bench.durable()) == []
+    assert of(e.Ready, bench.durable() + bench.after(UPKEEP_SECONDS)) == []
     effects = announce(bench, moved(number=0))
     assert len(of(e.Ready, effects)) == 1
 
@@ -298,7 +298,7 @@ def test_the_application_of_who_was_replaced_is_told() -> None:
     lone = SingleNode()
     announce(lone, REPLACED)
     answer = reply(lone.get())
-    assert (answer.code, answer.detail) == (m.FailedCode.UNAVAILABLE, lone.node.life.replaced)
+    assert (answer.code, answer.detail) == (m.FailedCode.UNAVAILABLE, lone.node.state.refusal)
 
 
 def test_a_write_under_way_when_its_coordinator_was_replaced_is_made_by_the_others() -> None:

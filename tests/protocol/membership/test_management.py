@@ -12,6 +12,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.membership import management
 from dynamokv.protocol.membership.agreeing import progress
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
@@ -319,5 +320,5 @@ def test_a_member_that_leaves_during_its_join_knows_that_it_has_left(wait: bool)
     ring.cluster.run_until(lambda: newcomer.state.topology is not None)
     assert ring.result(newcomer, ring.call(newcomer, Management.LEAVE, newcomer.address)) == {}
     ring.cluster.run(2.0)
-    assert core_of(newcomer).life.left
+    assert core_of(newcomer).life.phase is Phase.LEFT
     assert len(record_of(ring.members[0]).members) == 3

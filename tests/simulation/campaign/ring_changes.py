@@ -15,6 +15,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final, NamedTuple
 
+from dynamokv.protocol.membership.phase import ENDED
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.machine import Machine
@@ -262,7 +263,7 @@ class RingChanges(ProcessManager):
         for machine in self.machines:
             process = last[machine]
             life = process.core.life
-            if life.replaced and machine not in self.leaving and machine not in self.lent:
+            if life.phase in ENDED and machine not in self.leaving and machine not in self.lent:
                 self.happened["returned as a new member"] += 1
                 self.stop(process)
                 machine.wipe()

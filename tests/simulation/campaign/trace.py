@@ -232,7 +232,7 @@ class Trace:
 
     def _after(self, after: Any) -> str:
         match after:
-            case e.Send(peer, message):
+            case e.Send(peer, message) | e.AskAnyRing(peer, message):
                 return f"to {self.name(peer)}: {self.message(message)}"
             case e.Written(id):
                 return f"has written {self.request(id)}"
@@ -256,7 +256,7 @@ class Trace:
 
     def _effect(self, effect: Effect) -> str:
         match effect:
-            case e.Send():
+            case e.Send() | e.AskAnyRing():
                 return self._after(effect)
             case e.Write(rows, then):
                 written = [self._row(key, held) for key, held in rows]

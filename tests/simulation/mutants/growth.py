@@ -4,17 +4,35 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.membership.joining import seeds
-from dynamokv.protocol.membership.joining.seed_check import SeedCheck
+from dynamokv.protocol.membership import lifecycle
+from dynamokv.protocol.membership.joining import seeds, verdicts
+from dynamokv.protocol.membership.joining.meetings import Meetings
+from dynamokv.protocol.membership.joining.profile import Profile
 from dynamokv.protocol.membership.joining.seeker import Seeker
-from dynamokv.protocol.membership.joining.yielding import Yielding
+from tests.protocol.membership.joining import test_meetings as meetings
 from tests.protocol.membership.joining import test_no_second_ring as starts
-from tests.protocol.membership.joining import test_seed_check as checks
-from tests.protocol.membership.joining import test_yielding as yields
-from tests.simulation.mutants.patch import Edit, Mutant, shown_by
+from tests.protocol.membership.joining import test_rivals as rivals
+from tests.protocol.membership.joining import test_verdicts as table
+from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
 
 _ONE_RING: Final = "no routine operation founds a second ring"
-_UNWRITTEN: Final = "only a ring that has never acknowledged a write yields"
+_ONE_HISTORY: Final = "of two histories that have met, only one serves"
+_DATA_STAYS: Final = "no newcomer or stranger displaces the hosts with the data"
+_KEPT: Final = "no acknowledged write is deleted"
+
+
+def _in_the_model(size: int) -> Trial:
+    return shown_by(table.test_the_model_holds, size, True)
+
+
+def _never(verdict: str, instead: str, rule: str, size: int = 1) -> Mutant:
+    edit = Edit(
+        verdicts.meet,
+        "next(verdict for",
+        f"next({instead} if verdict is {verdict} else verdict for",
+    )
+    return Mutant(f"the verdict {verdict} is {instead}", rule, (edit,), trial=_in_the_model(size))
+
 
 GROWTH: Final = (
     Mutant(
@@ -41,52 +59,80 @@ GROWTH: Final = (
             starts.test_a_silent_ring_is_waited_for_until_empty_hosts_have_its_addresses
         ),
     ),
+    _never("SAME", "STOP", _DATA_STAYS),
+    _never("IGNORE", "STOP", _DATA_STAYS),
+    _never("TELL", "STOP", _DATA_STAYS),
+    _never("LEARN", "SAME", _ONE_HISTORY),
+    _never("STOP", "TELL", _ONE_HISTORY),
+    _never("FOLLOW", "SAME", _ONE_HISTORY),
     Mutant(
-        "the successor of a seed is not called",
-        _ONE_RING,
-        (Edit(SeedCheck.tick, " and peer in self.state.member_ids_up()", ""),),
-        trial=shown_by(checks.test_a_seed_of_this_ring_is_asked_again_when_its_member_goes_away),
+        "a provisional ring is an incumbent",
+        _DATA_STAYS,
+        (Edit(verdicts._is_mistake, "me.is_provisional", "False"),),
+        trial=shown_by(rivals.test_new_hosts_that_started_first_join_the_old_one, True),
     ),
     Mutant(
-        "a written ring yields",
-        _UNWRITTEN,
-        (Edit(Yielding.stays, " or self._has_traces()", ""),),
-        trial=shown_by(yields.test_two_written_rings_both_stay),
+        "the copy that started first is the original",
+        _DATA_STAYS,
+        (Edit(verdicts._is_original, "and is_no_snapshot", "and False"),),
+        trial=shown_by(
+            rivals.test_an_outdated_clone_gives_way_to_the_original_that_was_restarting,
+            ("n1:1",),
+            True,
+        ),
     ),
     Mutant(
-        "a ring yields under a write",
-        _UNWRITTEN,
-        (Edit(Yielding.stays, " or self.is_writing()", ""),),
-        trial=shown_by(yields.test_a_write_that_has_no_row_yet_is_a_veto),
+        "a ring gives way without asking its members",
+        _DATA_STAYS,
+        (Edit(Profile.share, "fellow.stake", "0"),),
+        trial=shown_by(rivals.test_a_write_on_a_single_member_keeps_its_whole_ring),
     ),
     Mutant(
-        "one vote lets a ring yield",
-        _UNWRITTEN,
-        (Edit(Yielding._decide, "self._others() <= ", ""),),
-        trial=shown_by(yields.test_it_needs_the_vote_of_every_member),
+        "a member keeps a rival to itself",
+        _ONE_HISTORY,
+        (Edit(Meetings._ask_again, "stronger.intent != Intent.RELAY", "False"),),
+        trial=shown_by(rivals.test_one_side_that_knows_is_enough_and_tells_its_fellows),
     ),
     Mutant(
-        "a vote to yield outlasts its seal",
-        _UNWRITTEN,
-        (Edit(Yielding.on_step, ">= self._attempt_ends", ">= inf"),),
-        trial=shown_by(yields.test_a_late_vote_does_not_count),
+        "a member serves before it has asked its seeds",
+        _ONE_HISTORY,
+        (Edit(Meetings._expects, "bool(links)", "False"),),
+        trial=shown_by(rivals.test_hosts_that_a_recovery_has_removed_never_serve_again, {}),
     ),
     Mutant(
-        "a member that agrees to yield serves on",
-        _UNWRITTEN,
-        (Edit(Yielding.on_step, "self._seal()", "pass"),),
-        trial=shown_by(yields.test_a_sealed_member_takes_no_write_until_its_seal_lapses),
+        "an outranked member serves on",
+        _ONE_HISTORY,
+        (Edit(Meetings._judge, 'self.split if stronger else ""', '""'),),
+        trial=shown_by(
+            meetings.test_an_outranked_member_serves_nothing_and_its_calls_wait_for_the_outcome
+        ),
     ),
     Mutant(
-        "a sealed member fails its calls at once",
-        "no call fails while a ring yields",
-        (Edit(Yielding._seal, "self.state.member_ids", "()"),),
-        trial=shown_by(yields.test_a_call_waits_for_the_decision),
+        "a clone takes the record of the original's ring",
+        _ONE_HISTORY,
+        (Edit(lifecycle._is_of_a_copy, "len(state.member_ids) == 1", "False"),),
+        trial=shown_by(
+            rivals.test_a_clone_that_has_served_alone_does_not_take_the_place_of_the_original, {}
+        ),
     ),
     Mutant(
-        "two rings yield to each other",
-        "one of two rings stays",
-        (Edit(Yielding.on_rival, "is_weaker and ", ""),),
-        trial=shown_by(yields.test_of_two_unwritten_rings_exactly_one_yields),
+        "a store that was recovered away is not kept",
+        _KEPT,
+        (
+            Edit(
+                lifecycle._may_lack,
+                "newer.recoveries != mine.recoveries or len(shared) < 2",
+                "False",
+            ),
+        ),
+        trial=shown_by(
+            rivals.test_hosts_that_a_recovery_has_removed_never_serve_again, rivals.CATTLE
+        ),
+    ),
+    Mutant(
+        "one seed of another site refuses a newcomer",
+        _DATA_STAYS,
+        (Edit(Seeker.tick, "self.refusing.issuperset(self.seeds)", "self.refusing"),),
+        trial=shown_by(rivals.test_another_site_at_a_seed_keeps_nobody_out_and_is_left_alone, {}),
     ),
 )

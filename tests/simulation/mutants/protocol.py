@@ -53,7 +53,7 @@ IDENTITY: Final = (
         (
             Edit(
                 Lifecycle.could_serve,
-                "self.identified and self.state.topology",
+                "self.identity.is_durable and self.state.topology",
                 "self.state.topology",
             ),
         ),
@@ -315,6 +315,7 @@ TOPOLOGY: Final = (
                 "if not known.address and known.node_id in self.state.linked",
             ),
         ),
+        trial=shown_by(test_join_server.test_a_member_that_answers_at_its_address_has_not_moved),
     ),
     Mutant(
         "who is back elsewhere at once is taken for a copy",

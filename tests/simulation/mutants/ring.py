@@ -186,13 +186,13 @@ REQUESTS: Final = (
         (
             Edit(
                 MemberNode._coordinate,
-                "if self.life.replaced or state.closing",
+                "if state.refusal or state.closing",
                 "if state.closing",
             ),
             Edit(
                 MemberNode._after_event,
-                "or life.replaced",
-                "or False",
+                "or state.refusal)",
+                ")",
             ),
         ),
         trial=shown_by(test_lifecycle.test_the_application_of_who_was_replaced_is_told),

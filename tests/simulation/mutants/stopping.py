@@ -28,8 +28,8 @@ STOPPING: Final = (
         (
             Edit(
                 MemberNode._coordinate,
-                "if self.life.replaced or state.closing",
-                "if self.life.replaced",
+                "if state.refusal or state.closing",
+                "if state.refusal",
             ),
         ),
         trial=shown_by(

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from dynamokv.protocol.membership.health.judgement import judge
+from dynamokv.protocol.membership.phase import ENDED
 from dynamokv.ring.record import addresses_of
 from dynamokv.runtime import hand_over, loop, management
 from dynamokv.runtime.shared import host, server
@@ -130,7 +131,7 @@ class Server:
             member.local_endpoint = self._socket.endpoint
 
     def _after_refusal(self, member: Process) -> Steps:
-        if member.core.life.replaced:
+        if member.core.life.phase in ENDED:
             self._log("sets its data aside")
             self.hosts.set_aside(self.machine, addresses_of(member.state.topology).values())
         else:

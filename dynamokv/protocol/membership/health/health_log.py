@@ -43,7 +43,7 @@ class HealthLog:
         copies = alerts.copies_text(alerts.write_copies(state), state.topology.n) if names else ""
         faults = dict.fromkeys(names, copies) | {
             "the ring has lost a majority": alerts.why_no_majority(state),
-            "the seeds are gone": life.seed_check.why_gone(),
+            "the seeds are gone": life.meetings.why_gone(),
             "new data is refused": state.memory_full.text if state.memory_full else "",
             "writes are refused": life.reach.vitals.why_ahead(),
         }

@@ -22,12 +22,15 @@ from dynamokv.protocol.membership.agreeing.progress import blocked_by
 from dynamokv.protocol.membership.health.alerts import why_unavailable, with_cure
 from dynamokv.protocol.membership.health.readiness import why_not_ready
 from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.ring.record_plan import has_share, newcomers
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.probes import ProbedState
 
 START_SECONDS: Final = 30.0
 """How long a member that starts expects the members that it has not seen yet."""
+
+_NAMES: Final = {Phase.SERVING: "serving", Phase.LEFT: "left", Phase.OUT: "replaced"}
 
 
 class MemberHealth(NamedTuple):
@@ -48,9 +51,7 @@ class MemberHealth(NamedTuple):
 
 def phase_of(life: Lifecycle) -> str:
     """``joining``, ``serving``, ``left`` or ``replaced``."""
-    if life.replaced:
-        return "left" if life.left else "replaced"
-    return "serving" if life.ready else "joining"
+    return _NAMES.get(life.phase, "joining")
 
 
 def judge(
@@ -66,17 +67,15 @@ def judge(
         return MemberHealth(reason)
     reached, ready_at = life.reach.levels_in_reach(), _ready_at(life)
     outage = "" if level in reached else why_unavailable(life.state)
-    reason = outage or full_disk or life.seed_check.split
+    reason = outage or full_disk or life.meetings.split
     return MemberHealth(reason, level in ready_at, () if full_disk else tuple(reached), ready_at)
 
 
 def _why_unfit(life: Lifecycle) -> str:
     """What is wrong with this member itself, so that other hosts serve better."""
-    if life.seed_check.is_outnumbered:
-        return life.seed_check.split
-    if life.replaced:
-        return "this member has left the ring" if life.left else life.replaced
-    if not life.ready:
+    if life.state.refusal:
+        return "this member has left the ring" if life.phase is Phase.LEFT else life.state.refusal
+    if life.phase is not Phase.SERVING:
         return f"joining: {why_not_ready(life)}"
     reason = why_in_doubt(life.state) or life.reach.vitals.why_ahead() or _why_no_owner(life)
     return reason and with_cure(life.state, reason)

@@ -9,6 +9,7 @@ from dynamokv.protocol.membership.health.alerts import with_cure
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.seeker import Seeker
 from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.node_state import NodeState
 
 GONE = "if the whole ring is gone, restart this process"
@@ -22,6 +23,8 @@ def _waits_for(life: Lifecycle) -> str:
     state, topology = life.state, life.state.topology
     if life.seeker is not None:
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
+    if state.refusal or life.phase is Phase.CHECKING:
+        return state.refusal or "this member is asking its seeds whether its ring is still theirs"
     assert topology is not None
     mine = topology.member(state.node_id)
     voters = [m.address for m in topology.members if m.node_id in topology.voters]
@@ -40,10 +43,8 @@ def _waits_for(life: Lifecycle) -> str:
             "the voters have not recorded this member's new zone or weight yet: "
             f"{', '.join(voters)}"
         )
-    if not life.identified:
+    if not life.identity.is_durable:
         return "this member's identity is not written to its disk yet"
-    if life.seed_check.holds_back:
-        return "this member is checking that its seeds belong to no other ring"
     return (
         "this member has joined the ring, and gets its partitions when earlier changes are done: "
         "see changes in the status() of a member"

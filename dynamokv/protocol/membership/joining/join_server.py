@@ -37,7 +37,7 @@ from dynamokv.protocol.membership.health.alerts import why_undecidable, with_cur
 from dynamokv.protocol.membership.joining.address_check import AddressChecks
 from dynamokv.protocol.membership.leaving.lost_owners import removed
 from dynamokv.protocol.membership.leaving.removals import too_few_without
-from dynamokv.protocol.membership.replies import alive, disagreement, member_of, no, taken
+from dynamokv.protocol.membership.replies import alive, member_of, no, taken
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember, RingRecord, Step, addresses_of, named
 from dynamokv.ring.record_codec import encode
@@ -91,19 +91,14 @@ class JoinServer:
         self._successor = b""
         # The members whose places were granted, with their successors, until the voters agree.
         self._replacing: dict[RingMember, NodeId] = {}
-        # Members at whose addresses other processes answer.
-        self._reused: set[bytes] = set()
         self._granted: dict[str, NodeId] = {}
         self._claims: dict[tuple[bytes, NodeId], PlaceClaim] = {}
         self._questions: dict[tuple[bytes, NodeId], tuple[int, float]] = {}
 
     def on_join_request(self, origin: Origin, request: JoinRequest) -> list[Effect]:
-        """Grant a place, or say why not."""
+        """Grant a place to a process that the table does not turn away, or say why not."""
         topology = self.state.topology
         assert topology is not None
-        refusal = disagreement(topology.partitions, topology.n, topology.cluster, request)
-        if refusal:
-            return no(origin, JoinReason.MISMATCH, refusal)
         known = topology.member(NodeId(request.node_id))
         if known is None:
             self.changes.departures.on_newcomer(request.node_id, request.address)
@@ -197,8 +192,6 @@ class JoinServer:
     def on_identified(self, peer: bytes, message: Identified) -> None:
         """A process has told its id: to a greeting with id 0, or to a question of this object."""
         self.changes.departures.on_identified(peer, message)
-        if not message.id:
-            (self._reused.discard if message.node_id == peer else self._reused.add)(peer)
         for at, (id, _) in self._questions.items():
             if id == message.id and at in self._claims and peer == at[1]:
                 self._claims[at] = self._claims[at]._replace(found=message.node_id)
@@ -275,16 +268,15 @@ class JoinServer:
         here = holder.node_id == self.state.node_id
         if claim.found == holder.node_id or here:
             # The member may have answered on a connection of its own, from another address.
-            moved = holder.node_id in self._reused or holder.node_id in self.moved
-            if here:
-                moved = self.state.settings.address != holder.address
+            # If it is this member, the table has turned away a process at its present address.
+            moved = here or holder.node_id in self.state.displaced or holder.node_id in self.moved
             if moved and not request.replace:
                 text = (
                     f"the member at {holder.address} has moved: waiting until the ring has "
                     "recorded its new address"
                 )
                 return no(origin, JoinReason.BUSY, text)
-            return no(origin, JoinReason.DUPLICATE, taken(holder))
+            return no(origin, JoinReason.DUPLICATE, taken(holder.address, holder.node_id))
         if not claim.found and holder.node_id in self.state.linked:
             return (
                 no(origin, JoinReason.BUSY, f"checking which process runs at {holder.address}")
@@ -293,8 +285,8 @@ class JoinServer:
         left = limits.REPLACE_SECONDS - (claim.last - claim.began)
         if holder.durable and not request.replace and left > 0:
             text = (
-                f"{taken(holder)}; this process replaces that member if it stays down for "
-                f"{left:.0f} s more"
+                f"{taken(holder.address, holder.node_id)}; this process replaces that member if it "
+                f"stays down for {left:.0f} s more"
             )
             return no(origin, JoinReason.BUSY, with_cure(self.state, text)) + effects
         assert self.state.topology is not None

@@ -24,6 +24,8 @@ Rules:
     - The founder may have lost its data, and the silent seeds may be its ring. So more than half of
       the seeds, itself included, must know of no ring. With ``expect_members`` the others may be
       silent, because the application has said how many members it expects.
+    - A seed with another cluster name counts as silent, because its address may have been reused.
+      This process is refused if all seeds are so, or if its site's ring has other settings.
     - The first record is durable before it is announced.
     - A member whose stored topology is damaged asks only for the topology. It never founds a ring
       over its data, or takes it to another ring.
@@ -31,6 +33,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from math import inf
 from typing import Final
 
@@ -54,21 +57,20 @@ from dynamokv.protocol.membership.joining.founding import (
     founding_topology,
     this_member,
 )
-from dynamokv.protocol.membership.replies import (
-    disagreement,
-    join_request,
-    member_of,
-    no,
-    taken,
+from dynamokv.protocol.membership.joining.verdicts import (
+    IGNORE,
+    STOP,
+    meet,
 )
+from dynamokv.protocol.membership.own_rows import topology_row
+from dynamokv.protocol.membership.replies import as_newcomer, join_request, member_of, no
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingMember, RingRecord
-from dynamokv.ring.record_codec import encode
 from dynamokv.types import NodeId
-from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.introductions import ASKS_INTRODUCTION, Introduction, newcomer
 from dynamokv.wire.messages import (
     Identified,
+    Identify,
     JoinAnswer,
     JoinReason,
     JoinRequest,
@@ -98,6 +100,7 @@ class Seeker:
         seeds: the addresses that it asks, which also name their connections.
         silent: seeds that have not answered yet.
         said: by seed, its last answer.
+        refusing: seeds whose last answer was that the settings differ.
         decider: the address of the member that decides about this process's place, if known.
         expected: number of members with which it founds a ring.
         explicit: the application has set that number.
@@ -120,6 +123,7 @@ class Seeker:
         self.seeds = dict.fromkeys(seeds.addresses(state))
         self.silent = set(self.seeds)
         self.said: dict[bytes, str] = {}
+        self.refusing: set[bytes] = set()
         self.decider = ""
         self.expected = settings.expect_members or 1
         self.explicit = settings.expect_members is not None
@@ -133,7 +137,7 @@ class Seeker:
         self._answered_at: dict[bytes, float] = {}
         self._told_at = inf
         self._name_lists_members = False
-        self.also_ask(state, list(settings.former_ring))
+        self.also_ask(state, settings.former_ring)
 
     def connect(self) -> list[Effect]:
         """Connect to the seeds. Their connections are named by address until a topology names the
@@ -143,6 +147,8 @@ class Seeker:
     def tick(self, state: NodeState, now: float) -> list[Effect]:
         """Found the ring if that is due, or ask the seeds again."""
         election, effects = self.election, list[Effect]()
+        if self.seeds and self.refusing.issuperset(self.seeds):
+            return [JoinFailed(JoinReason.MISMATCH, self.said[min(self.seeds)])]
         if self._ring_is_gone(state, now):
             self.found_a_ring, self.decider, self._told_at = False, "", inf
         self.founder |= self._follows_the_silent(state, now) or election.is_turn_of(self.own, now)
@@ -155,9 +161,8 @@ class Seeker:
             elif are_enough:
                 self.founding = True
                 record = founding_topology(state, (this_member(state), *others))
-                row = (row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))
                 done = TopologyStored(record.epoch, record)
-                rows = state.reader.stage([row])
+                rows = state.reader.stage([topology_row(record)])
                 return [Write(rows, done, TopologyStored(0, record), synced=True)]
         return effects + [effect for seed in self.seeds for effect in self.ask(state, seed)]
 
@@ -231,6 +236,10 @@ class Seeker:
 
     def on_answer(self, state: NodeState, peer: bytes, message: JoinAnswer) -> list[Effect]:
         """Handle a refusal: ask again, ask the member that it names, or give up."""
+        if message.reason == JoinReason.MISMATCH:
+            self.refusing.add(peer)
+            self.said[peer] = message.detail
+            return [Send(peer, Identify(ASKS_INTRODUCTION))]
         self._heard(peer, message.detail)
         self._answered_at[peer] = state.clock.monotonic()
         if message.reason not in _KEEP_ASKING:
@@ -249,6 +258,11 @@ class Seeker:
                 self.election.winner = message.detail
         return []
 
+    def on_introduction(self, state: NodeState, peer: bytes, it: Introduction) -> list[Effect]:
+        """A seed that has refused this process says who it is."""
+        is_final = peer in self.refusing and meet(as_newcomer(state), it) is STOP
+        return [JoinFailed(JoinReason.MISMATCH, self.said[peer])] if is_final else []
+
     def _told_of_ring(self, state: NodeState, peer: bytes) -> None:
         self.found_a_ring, self._told_at = True, state.clock.monotonic()
         if seeds.shared_seed(state) and peer in seeds.addresses(state):
@@ -256,12 +270,16 @@ class Seeker:
 
     def _heard(self, peer: bytes, text: str) -> None:
         self.silent.discard(peer)
+        self.refusing.discard(peer)
         if peer in self.seeds:
             self.said[peer] = text
             self.election.heard(peer)
 
     def on_topology(self, state: NodeState, topology: RingRecord, peer: bytes) -> list[Effect]:
         """There is a ring without this process: ask its voters for a place, too."""
+        ring = newcomer(topology.cluster, topology.partitions, topology.n, b"", "", -1)
+        if meet(as_newcomer(state), ring._replace(ring=topology.cluster_id)) is IGNORE:
+            return []
         if self.is_member:
             return [JoinFailed(JoinReason.REFUSED, NOT_ITS_RING)]
         self._heard(peer, "a ring exists")
@@ -312,16 +330,7 @@ class Seeker:
             return [answer(origin, Identified(origin.id, state.node_id, state.epoch))]
         if origin.peer in self.seeds:
             return self._on_rival(state, request.address)
-        if not self.founder:
-            return self.on_topology_request(state, origin)
-        refusal = disagreement(
-            state.settings.partitions, state.settings.n, state.settings.cluster, request
-        )
-        if refusal:
-            return no(origin, JoinReason.MISMATCH, refusal)
-        if request.address == state.settings.address:
-            return no(origin, JoinReason.DUPLICATE, taken(this_member(state)))
-        if self.found_a_ring:
+        if not self.founder or self.found_a_ring:
             return self.on_topology_request(state, origin)
         if not self.founding:
             self._remember(state, member_of(request))
@@ -347,7 +356,7 @@ class Seeker:
         }
         return [member for member, _ in self.candidates.values()]
 
-    def also_ask(self, state: NodeState, addresses: list[str]) -> list[Effect]:
+    def also_ask(self, state: NodeState, addresses: Iterable[str]) -> list[Effect]:
         """Ask the members at these addresses as well."""
         links = [address.encode() for address in addresses if address != state.settings.address]
         new = [link for link in links if link not in self.seeds]

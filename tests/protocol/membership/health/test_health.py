@@ -84,15 +84,15 @@ def test_a_full_disk_is_reported_and_only_a_broken_one_makes_unready():
     assert health(member, fault="I/O error")[:2] == ("I/O error", False)
 
 
-def test_a_member_whose_seed_is_of_another_ring_is_not_ready():
+def test_of_two_rings_at_the_seeds_one_is_ready_and_neither_is_healthy():
     ring = ChangingRing(1)
     ring.kill(first := ring.members[0])
     first = ring.back(first, seeds=("n1:1", "other:1"))
     ring.cluster.run(10)
-    ring.start("other", seeds=())
+    hosts = first, ring.start("other", seeds=())
     ring.cluster.run(10)
-    assert "another ring" in health(first).reason
-    assert not health(first).ready
+    assert all("another ring" in health(host).reason for host in hosts)
+    assert [health(host).ready for host in hosts] == [True, False]
 
 
 def test_a_member_that_has_stepped_aside_is_ready_when_it_owns_all_again():

@@ -54,7 +54,7 @@ def test_a_ring_of_two_is_degraded_only_if_it_should_have_three():
 def test_seeds_that_are_all_gone_are_reported_and_make_no_host_unready():
     ring = ChangingRing(1)
     [heir] = ring.join("heir", seeds=("n1:1",))
-    assert core_of(heir).life.seed_check.why_gone() == ""
+    assert core_of(heir).life.meetings.why_gone() == ""
     ring.leave(ring.members[0])
     [text] = warnings(ring)
     assert "seeds n1:1" in text

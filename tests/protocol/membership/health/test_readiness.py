@@ -89,6 +89,7 @@ def test_one_that_copies() -> None:
 
 def test_one_that_has_moved() -> None:
     lone = SingleNode(address="10.0.0.9:1", number=1)
+    lone.after(1.0)
     said = lone.node.why_not_ready()
     assert f"from {rings.member(1).address} to 10.0.0.9:1" in said
     assert "a majority of the voters must be up" in said

@@ -11,6 +11,7 @@ import pytest
 from dynamokv.limits import FOUND_GRACE_SECONDS, OLD_PLACE_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.membership.joining.meetings import REFUSAL_SECONDS
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from tests.protocol.joining import TICK, decided, request
@@ -21,7 +22,7 @@ from tests.ring.records import ring_record, with_all_voters
 RING = with_all_voters(ring_record(3, partitions=8))
 ALONE = ring_record(1, partitions=8)
 OLD = rings.member(0).address
-OLD_LINK = b"old " + OLD.encode()
+OLD_LINK = b"seed " + OLD.encode()
 
 
 def elsewhere(number: int, *, up: int = 3, **settings: Any) -> Bench:
@@ -54,6 +55,8 @@ def test_it_asks_all_other_members_until_its_entry_is_right() -> None:
     bench = elsewhere(follower)
     asked = request(follower, id=0, address="moved:1")
     others = {member.node_id for member in RING.members} - {bench.me}
+    assert sent(m.JoinRequest, bench.after(TICK)) == {}, "it may be a copy"
+    bench.wait(FOUND_GRACE_SECONDS)
     for _ in range(2):
         assert sent(m.JoinRequest, bench.after(TICK)) == dict.fromkeys(others, asked)
     mine = RING.member(bench.me)
@@ -63,65 +66,50 @@ def test_it_asks_all_other_members_until_its_entry_is_right() -> None:
     assert sent(m.JoinRequest, bench.after(TICK)) == {}
 
 
-def test_it_asks_the_seeds_as_well_and_lets_them_go_once_it_is_ready() -> None:
-    bench = elsewhere(2, up=2, seeds=("seed:1", "moved:1"))
-    effects = bench.after(TICK)
-    assert e.Connect(b"seed:1", "seed:1") in effects
-    for _ in range(2):
-        assert b"seed:1" in sent(m.JoinRequest, effects)
-        effects = bench.after(TICK)
-    assert e.Connect(b"seed:1", "seed:1") not in effects, "once"
-    effects = bench.learn(RING.with_member(replace(RING.members[2], address="moved:1")))
-    assert of(e.Disconnect, effects) == [e.Disconnect(b"seed:1")]
-
-
 def test_the_leader_first_looks_at_its_old_address() -> None:
     bench = leading()
-    mine = RING.member(bench.me)
-    assert mine is not None
-    link = b"old " + mine.address.encode()
-    assert e.Connect(link, mine.address) in bench.after(TICK)
     bench.after(FOUND_GRACE_SECONDS - 0.01)
     assert not wants(bench)
-    assert e.Disconnect(link) in bench.after(TICK)
+    bench.after(TICK)
     assert wants(bench)
 
 
-def test_a_leader_without_a_majority_asks_where_the_others_are() -> None:
+@pytest.mark.parametrize("is_fellow", [True, False])
+def test_without_a_majority_it_asks_the_fellows_at_its_seeds(is_fellow: bool) -> None:
     """All members may have moved. Each took itself for the leader, and they never met."""
     number = [rings.node_id(number) for number in range(3)].index(RING.voters[0])
-    bench = elsewhere(number, up=2, seeds=("seed:1",))
+    bench, link = elsewhere(number, up=2, seeds=("seed:1",)), b"seed seed:1"
     for peer in [peer for peer in bench.state.linked if peer != bench.me]:
         bench.step(e.PeerDown(peer))
-    assert b"seed:1" in sent(m.JoinRequest, bench.after(TICK))
+    bench.receive(link, m.Identified(0, RING.voters[1], RING.epoch if is_fellow else 0))
+    assert (link in sent(m.JoinRequest, bench.after(FOUND_GRACE_SECONDS))) == is_fellow
 
 
 def looks_back() -> Bench:
     """The only member has moved, and a process listens at its old address."""
     bench = elsewhere(0, up=1)
-    assert e.Connect(OLD_LINK, OLD) in bench.after(TICK)
-    assert bench.step(e.PeerUp(OLD_LINK)) == [e.Send(OLD_LINK, m.Identify(0))]
+    assert sent(m.Identify, bench.step(e.PeerUp(OLD_LINK))).keys() == {OLD_LINK}
     return bench
 
 
 def test_an_answer_under_its_own_id_means_a_copy() -> None:
     bench = looks_back()
-    (text,) = refusals(bench.receive(OLD_LINK, m.Identified(0, bench.me, 1)))
-    assert f"another process answers at {OLD}" in text
+    bench.receive(OLD_LINK, m.Identified(0, bench.me, 1))
+    (text,) = refusals(bench.after(REFUSAL_SECONDS))
+    assert OLD in text
     assert "one identity cannot run twice" in text
+    assert not wants(bench)
+
+
+def test_a_process_that_does_not_say_who_it_is_may_be_the_original() -> None:
+    bench = looks_back()
     bench.after(OLD_PLACE_SECONDS * 9)
     assert not wants(bench)
 
 
-def test_a_process_that_does_not_say_who_it_is_counts_as_a_copy() -> None:
-    bench = looks_back()
-    assert refusals(bench.after(OLD_PLACE_SECONDS - 0.1)) == []
-    assert len(refusals(bench.after(0.2))) == 1
-
-
 def test_another_process_may_have_the_old_address() -> None:
     bench = looks_back()
-    assert bench.receive(OLD_LINK, m.Identified(0, rings.node_id(7), 1)) == []
+    assert bench.receive(OLD_LINK, m.Identified(0, rings.node_id(7), 0)) == []
     bench.after(TICK)
     assert wants(bench)
 
@@ -130,9 +118,7 @@ def test_another_process_may_have_the_old_address() -> None:
 def test_other_links_prove_nothing_about_the_old_address(link: bytes) -> None:
     bench = elsewhere(0, up=1)
     assert bench.step(e.PeerUp(link)) == []
-    bench.after(TICK)
-    assert bench.step(e.PeerUp(link)) == []
-    assert refusals(bench.receive(link, m.Identified(0, bench.me, 1))) == []
+    assert bench.receive(link, m.Identified(0, bench.me, 1)) == []
 
 
 def test_a_disk_that_refuses_the_record_is_tried_again() -> None:

@@ -246,7 +246,7 @@ def test_a_seed_that_names_the_driver_is_followed_once() -> None:
     assert bench.receive(LINK, m.JoinAnswer(0, JoinReason.ASK, THERE)) == []
 
 
-@pytest.mark.parametrize("reason", [JoinReason.MISMATCH, JoinReason.REFUSED, JoinReason.DUPLICATE])
+@pytest.mark.parametrize("reason", [JoinReason.REFUSED, JoinReason.DUPLICATE])
 def test_a_refusal_for_good_is_told(reason: JoinReason) -> None:
     bench = seeking(founder=False)
     assert bench.receive(LINK, m.JoinAnswer(0, reason, "why")) == [e.JoinFailed(reason, "why")]

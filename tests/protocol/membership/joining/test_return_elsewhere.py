@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.protocol.membership.health.judgement import judge
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import ChangingRing
 from tests.protocol.membership.joining.test_shared_seeds import SAME, tell
@@ -16,7 +17,7 @@ def run(ring, seconds):
     cluster = ring.cluster
     for _ in range(seconds):
         for index, host in enumerate(ring.members):
-            if host.core.life.replaced:
+            if host.core.life.phase is Phase.OUT:
                 former = host.core.life.ring_addresses
                 machine = kill_and_wipe(cluster, host if host.alive else ring.back(host))
                 ring.members[index] = cluster.start(machine, former_ring=former, wait=False)

@@ -9,6 +9,7 @@ from dynamokv.protocol.membership.leaving.attendance import (
     RESTART_SECONDS,
 )
 from dynamokv.protocol.membership.leaving.hand_over import NO_HEIR
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import stepped_aside
 from dynamokv.types import Consistency
@@ -221,7 +222,7 @@ def test_two_callers_wait_for_one_hand_over_and_no_other_member_can_ask():
     assert not core_of(other).life.hand_over.on_notice(b"a client", StopNotice(True, True, True))
     tickets = [ring.call(leaving, action, leaving.address) for action in (HAND_OVER, STEP_ASIDE)]
     assert [ring.result(leaving, ticket) for ticket in tickets] == [{}, {}]
-    assert core_of(leaving).life.left
+    assert core_of(leaving).life.phase is Phase.LEFT
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ import pytest
 from dynamokv.limits import REPLACE_SECONDS
 from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.protocol.membership.leaving.removals import RETURN_SECONDS
+from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Management
@@ -391,7 +392,7 @@ def test_the_others_finish_the_departure_of_a_member_whose_time_ran_out():
     ring.check()
     again = ring.back(leaving)
     ring.cluster.run_until(lambda: bool(again.refused), 5.0)
-    assert not core_of(again).life.left, "so it joins again"
+    assert core_of(again).life.phase is Phase.OUT, "so it joins again"
 
 
 def test_a_member_that_restarts_before_it_has_left_stays():

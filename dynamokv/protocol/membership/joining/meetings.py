@@ -1,0 +1,278 @@
+"""Meetings: a member keeps asking who runs where its ring should be, and acts on the verdicts of
+``verdicts.py``. So no second history goes unnoticed.
+
+It asks at its seeds, at the address of a member where another process answers, and at its own old
+address. The process that is asked reads the table too, so it is enough if one side knows the other.
+
+Rules:
+    - A member that restarts asks before it serves. Silent addresses delay it only for a moment,
+      and are asked whenever a process appears there.
+    - A member that is outranked stops serving at once, and tells its fellows of the rival. They may
+      not reach that themselves.
+    - It gives way only a moment later, because a fellow may object: a write may be on a single
+      member, and a member that is starting belongs to a ring that serves.
+    - A rival that falls silent counts for some seconds more. Its worker may be being replaced.
+    - Ports of one machine are reused by unrelated rings with the default name. So another ring is a
+      rival only at a seed, or if all hosts have the same settings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.membership.joining import seeds
+from dynamokv.protocol.membership.joining.profile import Profile
+from dynamokv.protocol.membership.joining.verdicts import (
+    FOLLOW,
+    IGNORE,
+    LEARN,
+    STOP,
+    TELL,
+    is_fellow,
+    is_rival,
+    meet,
+)
+from dynamokv.ring.record import addresses_of
+from dynamokv.wire import messages as m
+from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Introduction, Reach
+
+OBJECTION_SECONDS: Final = 1.0
+"""How long a member is outranked before it gives way. Its fellows answer within milliseconds."""
+
+REFUSAL_SECONDS: Final = 3.0
+"""How long a starting member is outranked before it is refused. Meanwhile the rival may begin to
+serve, so that this member can join it."""
+
+LAPSE_SECONDS: Final = 5.0
+"""How long an introduction counts that is not repeated."""
+
+ALONE_SECONDS: Final = 0.1
+"""How long a member without seeds or fellows listens at its old address."""
+
+_HELLO: Final = m.Identify(ASKS_INTRODUCTION)
+
+
+class Meetings:
+    """The meetings of one member.
+
+    Args:
+        topology_for: the ring's record, as it may be sent on a link.
+        give_way: ends this member. It gets where to join, and why.
+
+    Attributes:
+        split: describes a rival, and what to do; empty if none is known.
+    """
+
+    def __init__(
+        self,
+        profile: Profile,
+        topology_for: Callable[[bytes], list[Any]],
+        give_way: Callable[[list[str], str], list[Effect]],
+    ) -> None:
+        self.split = ""
+        self._state, self._profile = profile.state, profile
+        self._topology_for, self._give_way = topology_for, give_way
+        # By their links: the addresses that are asked, and the last answers, or None before one.
+        self._asked: dict[bytes, str] = {}
+        self._answers: dict[bytes, Introduction | None] = {}
+        # By their addresses: the processes that were met in other ways, and until when they count.
+        self._heard: dict[str, tuple[Introduction, float]] = {}
+        self._old_address = ""
+        self._began = self._state.clock.monotonic()
+        self._outranked_at = inf
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether an answer may be on its way that would keep this member from serving."""
+        state, answers, me = self._state, self._answers, self._profile.sketch()
+        # A process at the old address may be the original, however long it takes to say so.
+        if state.refusal or answers.get(_link(self._old_address), me) is None:
+            return True
+        known = {link: it for link, it in answers.items() if it and meet(me, it) != LEARN}
+        # A fellow that serves has been asking all the time.
+        if any(is_fellow(me, it) and it.reach == Reach.SERVING for it in known.values()):
+            return bool(self._old_address) and self._expects({_link(self._old_address)} - {*known})
+        return self._expects(self._asked.keys() - known.keys())
+
+    def _expects(self, links: set[bytes]) -> bool:
+        state, seconds = self._state, limits.FOUND_GRACE_SECONDS
+        if len(state.member_ids) == 1 and self._old_address in seeds.addresses(state).values():
+            seconds = seeds.RECYCLE_SECONDS  # the original is listed, so it may be back in a moment
+        elif not links.isdisjoint(self._answers):
+            seconds = limits.OLD_PLACE_SECONDS
+        elif len(state.member_ids) == 1 and not state.seeds:
+            seconds = ALONE_SECONDS
+        return bool(links) and state.clock.monotonic() < self._began + seconds
+
+    def why_gone(self) -> str:
+        """A warning if no seed is a member that is up, so that a new host would find no ring."""
+        state, members = self._state, addresses_of(self._state.topology)
+        up = {at for peer, at in members.items() if peer in state.up}
+        up |= {self._asked[at] for at, it in self._answers.items() if it and it.member in members}
+        if not state.seeds or not members or any(map(up.intersection, state.seeds.values())):
+            return ""
+        return (
+            f"no member runs at any of the seeds {', '.join(state.seeds)}, so a new host cannot "
+            "join: name current hosts in seeds, or one DNS name for all"
+        )
+
+    def fellows(self) -> list[bytes]:
+        """The links on which other members of this ring have answered."""
+        me = self._profile.sketch()
+        return [link for link, it in self._answers.items() if it and is_fellow(me, it)]
+
+    # --- asking -----------------------------------------------------------------------------------
+
+    def tick(self, now: float, *, is_starting: bool) -> list[Effect]:
+        """Connect to the addresses that are to be asked now, and repeat the open questions."""
+        state, members = self._state, addresses_of(self._state.topology)
+        recorded = members[state.node_id]
+        old_address = "" if recorded == state.settings.address else recorded
+        if old_address and old_address != self._old_address:
+            self._began = now
+        self._old_address = old_address
+        wanted = {*seeds.addresses(state).values()}
+        # Later, the links to members tell when another process takes their addresses.
+        wanted -= set() if is_starting else {*members.values()}
+        wanted |= {old_address, *(members[peer] for peer in state.displaced & members.keys())}
+        wanted -= {"", state.settings.address}
+        before, self._asked = self._asked, {_link(at): at for at in sorted(wanted)}
+        self._answers = {link: it for link, it in self._answers.items() if link in self._asked}
+        self._heard = {at: heard for at, heard in self._heard.items() if now < heard[1]}
+        return [
+            *(e.Disconnect(link) for link in before if link not in self._asked),
+            *(e.Connect(link, at) for link, at in self._asked.items() if link not in before),
+            *self._judge(repeats=True),
+        ]
+
+    def close(self) -> list[Effect]:
+        """This process is no member any more."""
+        links, self._asked, self._answers, self._heard, self.split = self._asked, {}, {}, {}, ""
+        return [*map(e.Disconnect, links)]
+
+    def asks(self, link: bytes) -> bool:
+        return link in self._asked
+
+    def on_link_up(self, link: bytes) -> list[Effect]:
+        if link not in self._asked:
+            return []
+        self._answers[link] = None
+        return [Send(link, _HELLO)]
+
+    def on_link_down(self, link: bytes) -> None:
+        if it := self._answers.pop(link, None):
+            self._heard[it.address] = it, self._state.clock.monotonic() + LAPSE_SECONDS
+
+    def on_earlier_release(self, link: bytes, message: m.Identified) -> list[Effect]:
+        """A process of this ring, or of none, has told what it can."""
+        return self.on_introduction(link, self._profile.of_earlier(self._asked[link], message))
+
+    def on_other_ring(self, link: bytes, message: m.WrongCluster) -> list[Effect]:
+        """A process of another ring has refused the question. If it is a rival, it is asked again
+        in a frame without a ring tag."""
+        state, address = self._state, self._asked[link]
+        is_claim = state.settings.finds_address or address in seeds.addresses(state).values()
+        it = self._profile.of_other_ring(address, message.cluster if is_claim else "")
+        text = f"a process of another ring, {message.cluster!r}, answers at {address}"
+        return [e.Report("ring", "WARNING", text), *self.on_introduction(link, it)]
+
+    def on_introduction(self, peer: bytes, it: Introduction) -> list[Effect]:
+        """Note what a process says of itself, or a fellow of a rival, and act on the verdict."""
+        state, me = self._state, self._profile.sketch()
+        if peer in self._asked:
+            self._answers[peer] = it
+            self._heard.pop(it.address, None)
+        else:
+            self._heard[it.address] = it, state.clock.monotonic() + LAPSE_SECONDS
+        if is_fellow(me, it):
+            self._profile.share(it)
+        verdict, effects = meet(me, it), list[Effect]()
+        if verdict is LEARN:
+            effects.append(Send(peer, m.TopologyRequest(0, state.settings.cluster)))
+        # An empty process is told only if it has the same settings as all hosts. It may then be the
+        # only seed, and know nobody to ask.
+        elif verdict is TELL and (is_fellow(me, it) or self._is_expected(it)):
+            effects.append(Send(peer, m.TopologyReply(0, self._topology_for(peer))))
+        return effects + self._judge(repeats=False)
+
+    def _is_expected(self, it: Introduction) -> bool:
+        return not it.ring and self._state.settings.finds_address
+
+    # --- judging ----------------------------------------------------------------------------------
+
+    def _judge(self, *, repeats: bool) -> list[Effect]:
+        """Stop, go on or give way, by the worst verdict. Say at once if that has changed."""
+        state, me, now = self._state, self._profile.sketch(), self._state.clock.monotonic()
+        met = {it.address: it for it in self._answers.values() if it}
+        met |= {address: it for address, (it, _) in self._heard.items()}
+        rivals = [it for it in met.values() if is_rival(me, it)]
+        if rivals:
+            me = self._profile.full(it for it in met.values() if is_fellow(me, it))
+        verdicts = {meet(me, it): it for it in rivals}
+        stronger = verdicts.get(FOLLOW) or verdicts.get(STOP)
+        rival, before = stronger or verdicts.get(TELL), (self.split, state.refusal)
+        self.split = _described(me, rival) if rival else ""
+        state.refusal = self.split if stronger else ""
+        self._outranked_at = min(self._outranked_at, now) if stronger else inf
+        if stronger and FOLLOW in verdicts and now >= self._outranked_at + OBJECTION_SECONDS:
+            return self._give_way([stronger.address], self.split.partition(": ")[0])
+        effects: list[Effect] = []
+        if rival and before != (self.split, state.refusal):
+            level, what = ("ERROR", "stops serving") if stronger else ("WARNING", "goes on")
+            effects, repeats = [e.Report("ring", level, f"this member {what}: {self.split}")], True
+            if stronger:
+                # Calls wait for the outcome, as they do for owners that restart.
+                state.changed_at.update(dict.fromkeys(state.member_ids, now))
+        if (
+            stronger
+            and not self._profile.has_served
+            and now >= self._outranked_at + REFUSAL_SECONDS
+        ):
+            reason = m.JoinReason.DUPLICATE if stronger.ring == me.ring else m.JoinReason.MISMATCH
+            return [e.JoinFailed(reason, self.split)]
+        return effects + self._ask_again(stronger) if repeats else effects
+
+    def _ask_again(self, stronger: Introduction | None) -> list[Effect]:
+        state, me, effects = self._state, self._profile.sketch(), list[Effect]()
+        told: list[bytes] = [*sorted(state.member_ids_up() - {state.node_id})] if stronger else []
+        if stronger and stronger.intent != Intent.RELAY:
+            relay = stronger._replace(intent=Intent.RELAY.value)
+            effects += [e.AskAnyRing(peer, relay) for peer in told]
+        for link, it in self._answers.items():
+            if it is None or self._is_open(me, it):
+                # The other side has to read the table too. A request for its record would not do:
+                # the answer to a copy goes to the original.
+                if it and it.started_ms:
+                    told.append(link)
+                else:
+                    effects.append(Send(link, _HELLO))
+        question = self._profile.full()._replace(intent=Intent.QUESTION.value) if told else me
+        return effects + [e.AskAnyRing(peer, question) for peer in told]
+
+    @staticmethod
+    def _is_open(me: Introduction, it: Introduction) -> bool:
+        """Whether the verdict may change. A process without a ring may found one."""
+        is_settled = is_fellow(me, it) and it.epoch <= me.epoch
+        return not is_settled and meet(me, it) is not IGNORE
+
+
+def _link(address: str) -> bytes:
+    return b"seed " + address.encode()
+
+
+def _described(me: Introduction, rival: Introduction) -> str:
+    if rival.member == me.member:
+        return (
+            f"member {me.member.hex()[:8]} is alive at {rival.address} too, on a copy of this data "
+            "directory: one identity cannot run twice, so start the copy with an empty directory"
+        )
+    return (
+        f"another ring than this member's runs at {rival.address}, and rings cannot merge: correct "
+        "the seeds, or stop the members of the ring that you give up, and start them with empty "
+        "data directories; a backup can bring their keys along"
+    )

@@ -1,0 +1,96 @@
+"""A process's profile: the facts that it tells in an ``Introduction``, taken from its state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from xxhash import xxh3_64_intdigest
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.errors import StorageError
+from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.membership.replies import as_newcomer
+from dynamokv.ring.record import RingRecord, addresses_of
+from dynamokv.ring.ring_id import is_provisional
+from dynamokv.types import Consistency
+from dynamokv.wire import keys as row_keys
+from dynamokv.wire.introductions import Introduction, Reach, Stake
+from dynamokv.wire.messages import Identified
+
+_TRACES: Final = (
+    (b"", row_keys.END_OF_DATA),
+    (row_keys.HINTS, row_keys.END_OF_HINTS),
+    (row_keys.HORIZONS, row_keys.WATERMARK_ROW),
+)
+"""What a write leaves: a row, a hint, or the horizon of a row that was collected."""
+
+
+class Profile:
+    """The profile of one run. Make it before the run raises its clock ceiling."""
+
+    def __init__(self, reach: Reachability, stored: RingRecord | None) -> None:
+        self.state = state = reach.state
+        self._reach = reach
+        self._stake: int = Stake.NOTHING.value if state.seeds else Stake.INDEPENDENCE.value
+        address = state.settings.address
+        self._is_home = addresses_of(stored).get(state.node_id, address) == address
+        self._times = wall_ms_of(state.hybrid.ceiling), state.clock.wall_ms()
+
+    @property
+    def has_served(self) -> bool:
+        return self._reach.is_probing
+
+    def sketch(self) -> Introduction:
+        """All but ``reach`` and ``stake``, which take time, and matter only between rivals."""
+        state, ring, me = self.state, self.state.topology, as_newcomer(self.state)
+        if ring is None:
+            return me
+        members = addresses_of(ring)
+        return me._replace(
+            ring=ring.cluster_id,
+            epoch=ring.epoch,
+            lineage=xxh3_64_intdigest(b"".join(peer + at.encode() for peer, at in members.items())),
+            size=len(members),
+            is_provisional=is_provisional(ring.cluster_id, state.clock.wall_ms()),
+            rejoins=state.settings.rejoins and state.settings.durable,
+            is_home=self._is_home,
+            used_ms=self._times[0],
+            started_ms=self._times[1],
+        )
+
+    def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
+        """All facts. A ring serves if one of these ``fellows`` does."""
+        state, reach = self.state, Reach.MINORITY
+        if Consistency.QUORUM in self._reach.levels_in_reach(state.up - state.displaced, any):
+            reach = Reach.SERVING if self.has_served and not state.refusal else Reach.MAJORITY
+        if self._stake < Stake.WRITES and (state.doubt.partitions or self._has_traces()):
+            self._stake = Stake.WRITES.value
+        most = max([reach.value, *(it.reach for it in fellows)])
+        return self.sketch()._replace(reach=most, stake=self._stake)
+
+    def share(self, fellow: Introduction) -> None:
+        """What one member has at stake, its whole ring has."""
+        self._stake = max(self._stake, fellow.stake)
+
+    def _has_traces(self) -> bool:
+        try:
+            return any(any(self.state.reader.scan(*rows)) for rows in _TRACES)
+        except StorageError:
+            return True
+
+    def of_earlier(self, address: str, it: Identified) -> Introduction:
+        """A process of an earlier release. It reads no table, so it counts as the incumbent,
+        which has run since the time 0."""
+        me = self.sketch()
+        known = me._replace(member=it.node_id, address=address, run=me.run ^ 1, epoch=it.epoch)
+        ring = me.ring if it.epoch else b""
+        return known._replace(ring=ring, reach=Reach.SERVING.value, is_home=True, started_ms=0)
+
+    def of_other_ring(self, address: str, cluster: str) -> Introduction:
+        """A process of another ring that has not introduced itself, and never will if it is of an
+        earlier release. It outranks only a lone member that is starting."""
+        me = self.full()
+        known = me._replace(cluster=cluster, member=bytes(16), address=address, run=me.run ^ 1)
+        ring = b"\xff" * 6 + me.ring[6:]
+        return known._replace(ring=ring, size=1, reach=Reach.MAJORITY.value)

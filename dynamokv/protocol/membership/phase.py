@@ -1,0 +1,37 @@
+"""The phases of a member's run.
+
+::
+
+    no record ──> SEEKING <──> JOINING ────┐            ┌──> LEFT
+                                  ^        ├─> SERVING ─┤
+    a record ───> CHECKING ───────┴─> RETURNING         └──> OUT
+
+A member may learn in any phase with a record that it has left, or is out.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final
+
+
+class Phase(Enum):
+    SEEKING = auto()
+    """It looks for a ring, or founds one."""
+    CHECKING = auto()
+    """It has restarted, and asks its seeds whether its record is still the site's."""
+    JOINING = auto()
+    """It has a place, and gets its first partitions."""
+    RETURNING = auto()
+    """It owns partitions, and has the record corrected if its address, zone or weight is new."""
+    SERVING = auto()
+    """It is ready. While a rival outranks it, ``NodeState.refusal`` is set all the same."""
+    LEFT = auto()
+    """It was told to leave, and the others have its data."""
+    OUT = auto()
+    """It was removed or replaced, or has given way to another history."""
+
+
+SERVING: Final = Phase.SERVING
+ENDED: Final = (Phase.LEFT, Phase.OUT)
+"""For code that every request runs: a member of an ``Enum`` takes long to look up."""
