@@ -29,6 +29,7 @@ from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.api.url import key_of
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
+from dynamokv.runtime.leaving import may_hand_over
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
@@ -131,7 +132,11 @@ class HostSession(LazySession):
         self, name: str, open_runtime: Callable[[], Coroutine[Any, Any, Runtime]]
     ) -> tuple[Callable[[], ProcessSession], str, Hashable]:
         make = partial(
-            ProcessSession, open_runtime, "", switch_interval=self._config.switch_interval
+            ProcessSession,
+            open_runtime,
+            "",
+            switch_interval=self._config.switch_interval,
+            hands_over=may_hand_over(self._config) and (name == "server" or self._last_resort),
         )
         return make, THREAD_NAME, (name, key_of(self._config, self._timeout))
 

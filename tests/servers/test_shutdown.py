@@ -130,16 +130,25 @@ from starlette.applications import Starlette
 app = Starlette(lifespan=lifespan({url!r}, startup_wait=None))
 """
 
+JOINS_FOR_DJANGO = """
+from django.conf import settings
+from django.core.asgi import get_asgi_application
+
+cache = dict(BACKEND="dynamokv.contrib.django.cache.DynamoCache", LOCATION={url!r})
+settings.configure(INSTALLED_APPS=["dynamokv.contrib.django"], CACHES=dict(default=cache))
+app = get_asgi_application()
+"""
+
 
 @pytest.mark.parametrize(
     ("command", "web"),
     [
         ("gunicorn", JOINS_AT_IMPORT),
-        ("granian --interface=wsgi", JOINS_AT_IMPORT),
+        ("uvicorn --workers=1", JOINS_FOR_DJANGO),
         ("uvicorn", JOINS_IN_LIFESPAN),
         ("hypercorn", JOINS_IN_LIFESPAN),
     ],
-    ids=["gunicorn", "granian", "uvicorn", "hypercorn"],
+    ids=["gunicorn", "django", "uvicorn", "hypercorn"],
 )
 def test_a_server_that_is_stopped_while_it_joins_leaves_and_ends(command, web, tmp_path):
     """It waited for the join until it was killed, and took its partitions with it."""
@@ -150,8 +159,7 @@ def test_a_server_that_is_stopped_while_it_joins_leaves_and_ends(command, web, t
             await_owners(first, 2)
             server.process.terminate()
             await_alone(first)
-            if "granian" not in command:  # its workers drop a signal that comes while they load
-                server.process.wait(SECONDS)
+            server.process.wait(SECONDS)
 
 
 LOADS_UNTIL_STOPPED = """
