@@ -16,10 +16,8 @@ class Excuse(StrEnum):
     """The survivor cannot tell a crash from a network partition. Lasts until the host is back."""
     DISK_OF_TWO = "a lost disk that left fewer than two hosts"
     """The same, permanently. It excuses a lost write, and a ring that needs a command."""
-    NEW_SITE = "an empty host that got requests while all hosts of the ring were down"
-    """DNS lists no other host, so it cannot tell this from the first deploy. As fatal."""
-    TWO_AWAY = "a crash while a host that keeps its place in the ring was stopped"
-    """Without ``leave_on_exit``, these may be two of a key's three owners."""
+    TWO_AWAY = "a crash while another host that keeps its place in the ring was down"
+    """These may be two of a key's three owners. Lasts until one is back, or until ``recover``."""
     ALL_STOPPED = "a restart of all hosts"
     """From the stop that exceeds the disruption budget until all hosts run again."""
 
@@ -42,7 +40,7 @@ class Excuses:
     @property
     def fatal(self) -> Excuse | None:
         """Why the ring may be lost, so that further operations would prove nothing."""
-        return next(filter(self.holds, (Excuse.DISK_OF_TWO, Excuse.NEW_SITE)), None)
+        return Excuse.DISK_OF_TWO if self.holds(Excuse.DISK_OF_TWO) else None
 
     def holds(self, excuse: Excuse) -> bool:
         return any(each.excuse is excuse and each.ended == math.inf for each in self.outages)

@@ -1,8 +1,8 @@
-"""The operations of an ordinary week, and how they are drawn."""
+"""The operations of an ordinary week, the accidents of a year, and how they are drawn."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from random import Random
 
@@ -19,6 +19,21 @@ class Kind(StrEnum):
     RELOAD = "reload"
     RESTART_ALL = "restart of all"
 
+    CLONE = "scale-out from an image"
+    OLD_IMAGE = "scale-out from an outdated image"
+    ROLL_BACK = "restart from an outdated image"
+    RECOVER = "return of hosts that were recovered away"
+    CALL_OFF = "scale-out that is called off"
+    EMPTY_HOST = "empty hosts beside a reboot of all"
+    NO_DNS = "new workers while DNS fails"
+    SOME_DNS = "new workers while DNS shows some hosts"
+    STRANGER = "stranger at an address"
+    STREAM = "stop with an open stream"
+
+
+ACCIDENTS = tuple(Kind)[tuple(Kind).index(Kind.CLONE) :]
+RESIZING = (Kind.SCALE, Kind.CLONE, Kind.OLD_IMAGE, Kind.RECOVER, Kind.EMPTY_HOST, Kind.STREAM)
+
 
 @dataclass(frozen=True)
 class Crash:
@@ -32,12 +47,16 @@ class Crash:
 
 @dataclass(frozen=True)
 class Operation:
-    """``hosts`` is the number of hosts that it affects; for ``SCALE``, the number afterwards."""
+    """``hosts`` is the number of hosts that it affects; if it is ``RESIZING``, the number
+    afterwards."""
 
     kind: Kind
     hosts: int
     keeps_disks: bool = False
     crash: Crash | None = None
+
+    def size_after(self, size: int) -> int:
+        return self.hosts if self.kind in RESIZING else size
 
     def __str__(self) -> str:
         disks = "kept" if self.keeps_disks else "thrown away"
@@ -57,10 +76,7 @@ def draw(random: Random, hosts: int, *, leaves: bool, hosts_max: int = HOSTS_MAX
     if leaves and 2 * hosts <= hosts_max:
         kinds += [Kind.BLUE_GREEN] * 2
     kind = random.choice(kinds)
-    crash = None
-    if random.random() < CRASH_SHARE:
-        after = random.choice((-10, -1, 0.1, 1, 5, 20)) * random.random()
-        crash = Crash(round(after, 3), round(random.uniform(1, 20), 1), random.random() < 0.5)
+    crash = _draw_crash(random)
     if kind is Kind.SCALE:
         # Most sites are small, and so are the rings that have no host to spare.
         (size,) = random.choices(sizes, [1 / max(size - 5, 1) for size in sizes])
@@ -71,3 +87,37 @@ def draw(random: Random, hosts: int, *, leaves: bool, hosts_max: int = HOSTS_MAX
     if kind is Kind.SURGE:
         return Operation(kind, min(hosts, random.randint(1, 3)), False, crash)
     return Operation(kind, hosts, kind is not Kind.BLUE_GREEN, crash)
+
+
+def draw_accident(
+    random: Random, hosts: int, *, leaves: bool, hosts_max: int = HOSTS_MAX
+) -> Operation:
+    """An accident for a site of this size, as in ``draw``.
+
+    Most have no crash beside them, because no rule could help then: a clone of a host that is down
+    is that host, and an empty host that DNS shows only itself is a first deploy."""
+    more = min(random.randint(1, 2), hosts_max - hosts)
+    keeps = not leaves or hosts == 1 or random.random() < 0.3
+    possible = [
+        Operation(random.choice((Kind.NO_DNS, Kind.SOME_DNS)), hosts, True),
+        Operation(Kind.STRANGER, 1, keeps, _draw_crash(random)),
+        Operation(Kind.STREAM, random.randint(1, hosts) if leaves else hosts, keeps),
+    ]
+    if hosts > 1:
+        replaced = random.choice((0, min(2, hosts - 1, hosts_max - hosts)))
+        possible += [Operation(Kind.ROLL_BACK, 1, True)]
+        possible += [Operation(Kind.RECOVER, hosts + replaced, keeps or not replaced)]
+    if more:
+        possible += [Operation(kind, hosts + more, True) for kind in (Kind.CLONE, Kind.OLD_IMAGE)]
+        possible += [Operation(Kind.EMPTY_HOST, (1 if leaves else hosts) + more, True)]
+    if more and leaves:
+        called_off = Operation(Kind.CALL_OFF, more)
+        possible += [called_off, replace(called_off, crash=_draw_crash(random))]
+    return random.choice(possible)
+
+
+def _draw_crash(random: Random) -> Crash | None:
+    if random.random() >= CRASH_SHARE:
+        return None
+    after = random.choice((-10, -1, 0.1, 1, 5, 20)) * random.random()
+    return Crash(round(after, 3), round(random.uniform(1, 20), 1), random.random() < 0.5)

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 
 import pytest
 
-from tests.platform.controller import Platform, Stuck
+from tests.platform.controller import MEETING_SECONDS, Platform, Stuck
 from tests.platform.excuses import Excuse
 from tests.platform.manifest import Probe, read_manifest
-from tests.platform.operations import HOSTS_MAX, Crash, Kind, Operation, draw
+from tests.platform.operations import HOSTS_MAX, Crash, Kind, Operation, draw, draw_accident
 
 MANIFEST = replace(read_manifest(), startup=None, liveness=None)
 
@@ -28,7 +29,13 @@ class Servers:
         self.ends_at: dict[str, float] = {}
         self.discarded: list[str] = []
         self.discard = self.discarded.append
-        self.recycle = self.reload = lambda name: None
+        self.recycle = self.reload = self.open_stream = lambda name: None
+        self.has_member = self.is_whole = lambda _: True
+        self.recover = lambda name, lost: lambda: True
+        self.hide = lambda names: None
+        self.take_image = lambda name: (name, self.time)
+        self.start_stranger = lambda name, at: self.start(name)
+        self.images: dict[str, object] = {}
         self.fewest_serving = math.inf
 
     def now(self) -> float:
@@ -37,7 +44,8 @@ class Servers:
     def wait(self, seconds: float) -> None:
         self.time += seconds
 
-    def start(self, name: str) -> None:
+    def start(self, name: str, image: object = None) -> None:
+        self.images[name] = image
         assert name not in self.discarded
         assert not self.runs(name)
         self.ready_at[name], self.ends_at[name] = self.time + self.start_seconds, math.inf
@@ -96,6 +104,36 @@ def test_a_crash_is_an_excuse_only_in_a_ring_of_two(hosts: int, keeps_disk: bool
     assert bool(platform.excuses.fatal) == (hosts == 2 and not keeps_disk)
 
 
+def test_an_empty_host_is_a_stray_only_until_the_ring_has_been_back_for_a_while() -> None:
+    platform, servers = deployed(1)
+    admitted: dict[str, float] = {}
+    platform.on_ready = lambda name: admitted.setdefault(name, servers.time) and None
+    platform.play(Operation(Kind.EMPTY_HOST, 2, True))
+    assert (platform.ran_alone, platform.strays, platform.excuses.outages) == ({"h2"}, set(), [])
+    assert admitted["h2"] - admitted["h1"] == pytest.approx(MEETING_SECONDS, abs=0.2)
+
+
+def test_a_clone_has_a_new_image_and_the_others_the_one_that_was_kept() -> None:
+    platform, servers = deployed(1)
+    platform.take_image()
+    kept = ("h1", servers.time)
+    platform.play(Operation(Kind.CLONE, 2, True))
+    platform.play(Operation(Kind.OLD_IMAGE, 3, True))
+    platform.play(Operation(Kind.ROLL_BACK, 1, True))
+    assert servers.images["h1"] == servers.images["h3"] == kept
+    assert servers.images["h2"] not in (kept, None)
+    assert not platform.excuses.outages
+
+
+def test_the_return_of_hosts_that_were_recovered_away_excuses_nothing() -> None:
+    platform, servers = deployed(3)
+    platform.play(Operation(Kind.RECOVER, 3, True))
+    (outage,) = platform.excuses.outages
+    first_kill, *_, last_kill = platform.excuses.kills
+    assert first_kill[0] < outage.began == last_kill[0]
+    assert outage.ended <= servers.ready_at[last_kill[1]] - servers.start_seconds
+
+
 def test_a_host_that_is_never_ready_needs_an_operator() -> None:
     platform, servers = deployed(3)
     servers.start_seconds = math.inf
@@ -105,17 +143,18 @@ def test_a_host_that_is_never_ready_needs_an_operator() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("leaves", [False, True])
-def test_each_operation_ends_with_its_hosts_ready_and_its_excuses_over(leaves: bool) -> None:
+@pytest.mark.parametrize("choose", [draw, draw_accident])
+def test_each_operation_ends_with_its_hosts_ready_and_its_excuses_over(
+    choose: Callable[..., Operation], leaves: bool
+) -> None:
     random, sizes = Random(0), set()
     for seed in range(150):
         platform, _ = deployed(random.randint(1, HOSTS_MAX), leaves=leaves, seed=seed)
         size = len(platform.pods)
-        operation = draw(random, size, leaves=leaves)
+        operation = choose(random, size, leaves=leaves)
         platform.play(operation)
         if not platform.excuses.fatal:
             sizes.add(len(platform.ready()))
-            assert len(platform.ready()) == (
-                operation.hosts if operation.kind is Kind.SCALE else size
-            )
+            assert len(platform.ready()) == operation.size_after(size)
             assert not any(map(platform.excuses.holds, Excuse)), operation
     assert sizes == set(range(1, HOSTS_MAX + 1))

@@ -8,6 +8,7 @@ import pytest
 
 from tests.platform.operations import Crash, Kind, Operation
 from tests.simulation.campaign.findings import Rule
+from tests.simulation.platform import run
 from tests.simulation.platform.__main__ import summarize
 from tests.simulation.platform.hosts import SimulatedHosts
 from tests.simulation.platform.plan import Plan, draw
@@ -24,6 +25,12 @@ ROUTINES = {
     "blue-green": Plan(0, (Operation(Kind.BLUE_GREEN, 3),)),
     "a stop after a crash": Plan(0, (Operation(Kind.SCALE, 2, crash=Crash(-2, 20, False)),), 4),
     "two restart in turn": Plan(0, (Operation(Kind.DRAIN, 2, True),), hosts=2, leaves=False),
+    "clones of one": Plan(0, (Operation(Kind.CLONE, 3, True),), hosts=1),
+    "an old image": Plan(0, (Operation(Kind.SCALE, 2), Operation(Kind.OLD_IMAGE, 3, True)), 1),
+    "a roll-back": Plan(0, (Operation(Kind.ROLL_BACK, 1, True),), leaves=False),
+    "called off": Plan(0, (Operation(Kind.CALL_OFF, 2),), hosts=1, heavy=True),
+    "no DNS": Plan(0, (Operation(Kind.NO_DNS, 3, True),)),
+    "a stranger": Plan(0, (Operation(Kind.STRANGER, 1),)),
     "a slow reload": Plan(0, (Operation(Kind.RELOAD, 3),) * 2, load_seconds=3.0),
 }
 
@@ -36,10 +43,29 @@ def test_a_routine_needs_no_excuse(name: str) -> None:
     assert result.happened["requests"] > 100
 
 
-@pytest.mark.parametrize("seed", [0, 2, 4])
+@pytest.mark.parametrize("seed", [24, 25, 54])
 def test_a_seed(seed: int) -> None:
     result = play(draw(seed))
     assert not result.findings, result.trace
+
+
+def test_the_ring_with_the_data_takes_in_an_empty_host_that_has_served() -> None:
+    result = play(Plan(1, (Operation(Kind.EMPTY_HOST, 2, True),), hosts=1))
+    assert not result.findings, result.trace
+    assert result.happened["writes to a stray"]
+    assert result.happened["members that joined again"] == 1
+
+
+def test_hosts_that_were_recovered_away_join_as_new_members() -> None:
+    result = play(Plan(0, (Operation(Kind.RECOVER, 5),)))
+    assert not result.findings, result.trace
+    assert result.happened["members that joined again"] == 2
+
+
+def test_hosts_with_open_streams_have_handed_over_when_they_are_killed() -> None:
+    result = play(Plan(0, (Operation(Kind.STREAM, 1),)))
+    assert not result.findings, result.trace
+    assert result.happened["end of the grace period"] == 2
 
 
 def test_a_cache_that_is_too_large_to_hand_over_loses_only_pages() -> None:
@@ -60,10 +86,24 @@ def test_a_stop_without_a_hand_over_is_found(
     assert "FINDING: a " in (tmp_path / "platform-0.txt").read_text()
 
 
+def test_ready_hosts_that_are_two_stores_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A clone that is cut off from its original, which no rule can notice."""
+    start = SimulatedHosts.start
+
+    def start_cut_off(hosts: SimulatedHosts, name: str, image: object) -> None:
+        start(hosts, name, image)
+        hosts.cluster.network.partition(*([it.machine.address] for it in hosts.servers.values()))
+
+    monkeypatch.setattr(SimulatedHosts, "start", start_cut_off)
+    monkeypatch.setattr(run, "PROGRESS_DEADLINE_SECONDS", 1)
+    result = play(Plan(0, (Operation(Kind.CLONE, 2, True),), hosts=1))
+    assert "FINDING: h2 and h1 are ready, and are not one store" in result.trace
+
+
 def test_lost_sessions_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     start = SimulatedHosts.start
 
-    def start_empty(hosts: SimulatedHosts, name: str) -> None:
+    def start_empty(hosts: SimulatedHosts, name: str, image: object) -> None:
         start(hosts, name)
         hosts.discard(name)
 

@@ -1,5 +1,5 @@
-"""The README's Django site under a careless platform. Exits with 1 after a finding, and with 2 if
-it cannot run here."""
+"""The README's Django site and a FastAPI service under a careless platform. Exits with 1 after a
+finding, and with 2 if it cannot run here."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.nemesis.platform import containers
 from tests.nemesis.platform.report import Report
 from tests.nemesis.platform.run import SITES, manifest_of, run
 from tests.nemesis.platform.scale_in import scale_in
-from tests.platform.operations import HOSTS_MAX
+from tests.platform.operations import ACCIDENTS, HOSTS_MAX, Kind
 
 
 def positive(text):
@@ -36,6 +36,8 @@ def parse(arguments):
     add("--seconds", type=positive, default=300)
     add("--sites", nargs="+", choices=SITES, default=list(SITES))
     add("--hosts-max", type=positive, default=HOSTS_MAX)
+    names = [kind.name.lower() for kind in ACCIDENTS]
+    add("--only", nargs="+", choices=names, default=[], help="no operations but these accidents")
     add = modes.add_parser("scale-in", parents=[common], help="one, with much data").add_argument
     add("--hosts", type=positive, nargs=2, default=(6, 3), metavar=("BEFORE", "AFTER"))
     add("--megabytes", type=positive, default=1000, help="in the cache")
@@ -60,7 +62,8 @@ def main(arguments):
     report = Report(folder)
     report.log(f"seed {options.seed}; the logs are in {folder}")
     if options.mode == "operate":
-        run(options.seconds, options.seed, options.sites, options.hosts_max, folder, report)
+        only = [Kind[name.upper()] for name in options.only]
+        run(options.seconds, options.seed, options.sites, options.hosts_max, only, folder, report)
     else:
         manifest, grace = manifest_of(options.site), options.grace_period
         if grace != manifest.grace_period:

@@ -1,4 +1,4 @@
-"""Hosts as containers: gunicorn is the first process of its namespaces, and all others end with it.
+"""Hosts as containers: the server is the first process of its namespaces, and all end with it.
 
 Each host has its own address, ``/dev/shm`` and volume. Volumes are on a real disk. The name of the
 seeds is in ``/etc/hosts``, in a copy of ``/etc`` that only the run sees.
@@ -10,18 +10,20 @@ import http.client
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import threading
 import time
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from urllib.parse import urlencode
 
 from tests.documents import run_python
 from tests.nemesis import machines
-from tests.nemesis.platform.settings import FILES
+from tests.nemesis.platform.settings import DJANGO, FILES
+from tests.platform.controller import Stuck
 from tests.recipe import sites
 from tests.waiting import pass_time
 
@@ -49,14 +51,14 @@ def set_up_network():
 class Container:
     """One run of a host's server. ``requests``: the threads that wait for its answer."""
 
-    def __init__(self, machine, folder, environment):
+    def __init__(self, machine, command, folder, environment):
         self.machine, self.requests = machine, set()
         self._folder, self._environment = folder, environment
         self._killing = threading.Lock()
         script = f"""mount --bind "$0" /var/lib
             mount -t tmpfs -o size=64m shm /dev/shm
             hostname {machine.name}
-            exec gunicorn wsgi"""
+            exec {command}"""
         unshare = ("unshare", "--uts", "--pid", "--mount-proc", "--kill-child")
         self._process = self._spawn(*machine.enter, *unshare, "sh", "-ec", script, machine.disk)
 
@@ -67,13 +69,19 @@ class Container:
     def stop(self, hook):
         """Run the hook, and send SIGTERM. That waits for the requests under way, because gunicorn
         drops those that it has not accepted yet."""
-        if hook and (server := self._server()):
-            enter = ("nsenter", f"--target={server}", "--net", "--mount", "--uts", "--pid", "--wd")
-            self._spawn(*enter, *hook).wait()
+        if hook and (process := self.execute(*hook)):
+            process.wait()
         pass_time(POLL_SECONDS)
         while self.requests:
             pass_time(POLL_SECONDS)
         self.send(signal.SIGTERM)
+
+    def execute(self, *command):
+        """The process of a command in this container; None if that has ended."""
+        if (server := self._server()) is None:
+            return None
+        enter = ("nsenter", f"--target={server}", "--net", "--mount", "--uts", "--pid", "--wd")
+        return self._spawn(*enter, *command)
 
     def send(self, number):
         if server := self._server():
@@ -89,7 +97,7 @@ class Container:
                     os.waitpid(-self._process.pid, 0)
 
     def _server(self):
-        """gunicorn's process id, once it handles signals: until then, a first process ignores
+        """The server's process id, once it handles signals: until then, a first process ignores
         them. None if it has ended."""
         while self.runs():
             for path in Path("/proc").glob("[0-9]*"):
@@ -125,9 +133,11 @@ class Containers:
     now = staticmethod(time.monotonic)
     wait = staticmethod(pass_time)
 
-    def __init__(self, manifest, folder, random, log):
+    def __init__(self, manifest, folder, random, log, command=DJANGO):
         self._manifest, self._folder, self._random, self._log = manifest, folder, random, log
+        self._command = command
         self._machines, self._containers = {}, {}
+        self._hidden, self._streams = (), ExitStack()
         self.on_overdue = lambda name, kill: kill()
         self._cleaner = ThreadPoolExecutor(1)
         self._addresses = deque(f"{NETWORK}.{number}" for number in range(1, 254))
@@ -137,19 +147,20 @@ class Containers:
         secret = folder / "secret"
         secret.touch(0o600)
         secret.write_text(run_python("-m", "dynamokv", "keygen", cwd=folder).stdout, "utf-8")
-        query = urlencode(manifest.options | {"secret_file": secret})
-        self._environment = sites.environment() | {
-            "CACHE_URL": f"dynamokv:///var/lib/app/ring?{query}"
-        }
+        self._options = manifest.options | {"secret_file": secret}
 
-    def start(self, name):
+    def start(self, name, image=None, **options):
+        disk = self._folder / "disks" / name
+        if image is not None:
+            _copy(image, disk)
+        (disk / "app").mkdir(parents=True, exist_ok=True)
         if name not in self._machines:
-            disk = self._folder / "disks" / name
-            (disk / "app").mkdir(parents=True)
             self._machines[name] = machines.add(name, self._addresses.popleft(), disk)
             self._publish()
-        machines.set_link(self._machines[name], "up")
-        self._containers[name] = Container(self._machines[name], self._folder, self._environment)
+        machines.set_link(machine := self._machines[name], "up")
+        url = f"dynamokv:///var/lib/app/ring?{urlencode(self._options | options)}"
+        environment = sites.environment() | {"CACHE_URL": url}
+        self._containers[name] = Container(machine, self._command, self._folder, environment)
 
     def terminate(self, name):
         container = self._containers[name]
@@ -174,9 +185,7 @@ class Containers:
 
     def discard(self, name):
         if machine := self._machines.pop(name, None):
-            self._publish()
-            machines.remove(machine)
-            self._addresses.append(machine.host)
+            self._unplug(machine)
             self._cleaner.submit(shutil.rmtree, machine.disk)
 
     def probe(self, name, probe):
@@ -201,6 +210,61 @@ class Containers:
     def reload(self, name):
         self._containers[name].send(signal.SIGHUP)
 
+    def take_image(self, name):
+        """The store only appends to its files. So while none comes or goes, a copy is what a power
+        cut would leave."""
+        disk, image = self._machines[name].disk, self._folder / "images" / os.urandom(4).hex()
+        while True:
+            files = sorted(disk.rglob("*"))
+            with suppress(subprocess.CalledProcessError):
+                _copy(disk, image)
+                if files == sorted(disk.rglob("*")):
+                    return image
+
+    def hide(self, names):
+        self._hidden = names
+        self._publish()
+
+    def start_stranger(self, name, at):
+        address = self._containers[at].machine.host
+        if machine := self._machines.pop(at, None):
+            self._unplug(machine)
+        self._addresses.remove(address)
+        self._addresses.appendleft(address)
+        self.start(name, cluster="staging", seeds=address)
+
+    def open_stream(self, name):
+        """Only uvicorn has streams."""
+        address = self._machines[name].host
+        connection = http.client.HTTPConnection(address, PORT, timeout=REQUEST_SECONDS)
+        self._streams.enter_context(closing(connection)).request("GET", "/events")
+        assert self._streams.enter_context(connection.getresponse()).status == 200
+
+    def has_member(self, name):
+        try:
+            socket.create_connection((self._machines[name].host, machines.PORT), 1).close()
+        except OSError:
+            return not self.runs(name)
+        return True
+
+    def is_whole(self, names):
+        try:
+            return all(self.get(name, "/whole")[0] == str(len(names)) for name in names)
+        except OSError:
+            return False
+
+    def recover(self, name, lost):
+        addresses = " ".join(self._machines[each].address for each in lost)
+        command = f'python -m dynamokv recover "$CACHE_URL" {addresses} --accept-loss'
+        process = self._containers[name].execute("sh", "-c", command)
+
+        def is_done():
+            if process is None or process.poll():
+                raise Stuck(f"recover has failed: see {name}.log")
+            return process.returncode == 0
+
+        return is_done
+
     def get(self, name, path, cookie="", timeout=REQUEST_SECONDS):
         """The text and the cookie of an answer. Raises ``OSError`` for all failures."""
         container = self._containers[name]
@@ -220,18 +284,33 @@ class Containers:
         return text, response.headers.get("Set-Cookie", cookie).partition(";")[0]
 
     def close(self):
+        self._streams.close()
         for container in self._containers.values():
             container.kill()
         for name in list(self._machines):
             self.discard(name)
         self._cleaner.shutdown()
+        for folder in ("images", "disks"):
+            shutil.rmtree(self._folder / folder, ignore_errors=True)
+
+    def _unplug(self, machine):
+        self._publish()
+        machines.remove(machine)
+        self._addresses.append(machine.host)
 
     def _publish(self):
         seeds = self._manifest.options["seeds"]
-        lines = [f"{machine.host} {seeds}\n" for machine in self._machines.values()]
+        listed = [each for name, each in self._machines.items() if name not in self._hidden]
+        lines = [f"{machine.host} {seeds}\n" for machine in listed]
         draft = Path("/run/etc/hosts.new")
         draft.write_text("".join(["127.0.0.1 localhost\n", *lines]), "utf-8")
         draft.replace(draft.with_name("hosts"))
+
+
+def _copy(disk, target):
+    shutil.rmtree(target, ignore_errors=True)
+    target.parent.mkdir(exist_ok=True)
+    subprocess.run(["cp", "-a", "--sparse=always", disk, target], check=True, capture_output=True)
 
 
 def _in_background(function, *arguments):

@@ -1,4 +1,4 @@
-"""The settings of the site: the README's, and a log."""
+"""The settings of the Django site, which are the README's and a log, and the servers' commands."""
 
 from tests.recipe.sites import DJANGO_SETTINGS
 
@@ -22,5 +22,11 @@ def pre_request(worker, request):
     if request.path == "/recycle":
         worker.max_requests = worker.nr + 1
 """
+
+DJANGO = "gunicorn wsgi"
+FASTAPI = (
+    "uvicorn tests.nemesis.platform.service:app --host 0.0.0.0 --workers 2 --no-access-log"
+    " --timeout-worker-healthcheck 60"  # on a busy machine, it would kill workers that import
+)
 
 FILES = {"settings.py": SETTINGS, "wsgi.py": WSGI, "gunicorn.conf.py": GUNICORN}

@@ -16,14 +16,19 @@ class Site:
     def __init__(self, folder):
         self.value, self.fails = "logged out", False
         self.excuses, self.report = Excuses(), Report(folder)
-        platform = SimpleNamespace(hosts=self, excuses=self.excuses, ready=lambda: ["h1"])
-        self.users = Users(platform, self.report, Random(1))
+        self.ready = ["h1"]
+        self.platform = SimpleNamespace(
+            hosts=self, excuses=self.excuses, ready=lambda: self.ready, strays=frozenset()
+        )
+        self.users = Users(self.platform, self.report, Random(1))
         self.session = self.users.log_in()
 
     def now(self):
         return 1.0
 
     def get(self, host, path, cookie):
+        if path.startswith("/note/"):
+            return "nothing", ""  # each host has a store of its own
         before = self.value
         if path.startswith("/session/"):
             self.value = path.removeprefix("/session/")
@@ -59,6 +64,15 @@ def test_a_kill_of_another_host_excuses_a_change_but_no_read(site):
     site.users.change(site.session)
     assert site.report.findings == 0
     site.users.read(site.session)
+    assert site.report.findings == 1
+
+
+def test_two_ready_hosts_must_be_one_store_unless_one_is_a_stray(site):
+    site.ready, site.platform.strays = ["h1", "h2"], {"h2"}
+    site.users.compare_hosts()
+    assert site.report.findings == 0
+    site.platform.strays = set()
+    site.users.compare_hosts()
     assert site.report.findings == 1
 
 

@@ -1,11 +1,14 @@
-"""The users of the site, behind a load balancer that picks any ready host, and never retries."""
+"""The users of the site, behind a load balancer that picks any ready host, and never retries.
+
+A stray only gets writes that nobody reads, so that its own ring has something to lose.
+"""
 
 from __future__ import annotations
 
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -28,13 +31,16 @@ class Session:
 
 
 class Users:
-    def __init__(self, platform, report, random):
+    """``atomic``: sessions are atomic keys. Otherwise a failed change may show, and then not."""
+
+    def __init__(self, platform, report, random, *, atomic=True):
+        self._atomic = atomic
         self._platform, self._report, self._random = platform, report, random
         self._sessions, self._values = [], map(str, itertools.count())
 
     @contextmanager
     def at_work(self):
-        """They log in, read and change sessions, count, and contend for a lock."""
+        """They log in, read and change sessions, count, contend for a lock, and compare hosts."""
         has_ended = threading.Event()
 
         def repeat(turn):
@@ -43,6 +49,7 @@ class Users:
 
         turns = [partial(self._browse, self._sessions[n::BROWSERS]) for n in range(BROWSERS)]
         turns += [self._count, partial(self.request, "/lock", write=True)] * 2
+        turns += [self.compare_hosts, self._write_to_strays]
         with ThreadPoolExecutor(len(turns)) as pool:
             ends = pool.map(repeat, turns)
             try:
@@ -51,14 +58,17 @@ class Users:
                 has_ended.set()
             list(ends)
 
-    def request(self, path, cookie="", *, write):
+    def request(self, path, cookie="", *, write, host=None):
         """The text and the cookie of the answer, or None."""
         hosts, report = self._platform.hosts, self._report
         began = hosts.now()
-        if not (ready := self._platform.ready()):
+        if not (ready := self._ready()):
             report.count("requests", "not sent, because no host was ready")
             return None
-        host = self._random.choice(ready)
+        if host is None:
+            host = self._random.choice(ready)
+        elif host not in ready:
+            return None
         report.count("requests", "sent")
         try:
             answer = hosts.get(host, path, cookie)
@@ -102,6 +112,18 @@ class Users:
         else:
             session.failed_changes.add(value)
 
+    def compare_hosts(self):
+        """All ready hosts are one store: what is written on one shows on another."""
+        if len(ready := self._ready()) < 2:
+            return
+        (writer, reader), key = self._random.sample(ready, 2), f"note{next(self._values)}"
+        if self.request(f"/note/put/{key}", write=True, host=writer) and (
+            answer := self.request(f"/note/get/{key}", write=False, host=reader)
+        ):
+            self._report.count("hosts", "compared")
+            if answer[0] != key:
+                self._report.find(f"{writer} and {reader} are ready, and are not one store")
+
     def read_everything(self):
         """At the end. A session that cannot be read at the second attempt is lost."""
         self._report.log(f"reading all {len(self._sessions):,} sessions")
@@ -121,6 +143,15 @@ class Users:
         for key in range(COUNTERS):
             self.request(f"/counter/get/{key}", write=False)
 
+    def _ready(self):
+        return [host for host in self._platform.ready() if host not in self._platform.strays]
+
+    def _write_to_strays(self):
+        for host in self._platform.strays.intersection(self._platform.ready()):
+            with suppress(OSError):
+                self._platform.hosts.get(host, "/note/put/guest")
+                self._report.count("requests", "writes to a stray")
+
     def _browse(self, own):
         if own and self._random.random() < 0.85:
             # Recent sessions are read repeatedly, and so under read leases.
@@ -136,8 +167,9 @@ class Users:
 
     def _compare(self, session, shown):
         if shown in session.failed_changes:
-            session.failed_changes.remove(shown)
-            session.value = shown
+            if self._atomic:
+                session.failed_changes.remove(shown)
+                session.value = shown
         elif shown != session.value:
             self._lose(session, f"it shows {shown!r}, and not {session.value!r}")
 

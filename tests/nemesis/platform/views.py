@@ -1,9 +1,7 @@
-"""The pages of the site. Each worker records its calls of counters and locks, for the checkers."""
+"""The pages of the Django site."""
 
 import os
-import socket
 import sys
-from pathlib import Path
 
 from django.conf import settings
 from django.contrib.sessions.backends.cache import KEY_PREFIX
@@ -12,28 +10,11 @@ from django.http import HttpResponse
 from django.urls import path
 
 from dynamokv import Overloaded
-from tests.nemesis.caller import outcome_of
-from tests.nemesis.history import Outcome, Recorder
+from tests.nemesis.platform import pages
 from tests.waiting import pass_time
 
-LOCK_TTL_SECONDS = 2.0
-LOCK_WAIT_SECONDS = 0.5
-LOCK_HOLD_SECONDS = 0.2
 ENTRY_BYTES = 100_000
 BACKOFF_SECONDS = 0.25
-
-recorder = Recorder(Path("history"), f"{socket.gethostname()}.{os.urandom(3).hex()}", origin=0)
-
-
-def recorded(workload, key, action, argument, call):
-    number = recorder.begin(workload, key, action, argument)
-    try:
-        result = call()
-    except Exception as error:
-        recorder.end(number, outcome_of(error), f"{type(error).__name__}: {error}")
-        raise
-    recorder.end(number, Outcome.OK, result)
-    return result
 
 
 def session(request, value=None):
@@ -51,23 +32,8 @@ def log_in_many(request, count):
     return HttpResponse(" ".join(keys))
 
 
-def counter(request, action, key):
-    counters = cache.store.atomic("counters")
-    calls = {"incr": lambda: counters.incr(key), "get": lambda: counters.get(key, 0)}
-    return HttpResponse(recorded("counters", key, action, None, calls[action]))
-
-
-def hold_lock(request):
-    lock, holder = cache.store.lock("lock", ttl=LOCK_TTL_SECONDS), os.urandom(8).hex()
-
-    def acquire():
-        return lock.token if lock.acquire(timeout=LOCK_WAIT_SECONDS) else None
-
-    if recorded("locks", "lock", "acquire", holder, acquire) is not None:
-        pass_time(LOCK_HOLD_SECONDS)
-        recorded("locks", "lock", "held", holder, lambda: lock.held)
-        recorded("locks", "lock", "release", holder, lock.release)
-    return HttpResponse()
+def shared(page):
+    return lambda request, **parts: HttpResponse(page(cache.store, **parts))
 
 
 def fill(request, megabyte):
@@ -102,8 +68,10 @@ urlpatterns = [
     path("session", session),
     path("session/<value>", session),
     path("sessions/<int:count>", log_in_many),
-    path("counter/<action>/<key>", counter),
-    path("lock", hold_lock),
+    path("counter/<action>/<key>", shared(pages.counter)),
+    path("lock", shared(pages.hold_lock)),
+    path("note/<action>/<key>", shared(pages.note)),
+    path("whole", shared(pages.whole_ring)),
     path("fill/<megabyte>", fill),
     path("cached/<megabyte>", cached_bytes),
     path("recycle", lambda request: HttpResponse()),

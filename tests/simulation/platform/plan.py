@@ -6,9 +6,12 @@ from dataclasses import dataclass, replace
 from random import Random
 
 from tests.platform import operations
-from tests.platform.operations import Kind, Operation
+from tests.platform.operations import Operation
 
 OPERATIONS = 3
+"""The ordinary ones of a seed. It also has one accident."""
+ACCIDENT_HOSTS_MAX = 6
+"""A larger site has spare hosts for every accident, and takes long to simulate."""
 
 
 @dataclass(frozen=True)
@@ -44,22 +47,32 @@ class Plan:
     borrows: bool = False
 
 
+def _draw_operations(random: Random, first: int, *, leaves: bool) -> list[Operation]:
+    while True:
+        hosts, drawn, accident_at = first, [], random.randint(0, OPERATIONS)
+        for number in range(OPERATIONS + 1):
+            if number == accident_at and hosts > ACCIDENT_HOSTS_MAX:
+                break
+            choose = operations.draw_accident if number == accident_at else operations.draw
+            drawn.append(choose(random, hosts, leaves=leaves))
+            hosts = drawn[-1].size_after(hosts)
+        else:
+            return drawn
+
+
 def draw(seed: int) -> Plan:
     random = Random(f"{seed} plan")
     leaves = random.random() < 0.75
     guesses_wrong = random.random() < 0.2
-    first = hosts = random.choice((2, 3, 3, 3, 4, 6) if leaves else (1, 2, 2, 2, 3, 3, 5))
-    drawn = []
-    for _ in range(OPERATIONS):
-        operation = operations.draw(random, hosts, leaves=leaves)
-        drawn.append(replace(operation, crash=None) if guesses_wrong else operation)
-        if operation.kind is Kind.SCALE:
-            hosts = operation.hosts
+    hosts = random.choice((2, 3, 3, 3, 4, 6) if leaves else (1, 2, 2, 2, 3, 3, 5))
+    drawn = _draw_operations(random, hosts, leaves=leaves)
+    if guesses_wrong:
+        drawn = [replace(operation, crash=None) for operation in drawn]
     heavy = Random(f"{seed} heavy").random() < 0.12
     return Plan(
         seed,
         tuple(drawn),
-        hosts=first,
+        hosts=hosts,
         leaves=leaves,
         partitions=random.choice((8, 8, 16)),
         load_seconds=random.choice((0.3, 1.0, 3.0)),

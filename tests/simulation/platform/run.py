@@ -9,12 +9,10 @@ from random import Random
 from typing import Any
 
 from dynamokv.limits import LINK_BYTES_PER_SECOND
-from dynamokv.ring.record import VOTERS_MAX, MemberState
 from tests.platform.controller import PROGRESS_DEADLINE_SECONDS, Platform, Stuck
 from tests.platform.manifest import read_manifest
 from tests.platform.operations import Kind, Operation
 from tests.simulation.campaign.findings import Finding, Rule
-from tests.simulation.campaign.trees import differing_owners
 from tests.simulation.campaign.watchdog import TooLongError, limited
 from tests.simulation.mutants.patch import Trial
 from tests.simulation.platform.hosts import SimulatedHosts
@@ -22,7 +20,8 @@ from tests.simulation.platform.plan import Plan, draw
 from tests.simulation.platform.trace import LEGEND
 from tests.simulation.platform.visitors import Visitors
 
-MANIFEST = read_manifest()
+MANIFEST = replace(read_manifest(), min_ready=5.0)
+"""A rolling update is hastier than the example's, whose pauses would take most of a run's time."""
 
 REAL_SECONDS_MAX = 600.0
 
@@ -85,6 +84,7 @@ def on_the_platform(*operations: Operation, **set_up: Any) -> Trial:
 def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> None:
     platform.deploy(hosts.plan.hosts)
     visitors.begin()
+    platform.take_image()
     hosts.cluster.network.bytes_per_second = LINK_BYTES_PER_SECOND * hosts.plan.heavy
     for operation in hosts.plan.operations:
         platform.play(operation)
@@ -96,12 +96,12 @@ def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> N
     if (
         len(platform.pods) < MANIFEST.replicas
         and platform.counts["crash"]
-        and _why_not_whole(hosts)
+        and hosts.why_not_whole()
     ):
         # ``remove_after`` gives a dead member up only for one that can take its place.
         platform.play(Operation(Kind.SCALE, MANIFEST.replicas, keeps_disks=True))
     deadline = hosts.now() + PROGRESS_DEADLINE_SECONDS
-    while flaw := _why_not_whole(hosts):
+    while flaw := hosts.why_not_whole():
         if hosts.now() > deadline:
             raise Stuck(f"the ring does not become whole: {flaw}")
         platform.idle(1)
@@ -111,19 +111,3 @@ def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> N
     hosts.trace.note("== the ring is whole; all keys are read")
     hosts.cluster.network.bytes_per_second = 0
     visitors.read_all()
-
-
-def _why_not_whole(hosts: SimulatedHosts) -> str:
-    servers, record = [each for each in hosts.servers.values() if each.runs], hosts.trace.latest
-    members = [each.member for each in servers if each.member and not each.why_not_ready()]
-    assert record is not None
-    if len(members) < len(servers) or any(each.state.epoch < record.epoch for each in members):
-        return "a host is not ready, or has an old record"
-    wanted = {(member.state.node_id, MemberState.UP) for member in members}
-    if wanted != {(member.node_id, member.state) for member in record.members}:
-        return "its members are not those of the hosts"
-    if any(record.moves) or record.replicas < min(record.n, len(members)):
-        return "partitions move, or lack owners"
-    if len(record.voters) < min(VOTERS_MAX, (len(members) - 1) | 1):
-        return "it has too few voters"
-    return next(differing_owners(members), "")

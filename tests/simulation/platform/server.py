@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.membership.phase import ENDED
-from dynamokv.ring.record import addresses_of
-from dynamokv.runtime import hand_over, loop, management
+from dynamokv.runtime import hand_over, leaving, loop, management
 from dynamokv.runtime.shared import host, server
 from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
@@ -39,6 +38,7 @@ class Server:
     Attributes:
         accepts: a worker takes requests. Otherwise they would wait in the listen queue.
         requests: how many are under way.
+        has_stream: one more never ends, so that only SIGKILL ends the server.
     """
 
     def __init__(self, hosts: SimulatedHosts, machine: Machine) -> None:
@@ -46,6 +46,7 @@ class Server:
         self.runs = True
         self.accepts = False
         self.requests = 0
+        self.has_stream = False
         self.member: Process | None = None
         self.worker = hosts.cluster.worker(f"worker of {self.name}", machine)
         self.scheduler = SimulatedScheduler(LockedCluster(hosts.cluster), self.worker)
@@ -93,10 +94,12 @@ class Server:
             exits = self._terminated or (plan.guesses_wrong and random.random() < 0.5)
             if exits or pause >= plan.load_seconds:
                 self.accepts = False
+            if not (self._terminated or self.accepts):
                 yield from self._until(lambda: not self.requests)
-            if exits and self._socket is not None:
-                yield random.choice((0.0, 0.0, 1.0)) + 0.1 * random.random()
+            if exits:
+                yield random.choice((0.0, 0.0, 1.0)) + leaving.POLL_SECONDS * random.random()
                 yield from self._hand_over(member)
+                yield from self._until(self._is_idle)
             yield from self._close(member)
             yield pause
             if self._terminated and not exits:
@@ -107,10 +110,12 @@ class Server:
         """SIGTERM came between two workers. The next one opens the member, to hand over."""
         member = self.member = self.hosts.open_member(self.machine)
         yield from self._share(member, lambda: bool(member.refused))
-        yield from self._until(lambda: not self.requests)
-        if self._socket is not None:
-            yield from self._hand_over(member)
+        yield from self._hand_over(member)
+        yield from self._until(self._is_idle)
         yield from self._close(member)
+
+    def _is_idle(self) -> bool:
+        return not self.requests and not (self.has_stream and self._terminated)
 
     def _serve(self, member: Process) -> Steps:
         def ends() -> bool:
@@ -127,30 +132,34 @@ class Server:
             yield from self._until(
                 lambda: all_linked(member.state, member=True), LINKS_GRACE_SECONDS
             )
+            self.worker.executor.forget_ring()  # this member may belong to another one
             self._socket = LocalSocket(self.hosts.cluster.local, member)
             member.local_endpoint = self._socket.endpoint
 
     def _after_refusal(self, member: Process) -> Steps:
         if member.core.life.phase in ENDED:
             self._log("sets its data aside")
-            self.hosts.set_aside(self.machine, addresses_of(member.state.topology).values())
+            self.hosts.set_aside(self.machine, member.core.life.ring_addresses)
         else:
             self._log(f"is refused: {member.refused[0]}")
             yield host.PAUSE_SECONDS
 
     def _hand_over(self, member: Process) -> Steps:
+        yield from self._until(lambda: bool(member.state.topology), leaving.ADMISSION_SECONDS)
         node_id, for_good = member.state.node_id, self.hosts.plan.leaves
         runtime: Any = SimpleNamespace(state=member.state, node_id=node_id)
         action = m.Management.HAND_OVER if for_good else m.Management.STEP_ASIDE
         if for_good and not self._terminated:
             action = m.Management.HAND_OVER_ON_GUESS
-        if not hand_over.is_needed(runtime, for_good=for_good):
+        if member.refused or not hand_over.is_needed(runtime, for_good=for_good):
             return
         self._log(f"asks for {action.name}" + ("" if self._terminated else ", by a wrong guess"))
         while member.state.is_member(node_id):
             request = m.ManageRequest(0, 0, NO_TIMEOUT_MS, action, [node_id.hex()])
             ticket = member.request(request, together=True)
             while (reply := member.replies.pop(ticket, None)) is None:
+                if not member.alive:
+                    return
                 yield management.POLL_SECONDS
             if type(reply) is not m.Failed:
                 break

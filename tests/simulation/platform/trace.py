@@ -17,6 +17,8 @@ LEGEND = (
     "number:owners, with >next owners while they copy, and =next owners while it is joint."
 )
 
+STRANGE_CLUSTER = "staging"
+
 _ADDRESS_OR_ID = re.compile(r"[\d.]+:\d{4}|\b[0-9a-f]{8}\b")
 _OF_DETECTOR = re.compile(r" is (up|down|slow): ")
 
@@ -62,6 +64,9 @@ class Trace:
     def _watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         if process.committer is None:
             return
+        if process.state.settings.cluster == STRANGE_CLUSTER:
+            self._watch_stranger(process)
+            return
         if event is None and process.state.node_id not in self._names:
             name = process.name.removeprefix("h")
             while name in self._names.values():
@@ -76,6 +81,14 @@ class Trace:
         if record is not None and record is not self._held.get(process):
             self._held[process] = record
             self._compare(process, record)
+
+    def _watch_stranger(self, process: Process) -> None:
+        self._hosts[process.address] = process.name
+        record = process.state.topology
+        if record is not None and record is not self._held.get(process):
+            self._held[process] = record
+            if record.cluster != STRANGE_CLUSTER or len(record.members) > 1:
+                self.report(Rule.MEMBERSHIP, f"the stranger {process.name} is no longer alone")
 
     def _compare(self, process: Process, record: RingRecord) -> None:
         if self.latest is not None and record.cluster_id != self.latest.cluster_id:

@@ -5,6 +5,8 @@
 - Profiles are ordinary keys, with one call at a time. A read shows the last acknowledged put or
   delete, or a later one whose outcome is unknown.
 - A lock has one holder, and its tokens grow.
+- All ready hosts are one store: a write on a host that has become ready shows on the others.
+- A stray only gets writes that nobody reads, so that its own ring has something to lose.
 
 Requests cost most of a run's time. So they are sparse, except just after something has happened.
 """
@@ -13,6 +15,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from itertools import count
 from math import inf
@@ -77,6 +80,7 @@ class Visitors:
         self._one_by_one(self._write_profile, [*self._possible])
         self._visiting = True
         self._trace.on_event = self._on_event
+        self._platform.on_ready = self._call_roll
         self._keep_visiting()
 
     def end(self) -> None:
@@ -117,11 +121,13 @@ class Visitors:
     def _within(self, seconds: float, action: Callable[[], None]) -> None:
         self._cluster.schedule.after(nanoseconds(seconds * self._random.random()), action)
 
-    def _servers(self) -> list[Server]:
+    def _servers(self, *, strays: bool = False) -> list[Server]:
         ready = map(self._hosts.servers.__getitem__, self._platform.ready())
-        return [server for server in ready if server.accepts]
+        return [it for it in ready if it.accepts and (it.name in self._platform.strays) == strays]
 
     def _visit(self) -> None:
+        for stray in self._servers(strays=True):
+            self._send(stray, self._write_to_stray, "guest")
         servers = self._servers()
         if not self._visiting or not servers or len(self._trace.findings) >= FINDINGS_MAX:
             return
@@ -143,10 +149,33 @@ class Visitors:
         if keys:
             self._send(server, request, random.choice(keys))
 
-    def _send(self, server: Server, request: Callable[..., calls.Call[None]], key: str) -> None:
+    def _call_roll(self, name: str) -> None:
+        def write(scope: calls.Scope, key: str) -> calls.Call[None]:
+            yield from calls.put(calls.writing(scope, None, None, False, None), key, name, None)
+            for other in self._servers():
+                if other.name != name:
+                    self._send(other, partial(read, other.name), key, write=False)
+
+        def read(other: str, scope: calls.Scope, key: str) -> calls.Call[None]:
+            self._hosts.happened["pairs of hosts that were compared"] += 1
+            if (yield from calls.get(scope, key, None, None, None)) != name:
+                text = f"{name} and {other} are ready, and are not one store"
+                self._trace.report(Rule.MEMBERSHIP, text)
+
+        if (server := self._hosts.servers[name]).accepts:
+            self._send(server, write, f"roll call {next(self._numbers)}")
+
+    def _send(
+        self,
+        server: Server,
+        request: Callable[..., calls.Call[None]],
+        key: str,
+        *,
+        write: bool = True,
+    ) -> None:
         hosts, began = self._hosts, self._hosts.now()
         scope = calls.Scope(clock=server.worker.clock, copies={})
-        write = request not in (self._get, self._read_profile)
+        write &= request not in (self._get, self._read_profile)
 
         def steps() -> calls.Call[None]:
             try:
@@ -166,7 +195,8 @@ class Visitors:
         server.scheduler.post(Task(server.scheduler, steps()).start)
 
     def _named(self, key: str) -> str:
-        scope = calls.Scope() if key in self._possible else _cache(calls.Scope())
+        is_atomic = key in self._histories or key in self._sessions + self._pages
+        scope = _cache(calls.Scope()) if is_atomic else calls.Scope()
         workers = (server.worker for server in self._hosts.servers.values())
         state = next(worker.state for worker in workers if worker.ready)
         return f"{key} (partition {partition_of(state.locate(scope.name(key))[0])})"
@@ -224,6 +254,11 @@ class Visitors:
         else:
             yield from calls.put(options, key, value, None)
         self._possible[key] = {value}
+
+    def _write_to_stray(self, scope: calls.Scope, key: str) -> calls.Call[None]:
+        with suppress(DynamoKVError):
+            yield from calls.put(calls.writing(scope, None, None, False, None), key, 0, None)
+            self._hosts.happened["writes to a stray"] += 1
 
     def _take_lock(self, server: Server) -> None:
         terms = terms_of(calls.Scope(clock=server.worker.clock), "job", LOCK_TTL_SECONDS)
