@@ -641,7 +641,7 @@ class MemberNode:
         return effects + self.pending.peer_down(peer)
 
     def _on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
-        effects = [] if self.life.meetings.asks(peer) else self._on_peer_down(e.PeerDown(peer))
+        effects = [] if peer in self.life.meetings.asked else self._on_peer_down(e.PeerDown(peer))
         return effects + self.life.on_other_ring(peer, message)
 
     def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:

@@ -56,6 +56,7 @@ class Introduction(NamedTuple):
         epoch, lineage: of its ring record. Records of one epoch that have different lineages come
             from a fork.
         size: the number of members in that record.
+        is_durable: its ring was founded with data directories.
         is_provisional: its ring was founded lately, because no seed knew of another one.
         rejoins: its settings let it set its store aside, and join as a new member.
         is_home: this run began at the address that its directory had recorded.
@@ -72,6 +73,7 @@ class Introduction(NamedTuple):
     epoch: int
     lineage: int
     size: int
+    is_durable: bool
     is_provisional: bool
     reach: int
     stake: int
@@ -86,5 +88,6 @@ def newcomer(
     cluster: str, partitions: int, n: int, member: bytes, address: str, run: int
 ) -> Introduction:
     """The introduction of a process that has no ring."""
-    no_ring = b"", 0, 0, 0, False, Reach.MINORITY.value, Stake.NOTHING.value, False, False, 0, 0
-    return Introduction(cluster, partitions, n, member, address, run, *no_ring, Intent.ANSWER.value)
+    no_ring = b"", 0, 0, 0, False, False, Reach.MINORITY.value, Stake.NOTHING.value
+    no_past = False, False, 0, 0, Intent.ANSWER.value
+    return Introduction(cluster, partitions, n, member, address, run, *no_ring, *no_past)

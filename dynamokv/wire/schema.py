@@ -377,7 +377,7 @@ _TAGS: tuple[tuple[int, type[Any], tuple[FieldKind, ...]], ...] = (
         m.Introduction,
         (
             *(TEXT, NUMBER, NUMBER, NODE_ID, TEXT, NUMBER, RING_ID, NUMBER, NUMBER, NUMBER, FLAG),
-            *(NUMBER, NUMBER, FLAG, FLAG, NUMBER, NUMBER, NUMBER),
+            *(FLAG, NUMBER, NUMBER, FLAG, FLAG, NUMBER, NUMBER, NUMBER),
         ),
     ),
 )

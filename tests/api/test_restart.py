@@ -202,18 +202,19 @@ def test_a_host_without_seeds_says_that_it_is_a_ring_of_its_own(
 @pytest.mark.slow
 @pytest.mark.parametrize("ours", [0, 2])
 def test_a_member_is_not_healthy_while_a_seed_runs_another_ring(tmp_path: Path, ours: int) -> None:
-    """It stays ready if the other ring has fewer than half of the seeds."""
+    """It has the data, so it stays ready, and the other ring stops."""
     here, there, absent = free_addresses(3)
     dynamokv.join(here, data_dir=tmp_path).close()
     seeds = [there, *[here, absent][:ours]]
     with dynamokv.join(here, seeds=seeds, data_dir=tmp_path) as kv, dynamokv.connect([here]) as c:
         assert (kv.status()["healthy"], kv.status()["alone"]) == (True, "")
-        with dynamokv.join(there):
-            until(lambda: kv.status()["split"], "the other ring is noticed")
+        kv.put("key", 1)
+        with dynamokv.join(there) as other:
+            until(lambda: not other.status()["ready"], "the other ring is told")
             for status in (kv.status(), c.status()):
-                assert (status["healthy"], status["ready"]) == (False, bool(ours))
+                assert (status["healthy"], status["ready"]) == (False, True)
                 assert there in status["split"]
-                assert web.answer("/readyz", {"status": status}).status == (200 if ours else 503)
+                assert web.answer("/readyz", {"status": status}).status == 200
         until(lambda: kv.status()["healthy"], "the other ring is gone")
 
 

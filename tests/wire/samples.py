@@ -160,7 +160,7 @@ MESSAGES: tuple[Message, ...] = (
     rivals.Yield(179, rivals.YieldStep.COMMIT, "rival:1"),
     m.Introduction(
         *("site", 184, 185, b"m" * 16, "host:1", 186, b"r" * 16, 187, 188, 189, True),
-        *(2, 1, True, True, 190, 191, 2),
+        *(True, 2, 1, True, True, 190, 191, 2),
     ),
     stops.Absence(b"d" * 16, 180),
     read_leases.Invalidate(181, 182, 183, ROWS, [b"one", b"other"]),

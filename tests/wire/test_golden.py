@@ -181,8 +181,8 @@ TAGS = [
     (
         134,
         "Introduction",
-        "cluster partitions n member address run ring epoch lineage size is_provisional reach "
-        "stake rejoins is_home used_ms started_ms intent",
+        "cluster partitions n member address run ring epoch lineage size is_durable "
+        "is_provisional reach stake rejoins is_home used_ms started_ms intent",
     ),
 ]
 

@@ -182,7 +182,7 @@ class Lifecycle:
         self.gossip = TopologyGossip(state, greet)
         self.profile = Profile(reach, stored_topology)
         self.meetings = Meetings(self.profile, self.gossip.topology_for, self._give_way)
-        self.move = AddressChange(self.changes, self.meetings)
+        self.move = AddressChange(self.join_server, self.meetings)
         self.identity = IdentityRows(state)
         self.own_rows = OwnRowRepair(
             state, marks, self.ballots, self.copies.leftovers, self.identity.write
@@ -202,8 +202,7 @@ class Lifecycle:
         self.copies.leftovers.load()
         self.ballots.forgot = _is_lost(self.state, row_keys.VOTES_ROW)
         if _is_lost(self.state, row_keys.TOPOLOGY_ROW):
-            known = addresses_of(stored)
-            others = [address for peer, address in known.items() if peer != self.state.node_id]
+            others = [at for peer, at in addresses_of(stored).items() if peer != self.state.node_id]
             if others or seeds.addresses(self.state):
                 return effects + self._seek(is_member=True, also=others)
             if stored is None:
@@ -238,17 +237,11 @@ class Lifecycle:
             effects.append(_store(self.state, topology))
         if self.identity.is_durable:
             effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)
-        return (
-            effects
-            + self.join_server.tend_links()
-            + self.join_server.checks.tick(now)
-            + self.changes.departures.tick(now)
-            + self.changes.removals.tick(now)
-            + self.former.tick(now)
-            + self.gossip.tick(now)
-            + self._meet(now)
-            + self.move.tick()
-        )
+        effects += self.join_server.tend_links()
+        parts = self.join_server.checks, self.changes.departures, self.changes.removals
+        for part in (*parts, self.former, self.gossip):
+            effects += part.tick(now)
+        return effects + self._meet(now) + self.move.tick()
 
     def _meet(self, now: float) -> list[Effect]:
         was_refusing, is_checking = self.state.refusal, self.phase is Phase.CHECKING
@@ -279,13 +272,9 @@ class Lifecycle:
         """The identity row is durable: timestamps up to its ceiling may be used."""
         self.identity.is_written = False
         if event.ceiling is None:
-            report = e.Report(
-                "storage",
-                "ERROR",
-                "cannot store this member's identity: the disk refused the write",
-            )
+            text = "cannot store this member's identity: the disk refused the write"
             news = self.reach.on_disk_refused()
-            return [report, *news] if news else []
+            return [e.Report("storage", "ERROR", text), *news] if news else []
         self.state.hybrid.raise_ceiling(event.ceiling)
         self.state.writable, self.identity.has_failed_write = not self.reach.is_passed_over, False
         self.identity.is_durable = self.reach.speaks = True
@@ -300,7 +289,7 @@ class Lifecycle:
         """Whether it is ready, or would be without ``wait``. It then coordinates for the others,
         which already send it the keys of the partitions that it has got."""
         has_place = self.identity.is_durable and self.state.topology is not None
-        return has_place and not self.state.refusal and not self.move.is_needed
+        return has_place and not self.state.refusal and not self.move.correction
 
     @property
     def rejoins(self) -> bool:
@@ -318,7 +307,7 @@ class Lifecycle:
             return []
         if self.phase is Phase.JOINING and self.state.settings.wait and self._moves():
             return []
-        self.phase = Phase.SERVING
+        self.phase, self.profile.has_served = Phase.SERVING, True
         return [*self.reach.begin(), e.Ready()]
 
     def _is_newcomer(self) -> bool:
@@ -378,8 +367,7 @@ class Lifecycle:
             links = [member for member in state.member_ids if member != state.node_id]
             state.leave_ring()
             effects = [*map(e.Disconnect, links), *self.meetings.close(), *self._seek()]
-            assert self.seeker is not None
-            return effects + self.seeker.on_topology(state, topology, b"")
+            return effects + self.adopt(encode(topology), b"")
         text = (
             f"member {state.node_id.hex()[:8]} was replaced or removed while it was away, in "
             f"epoch {topology.epoch} or before, so its data directory is out of date"
@@ -432,12 +420,8 @@ class Lifecycle:
         if not event.epoch:
             if self.seeker is not None:
                 self.seeker.founding = False
-            report = e.Report(
-                "ring",
-                "ERROR",
-                "cannot store a change of the topology: the disk refused the write",
-            )
-            return [report, *self.reach.on_disk_refused()]
+            text = "cannot store a change of the topology: the disk refused the write"
+            return [e.Report("ring", "ERROR", text), *self.reach.on_disk_refused()]
         self.state.stored_epoch = max(self.state.stored_epoch, event.epoch)
         self.changes.due = self.state.clock.monotonic()
         if event.founded is None:
@@ -525,16 +509,17 @@ class Lifecycle:
     def on_identified(self, peer: bytes, message: m.Identified) -> list[Effect]:
         if self.seeker is not None:
             return self.seeker.on_identified(self.state, peer, message)
-        if self.meetings.asks(peer):
-            return self._after_meeting(self.meetings.on_earlier_release(peer, message))
+        if peer in self.meetings.asked:
+            it = self.profile.of_earlier(self.meetings.asked[peer], message)
+            return self.on_introduction(peer, it)
         self.changes.removals.on_greeted(NodeId(peer), is_stranger=message.node_id != peer)
-        self.join_server.on_identified(peer, message)
+        self.changes.departures.on_identified(peer, message)
         return self.join_server.checks.on_identified(peer, message)
 
     def on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
         """A process of another ring answers at the address of a member or a seed."""
         self.state.counters["wrong_cluster"] += 1
-        if self.meetings.asks(peer):
+        if peer in self.meetings.asked:
             return self._after_meeting(self.meetings.on_other_ring(peer, message))
         self.changes.removals.on_greeted(NodeId(peer), is_stranger=True)
         text = f"the address of {peer.hex()} now belongs to another ring, {message.cluster!r}"

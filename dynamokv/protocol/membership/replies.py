@@ -6,12 +6,7 @@ from typing import Any
 
 from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Origin, answer
-from dynamokv.protocol.membership.joining.verdicts import (
-    IGNORE,
-    STOP,
-    meet,
-    same_name,
-)
+from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet, same_name
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember
 from dynamokv.types import NodeId
@@ -49,12 +44,11 @@ def no(origin: Origin, reason: JoinReason, detail: str) -> list[Effect]:
     return [answer(origin, JoinAnswer(origin.id, reason, detail[: limits.TEXT_BYTES_MAX]))]
 
 
-def alive(member: RingMember) -> str:
+def alive(address: str, member: bytes) -> str:
     """Why a second process with the identity of a live member is refused."""
     return (
-        f"member {member.node_id.hex()[:8]} is alive at {member.address}: this data directory is "
-        "a copy of that member's, and one identity cannot run twice; start with an empty data "
-        "directory"
+        f"member {member.hex()[:8]} is alive at {address} too, on a copy of this data directory: "
+        "one identity cannot run twice, so start the copy with an empty data directory"
     )
 
 

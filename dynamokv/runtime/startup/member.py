@@ -165,11 +165,8 @@ def _as_returning(config: NodeConfig) -> dict[str, Any]:
     """What differs for a new member whose directory held a removed one. It looks for that ring,
     and does not keep its application waiting while it copies."""
     former = tuple(former_ring(config))
-    return (
-        {"former_ring": former, "replace": member_to_replace(config), "wait": False}
-        if former
-        else {}
-    )
+    returning = {"former_ring": former, "replace": member_to_replace(config), "wait": False}
+    return returning if former else {}
 
 
 async def _member(

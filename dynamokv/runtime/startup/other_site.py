@@ -28,10 +28,7 @@ from typing import Any, Final
 from dynamokv.addresses import split_address
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.errors import AddressInUse, ConfigError, JoinError
-from dynamokv.protocol.membership.joining.verdicts import (
-    STOP,
-    meet,
-)
+from dynamokv.protocol.membership.joining.verdicts import STOP, meet
 from dynamokv.ring.record import addresses_of
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.startup import own_address, seeds

@@ -68,12 +68,7 @@ def set_aside(
 
 def former_ring(config: NodeConfig) -> list[str]:
     """The addresses of the ring that removed the last member of this directory, if there is one."""
-    if config.data_dir is None:
-        return []
-    try:
-        return (config.data_dir / REMOVED / ADDRESSES).read_text(errors="replace").split()
-    except OSError:
-        return []
+    return _noted(config, ADDRESSES).split()
 
 
 def prepare_replacement(directory: Path, addresses: Iterable[str], member: str) -> None:
@@ -87,9 +82,13 @@ def prepare_replacement(directory: Path, addresses: Iterable[str], member: str) 
 
 def member_to_replace(config: NodeConfig) -> str:
     """The id of the member that has lost this directory; empty if there is none."""
+    return _noted(config, REPLACES)
+
+
+def _noted(config: NodeConfig, name: str) -> str:
     if config.data_dir is not None:
         with suppress(OSError):
-            return (config.data_dir / REMOVED / REPLACES).read_text(errors="replace")
+            return (config.data_dir / REMOVED / name).read_text(errors="replace")
     return ""
 
 
@@ -127,17 +126,11 @@ def _vacate(files: RealFiles, path: Path) -> None:
     if (path / KEEP).exists():
         names = (path.with_suffix(f".{number}") for number in count(1))
         files.replace(path, next(name for name in names if not name.exists()))
-    _delete(path)
+    elif path.is_dir() and not path.is_symlink():
+        import shutil  # few members need it
 
-
-def _delete(path: Path) -> None:
-    """Without ``shutil``, which every member would have to import for it."""
-    if path.is_dir() and not path.is_symlink():
-        for entry in path.iterdir():
-            _delete(entry)
-        path.rmdir()
-    else:
-        path.unlink(missing_ok=True)
+        shutil.rmtree(path)
+    path.unlink(missing_ok=True)
 
 
 def _is_of_store(path: Path, config: NodeConfig) -> bool:

@@ -7,6 +7,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from subprocess import CalledProcessError
+from threading import Event
 
 import pytest
 
@@ -14,7 +15,9 @@ import dynamokv
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.runtime.startup import seeds as look_ups
 from dynamokv.runtime.startup.own_address import OwnAddress, choose
+from dynamokv.transport import host_names
 from tests.network import command, in_own_network
+from tests.support.ports import free_addresses
 from tests.waiting import until
 
 A, B, C = (f"10.9.0.{number}:7401" for number in (1, 2, 3))
@@ -139,3 +142,32 @@ def test_a_url_with_a_name_that_appears_later_is_a_complete_setting(names, tmp_p
             kv["key"] = 1
             with dynamokv.connect(["10.9.0.2"], secret_file=tmp_path / "secret") as client:
                 assert client["key"] == 1
+
+
+def test_without_dns_a_member_takes_its_address_from_its_record():
+    @on_host("10.9.0.2/24", "10.9.1.2/24")
+    def _():
+        nowhere = {"ring:7401": ()}
+        assert choose(nowhere, 0, [B, A, "10.9.1.2:7401"]) == OwnAddress(B)
+        assert choose(nowhere, 0, [C, A]) == OwnAddress(B), "it has moved"
+        assert choose(nowhere, 0, ["", A]) == OwnAddress(B), "it has left"
+        assert choose(nowhere, 0, ["127.0.0.1:50123"]) is None, "it ran without seeds"
+        assert choose(nowhere, 0, ["web-1:7401", "web-2:7401"]) is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hangs", [False, True])
+def test_a_member_restarts_while_the_name_server_is_down(names, tmp_path, monkeypatch, hangs):
+    """Recycled workers waited for DNS, so that no host was ready."""
+    [address] = free_addresses(1)
+    url = f"dynamokv://{tmp_path}?seeds=ring:{address.split(':')[1]}&insecure=true"
+    with dynamokv.join(address, data_dir=tmp_path) as kv:
+        kv.put("session", "ada")
+    is_over = Event()
+    if hangs:
+        monkeypatch.setattr(host_names, "look_up", lambda _: is_over.wait() and ())
+    try:
+        with dynamokv.from_url(url) as kv:
+            assert (kv.address, kv.get("session")) == (address, "ada")
+    finally:
+        is_over.set()

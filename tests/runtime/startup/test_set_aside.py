@@ -48,6 +48,36 @@ def test_only_the_latest_store_is_kept_and_other_files_stay(tmp_path):
     assert former_ring(config) == ["a:1", "b:1"]
 
 
+@pytest.mark.parametrize("engine", [None, LSMEngine])
+def test_the_store_of_a_history_that_gave_way_is_never_replaced(tmp_path, engine):
+    config = NodeConfig(data_dir=tmp_path, engine=engine)
+    for value, keep in [(b"first", True), (b"second", False), (b"third", True), (b"last", False)]:
+        store_with(tmp_path, value)
+        set_aside(config, ["a:1"], keep=keep)
+    kept = {path.name: value_in(path) for path in tmp_path.glob("removed*")}
+    assert kept == {"removed.1": b"first", "removed.2": b"third", "removed": b"last"}
+
+
+@pytest.mark.slow
+def test_a_ring_that_was_founded_in_an_outage_gives_way_and_keeps_its_writes(tmp_path, caplog):
+    """The empty host stayed, and the one with the data was refused."""
+    here, there = free_addresses(2)
+    settings = {"durability": "os", "remove_after": 60}
+    with dynamokv.join(here, data_dir=tmp_path / "old", **settings) as old:
+        old.put("session", "ada")
+    with dynamokv.join(there, seeds=[there], data_dir=tmp_path / "new", **settings) as new:
+        new.put("visit", 1)
+        with dynamokv.join(here, seeds=[here, there], data_dir=tmp_path / "old", **settings) as old:
+            until(lambda: len(old.status()["members"]) == 2 and new.status()["ready"], "both")
+            assert new.batch_get(["session", "visit"]) == old.batch_get(["session", "visit"])
+            assert (new.get("session"), new.get("visit")) == ("ada", None)
+    assert "gives way" in caplog.text
+    assert (tmp_path / "new/removed/KEEP").exists()
+    engine = LSMEngine(tmp_path / "new/removed")
+    assert any(key.endswith(b"visit") for key, _ in engine.scan(b"", b"\xff"))
+    engine.close()
+
+
 def test_the_next_start_finishes_an_interrupted_move(tmp_path, monkeypatch):
     store_with(tmp_path, b"old")
     moved, replace = [], RealFiles.replace

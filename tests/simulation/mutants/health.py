@@ -61,7 +61,7 @@ HEALTH: Final = (
     Mutant(
         "a member that has moved does not tell clients",
         _CURES,
-        (Edit(AddressChange.tell_client, "not self.is_needed", "True"),),
+        (Edit(AddressChange.tell_client, "not self.correction", "True"),),
         trial=shown_by(moved.test_a_client_recovers_the_ring_through_the_only_one),
     ),
     Mutant(

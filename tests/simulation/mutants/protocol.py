@@ -311,8 +311,8 @@ TOPOLOGY: Final = (
         (
             Edit(
                 JoinServer._change,
-                "if known.node_id in self.state.linked",
-                "if not known.address and known.node_id in self.state.linked",
+                "if not is_here and",
+                "if False and",
             ),
         ),
         trial=shown_by(test_join_server.test_a_member_that_answers_at_its_address_has_not_moved),
@@ -322,9 +322,9 @@ TOPOLOGY: Final = (
         "whether a member is still at its old address is asked there",
         (
             Edit(
-                JoinServer._change,
-                "if claim.found == known.node_id or (waited and not claim.found):",
-                "if known.address:",
+                JoinServer._if_alive,
+                "state.linked - state.displaced",
+                "state.linked",
             ),
         ),
         trial=shown_by(test_join_server.test_another_process_at_the_old_address_proves_the_move),

@@ -291,7 +291,7 @@ def test_a_clone_has_the_same_identity_and_a_disk_of_its_own() -> None:
     twin = cluster.start(cluster.clone(first.machine, "twin"))
     assert twin.state.node_id == first.state.node_id
     assert held(twin, "key") == ["value"]
-    cluster.run(3.0)
+    cluster.run(4.0)
     assert "twin" not in cluster.running
     assert "one identity cannot run twice" in twin.refused[0]
     assert first.alive

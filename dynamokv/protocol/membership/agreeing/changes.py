@@ -31,6 +31,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 from enum import Enum
+from functools import partial
 from typing import Final
 
 from dynamokv import limits
@@ -294,7 +295,7 @@ class Changes:
         if lost and staying:
             yield voting_without(self.state, after, lost)
         for node_id in lost if staying else ():
-            yield _marking(node_id, MemberState.LOST)
+            yield partial(RingRecord.marked, node_id=node_id, state=MemberState.LOST)
 
     def _overdue(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """A member that has been away for ``remove_after``, and can be spared."""
@@ -425,7 +426,7 @@ class Changes:
                 return
             yield voting_without(self.state, after, leaving)
         for member in gone:
-            yield _removing(member.node_id)
+            yield partial(RingRecord.without_member, node_id=member.node_id)
 
     def _voters(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """Other voters, if one has been down for long, has a full disk or stops, or if there could
@@ -462,14 +463,6 @@ def _bereft(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
     in_memory = {m.node_id for m in after.members if m.node_id in lost and not m.durable}
     if in_memory and (partitions := without_quorum(after, in_memory)):
         yield lambda record: with_what_is_left(record, partitions)
-
-
-def _marking(node_id: NodeId, state: MemberState) -> Step:
-    return lambda record: record.marked(node_id, state)
-
-
-def _removing(node_id: NodeId) -> Step:
-    return lambda record: record.without_member(node_id)
 
 
 def voting_without(state: NodeState, record: RingRecord, gone: Iterable[NodeId]) -> Step:

@@ -38,7 +38,7 @@ def _waits_for(life: Lifecycle) -> str:
     progress = filling(life)
     if progress is not None:
         return _copying(life, progress)
-    if life.move.is_needed:
+    if life.move.correction:
         return (
             "the voters have not recorded this member's new zone or weight yet: "
             f"{', '.join(voters)}"

@@ -8,16 +8,16 @@ Rules:
       being made says so: two members may be removed at once, by calls to different members.
     - Likewise for members that leave only if ``n`` others stay: many may shut down at once.
     - The last member that can vote cannot leave, because no other record could be chosen.
-    - Addresses are reused, and a working connection proves only that some process listens. So the
-      process at a member's address is asked for its id. If the member itself answers, a request for
-      its place is refused.
+    - Addresses are reused, and a working connection proves only that some process listens. So a
+      request for a member's place waits until the link to that member breaks, or another process
+      has answered there (``NodeState.displaced``). It is refused if the member goes on answering.
     - If a process without a member's data is at its address, it replaces the member. One with a
       data directory may have moved, and still be starting, so it has to be silent for a while
       first. Only one member is replaced so at a time: the others may hold the copies that its
       successor needs.
     - If a member asks from another address, it has moved, or two processes use copies of one data
-      directory. It is refused if something still answers under its id at the old address, or keeps
-      that connection up without an answer.
+      directory. A copy meets the original itself (``meetings.py``), unless it cannot reach that.
+      So the same wait applies.
     - A member that has moved is connected to at once, because its vote may be needed for the record
       with its new address. While no record can be chosen, all members connect to it, so that a
       recovery does not take it for lost.
@@ -26,12 +26,12 @@ Rules:
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.effects import Connect, Effect, Origin, Report, Send, answer
+from dynamokv.protocol.effects import Connect, Effect, Origin, Report, answer
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted, voting_without
 from dynamokv.protocol.membership.health.alerts import why_undecidable, with_cure
 from dynamokv.protocol.membership.joining.address_check import AddressChecks
@@ -46,8 +46,6 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import (
     LEAVING_IF_SPARE,
     ChangeRequest,
-    Identified,
-    Identify,
     JoinAnswer,
     JoinReason,
     JoinRequest,
@@ -56,23 +54,6 @@ from dynamokv.wire.messages import (
 
 CLAIM_SECONDS: Final = 5.0
 """A request that is not repeated for this long is forgotten."""
-
-ASK_SECONDS: Final = 0.5
-"""A question that is not answered for this long is asked again."""
-
-
-class PlaceClaim(NamedTuple):
-    """A request for the place of a member, which is repeated until it is decided.
-
-    Attributes:
-        began: when it was made first, in the clock's monotonic seconds.
-        last: when it was made last.
-        found: the id that has answered at the member's address since; b"" for none.
-    """
-
-    began: float
-    last: float
-    found: bytes = b""
 
 
 class JoinServer:
@@ -92,8 +73,8 @@ class JoinServer:
         # The members whose places were granted, with their successors, until the voters agree.
         self._replacing: dict[RingMember, NodeId] = {}
         self._granted: dict[str, NodeId] = {}
-        self._claims: dict[tuple[bytes, NodeId], PlaceClaim] = {}
-        self._questions: dict[tuple[bytes, NodeId], tuple[int, float]] = {}
+        # By the asker and the member whose place it wants: its first request, and its last.
+        self._claims: dict[tuple[bytes, NodeId], tuple[float, float]] = {}
 
     def on_join_request(self, origin: Origin, request: JoinRequest) -> list[Effect]:
         """Grant a place to a process that the table does not turn away, or say why not."""
@@ -113,7 +94,11 @@ class JoinServer:
         if known is not None and known.node_id == self.state.node_id:
             # This node has moved and has reached itself, or there is a copy of it.
             moved = known.address != self.state.settings.address
-            return [] if moved else no(origin, JoinReason.DUPLICATE, alive(known))
+            return (
+                []
+                if moved
+                else no(origin, JoinReason.DUPLICATE, alive(known.address, known.node_id))
+            )
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
             if known and known.node_id not in self.state.linked and why_undecidable(self.state):
@@ -189,13 +174,6 @@ class JoinServer:
             raise ValueError(few)
         return record.marked(node_id, MemberState.LEAVING)
 
-    def on_identified(self, peer: bytes, message: Identified) -> None:
-        """A process has told its id: to a greeting with id 0, or to a question of this object."""
-        self.changes.departures.on_identified(peer, message)
-        for at, (id, _) in self._questions.items():
-            if id == message.id and at in self._claims and peer == at[1]:
-                self._claims[at] = self._claims[at]._replace(found=message.node_id)
-
     def _choosing(self, topology: RingRecord) -> str:
         """What a granted place waits for."""
         voters = topology.voters
@@ -226,23 +204,14 @@ class JoinServer:
         """A member has another address, zone or weight than before."""
         effects: list[Effect] = []
         if known.address != request.address:
-            claim, effects = self._claim(request.node_id, known)
             is_here = self.moved.get(known.node_id) == request.address
-            if known.node_id in self.state.linked and not is_here:
-                waited = claim.last - claim.began >= limits.OLD_PLACE_SECONDS
-                if claim.found == known.node_id or (waited and not claim.found):
-                    return no(origin, JoinReason.DUPLICATE, alive(known))
-                if not claim.found:
-                    text = (
-                        "checking whether this member still runs at its old address, "
-                        f"{known.address}"
-                    )
-                    return no(origin, JoinReason.BUSY, text) + effects
+            if not is_here and (refusal := self._if_alive(origin, request, known)):
+                return refusal
             effects = [self._connect(known, request.address)]
             if unchecked := self.checks.hold_back(origin, request):
                 return effects + unchecked
         changed = member_of(request, known.state)
-        return effects + self._want(origin, changed, [lambda record: record.with_member(changed)])
+        return effects + self.want(origin, changed)
 
     def _connect(self, known: RingMember, address: str) -> Effect:
         """Connect to a member at an address that the topology does not have yet."""
@@ -264,36 +233,22 @@ class JoinServer:
 
     def _replace(self, origin: Origin, holder: RingMember, request: JoinRequest) -> list[Effect]:
         """A process without the data of a member asks for its place."""
-        claim, effects = self._claim(request.node_id, holder)
-        here = holder.node_id == self.state.node_id
-        if claim.found == holder.node_id or here:
-            # The member may have answered on a connection of its own, from another address.
-            # If it is this member, the table has turned away a process at its present address.
-            moved = here or holder.node_id in self.state.displaced or holder.node_id in self.moved
-            if moved and not request.replace:
-                text = (
-                    f"the member at {holder.address} has moved: waiting until the ring has "
-                    "recorded its new address"
-                )
-                return no(origin, JoinReason.BUSY, text)
-            return no(origin, JoinReason.DUPLICATE, taken(holder.address, holder.node_id))
-        if not claim.found and holder.node_id in self.state.linked:
-            return (
-                no(origin, JoinReason.BUSY, f"checking which process runs at {holder.address}")
-                + effects
-            )
-        left = limits.REPLACE_SECONDS - (claim.last - claim.began)
+        # If it is this member, the table has turned away a process at its present address.
+        if holder.node_id in (self.state.node_id, *self.moved) and not request.replace:
+            text = f"the member at {holder.address} has moved: waiting for its new address"
+            return no(origin, JoinReason.BUSY, text)
+        if refusal := self._if_alive(origin, request, holder):
+            return refusal
+        left = limits.REPLACE_SECONDS - self._claimed_for(request, holder)
         if holder.durable and not request.replace and left > 0:
-            text = (
-                f"{taken(holder.address, holder.node_id)}; this process replaces that member if it "
-                f"stays down for {left:.0f} s more"
-            )
-            return no(origin, JoinReason.BUSY, with_cure(self.state, text)) + effects
+            text = taken(holder.address, holder.node_id)
+            text += f"; this process replaces that member if it stays down for {left:.0f} s more"
+            return no(origin, JoinReason.BUSY, with_cure(self.state, text))
         assert self.state.topology is not None
         lost_before = [m for m in self.state.topology.members if m.state is MemberState.LOST]
         if self._successor in self.changes.wanted or any(m.durable for m in lost_before):
             text = "another member is being replaced: waiting until its partitions are copied"
-            return no(origin, JoinReason.BUSY, with_cure(self.state, text)) + effects
+            return no(origin, JoinReason.BUSY, with_cure(self.state, text))
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
         topology, lost = self.state.topology, holder.node_id
@@ -325,34 +280,36 @@ class JoinServer:
             self.changes.wanted.pop(former, None)
         granted = {a: node for a, node in self._granted.items() if node in self.changes.wanted}
         self._granted = {**granted, new.address: new.node_id}
-        return self._want(origin, new, [*before, lambda record: record.with_member(new)])
+        return self.want(origin, new, before)
 
-    def _want(self, origin: Origin, member: RingMember, steps: list[Step]) -> list[Effect]:
+    def want(
+        self, origin: Origin | None, member: RingMember, before: Sequence[Step] = ()
+    ) -> list[Effect]:
+        """Have this entry recorded, after these steps."""
         self._claims = {at: claim for at, claim in self._claims.items() if at[0] != member.node_id}
-
-        def is_done(record: RingRecord) -> bool:
-            return record.member(member.node_id) == member
-
+        steps = (*before, lambda record: record.with_member(member))
         # The asker may try again: its address may be that of its former self, which is replaced.
-        wanted = Wanted(tuple(steps), is_done, origin, JoinReason.BUSY)
+        wanted = Wanted(
+            steps, lambda it: it.member(member.node_id) == member, origin, JoinReason.BUSY
+        )
         self.changes.want(member.node_id, wanted)
         return []
 
-    def _claim(self, node_id: bytes, member: RingMember) -> tuple[PlaceClaim, list[Effect]]:
-        """The repeated request of this process for a member's place, and the question who is at the
-        member's address."""
-        now, at = self.state.clock.monotonic(), (node_id, member.node_id)
-        self._claims = {
-            known: claim
-            for known, claim in self._claims.items()
-            if now - claim.last < CLAIM_SECONDS
-        }
-        claim = self._claims.get(at, PlaceClaim(now, now))._replace(last=now)
-        self._claims[at] = claim
-        self._questions = {it: asked for it, asked in self._questions.items() if it in self._claims}
-        asked_at = self._questions.get(at, (0, -math.inf))[1]
-        if claim.found or now - asked_at < ASK_SECONDS:
-            return claim, []
-        id = self.state.new_id()
-        self._questions[at] = id, now
-        return claim, [Send(member.node_id, Identify(id))]
+    def _if_alive(self, origin: Origin, request: JoinRequest, member: RingMember) -> list[Effect]:
+        """Refuse or postpone a request for the place of a member, unless that is gone."""
+        state, waited = self.state, self._claimed_for(request, member)
+        if member.node_id not in state.linked - state.displaced:
+            return []
+        # The link to a host that has just died is still up, but its probes go unanswered.
+        if member.node_id in state.up - state.slow and waited >= limits.OLD_PLACE_SECONDS:
+            why = alive if request.node_id == member.node_id else taken
+            return no(origin, JoinReason.DUPLICATE, why(member.address, member.node_id))
+        return no(origin, JoinReason.BUSY, f"checking which process runs at {member.address}")
+
+    def _claimed_for(self, request: JoinRequest, member: RingMember) -> float:
+        """Note a request for a member's place. Returns for how many seconds it has been made."""
+        now, at = self.state.clock.monotonic(), (request.node_id, member.node_id)
+        self._claims = {key: it for key, it in self._claims.items() if now - it[1] < CLAIM_SECONDS}
+        began = self._claims.get(at, (now, now))[0]
+        self._claims[at] = began, now
+        return now - began

@@ -37,6 +37,7 @@ from dynamokv.protocol.membership.joining.verdicts import (
     is_rival,
     meet,
 )
+from dynamokv.protocol.membership.replies import alive
 from dynamokv.ring.record import addresses_of
 from dynamokv.wire import messages as m
 from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Introduction, Reach
@@ -65,6 +66,7 @@ class Meetings:
         give_way: ends this member. It gets where to join, and why.
 
     Attributes:
+        asked: the addresses that are asked, by their links.
         split: describes a rival, and what to do; empty if none is known.
     """
 
@@ -77,8 +79,8 @@ class Meetings:
         self.split = ""
         self._state, self._profile = profile.state, profile
         self._topology_for, self._give_way = topology_for, give_way
-        # By their links: the addresses that are asked, and the last answers, or None before one.
-        self._asked: dict[bytes, str] = {}
+        self.asked: dict[bytes, str] = {}
+        # By the links that are up: the last answer, or None before the first.
         self._answers: dict[bytes, Introduction | None] = {}
         # By their addresses: the processes that were met in other ways, and until when they count.
         self._heard: dict[str, tuple[Introduction, float]] = {}
@@ -97,7 +99,7 @@ class Meetings:
         # A fellow that serves has been asking all the time.
         if any(is_fellow(me, it) and it.reach == Reach.SERVING for it in known.values()):
             return bool(self._old_address) and self._expects({_link(self._old_address)} - {*known})
-        return self._expects(self._asked.keys() - known.keys())
+        return self._expects(self.asked.keys() - known.keys())
 
     def _expects(self, links: set[bytes]) -> bool:
         state, seconds = self._state, limits.FOUND_GRACE_SECONDS
@@ -113,7 +115,7 @@ class Meetings:
         """A warning if no seed is a member that is up, so that a new host would find no ring."""
         state, members = self._state, addresses_of(self._state.topology)
         up = {at for peer, at in members.items() if peer in state.up}
-        up |= {self._asked[at] for at, it in self._answers.items() if it and it.member in members}
+        up |= {self.asked[at] for at, it in self._answers.items() if it and it.member in members}
         if not state.seeds or not members or any(map(up.intersection, state.seeds.values())):
             return ""
         return (
@@ -141,25 +143,22 @@ class Meetings:
         wanted -= set() if is_starting else {*members.values()}
         wanted |= {old_address, *(members[peer] for peer in state.displaced & members.keys())}
         wanted -= {"", state.settings.address}
-        before, self._asked = self._asked, {_link(at): at for at in sorted(wanted)}
-        self._answers = {link: it for link, it in self._answers.items() if link in self._asked}
+        before, self.asked = self.asked, {_link(at): at for at in sorted(wanted)}
+        self._answers = {link: it for link, it in self._answers.items() if link in self.asked}
         self._heard = {at: heard for at, heard in self._heard.items() if now < heard[1]}
         return [
-            *(e.Disconnect(link) for link in before if link not in self._asked),
-            *(e.Connect(link, at) for link, at in self._asked.items() if link not in before),
+            *(e.Disconnect(link) for link in before if link not in self.asked),
+            *(e.Connect(link, at) for link, at in self.asked.items() if link not in before),
             *self._judge(repeats=True),
         ]
 
     def close(self) -> list[Effect]:
         """This process is no member any more."""
-        links, self._asked, self._answers, self._heard, self.split = self._asked, {}, {}, {}, ""
+        links, self.asked, self._answers, self._heard, self.split = self.asked, {}, {}, {}, ""
         return [*map(e.Disconnect, links)]
 
-    def asks(self, link: bytes) -> bool:
-        return link in self._asked
-
     def on_link_up(self, link: bytes) -> list[Effect]:
-        if link not in self._asked:
+        if link not in self.asked:
             return []
         self._answers[link] = None
         return [Send(link, _HELLO)]
@@ -168,14 +167,10 @@ class Meetings:
         if it := self._answers.pop(link, None):
             self._heard[it.address] = it, self._state.clock.monotonic() + LAPSE_SECONDS
 
-    def on_earlier_release(self, link: bytes, message: m.Identified) -> list[Effect]:
-        """A process of this ring, or of none, has told what it can."""
-        return self.on_introduction(link, self._profile.of_earlier(self._asked[link], message))
-
     def on_other_ring(self, link: bytes, message: m.WrongCluster) -> list[Effect]:
         """A process of another ring has refused the question. If it is a rival, it is asked again
         in a frame without a ring tag."""
-        state, address = self._state, self._asked[link]
+        state, address = self._state, self.asked[link]
         is_claim = state.settings.finds_address or address in seeds.addresses(state).values()
         it = self._profile.of_other_ring(address, message.cluster if is_claim else "")
         text = f"a process of another ring, {message.cluster!r}, answers at {address}"
@@ -184,7 +179,7 @@ class Meetings:
     def on_introduction(self, peer: bytes, it: Introduction) -> list[Effect]:
         """Note what a process says of itself, or a fellow of a rival, and act on the verdict."""
         state, me = self._state, self._profile.sketch()
-        if peer in self._asked:
+        if peer in self.asked:
             self._answers[peer] = it
             self._heard.pop(it.address, None)
         else:
@@ -196,12 +191,9 @@ class Meetings:
             effects.append(Send(peer, m.TopologyRequest(0, state.settings.cluster)))
         # An empty process is told only if it has the same settings as all hosts. It may then be the
         # only seed, and know nobody to ask.
-        elif verdict is TELL and (is_fellow(me, it) or self._is_expected(it)):
+        elif verdict is TELL and (is_fellow(me, it) if it.ring else state.settings.finds_address):
             effects.append(Send(peer, m.TopologyReply(0, self._topology_for(peer))))
         return effects + self._judge(repeats=False)
-
-    def _is_expected(self, it: Introduction) -> bool:
-        return not it.ring and self._state.settings.finds_address
 
     # --- judging ----------------------------------------------------------------------------------
 
@@ -219,23 +211,19 @@ class Meetings:
         self.split = _described(me, rival) if rival else ""
         state.refusal = self.split if stronger else ""
         self._outranked_at = min(self._outranked_at, now) if stronger else inf
-        if stronger and FOLLOW in verdicts and now >= self._outranked_at + OBJECTION_SECONDS:
+        seconds = now - self._outranked_at
+        if stronger and FOLLOW in verdicts and seconds >= OBJECTION_SECONDS:
             return self._give_way([stronger.address], self.split.partition(": ")[0])
-        effects: list[Effect] = []
-        if rival and before != (self.split, state.refusal):
-            level, what = ("ERROR", "stops serving") if stronger else ("WARNING", "goes on")
-            effects, repeats = [e.Report("ring", level, f"this member {what}: {self.split}")], True
-            if stronger:
-                # Calls wait for the outcome, as they do for owners that restart.
-                state.changed_at.update(dict.fromkeys(state.member_ids, now))
-        if (
-            stronger
-            and not self._profile.has_served
-            and now >= self._outranked_at + REFUSAL_SECONDS
-        ):
+        if stronger and not self._profile.has_served and seconds >= REFUSAL_SECONDS:
             reason = m.JoinReason.DUPLICATE if stronger.ring == me.ring else m.JoinReason.MISMATCH
             return [e.JoinFailed(reason, self.split)]
-        return effects + self._ask_again(stronger) if repeats else effects
+        if not rival or before == (self.split, state.refusal):
+            return self._ask_again(stronger) if repeats else []
+        # Calls wait for the outcome, as they do for owners that restart.
+        state.changed_at.update(dict.fromkeys(state.member_ids if stronger else (), now))
+        level, what = ("ERROR", "stops serving") if stronger else ("WARNING", "goes on")
+        report = e.Report("ring", level, f"this member {what}: {self.split}")
+        return [report, *self._ask_again(stronger)]
 
     def _ask_again(self, stronger: Introduction | None) -> list[Effect]:
         state, me, effects = self._state, self._profile.sketch(), list[Effect]()
@@ -244,21 +232,16 @@ class Meetings:
             relay = stronger._replace(intent=Intent.RELAY.value)
             effects += [e.AskAnyRing(peer, relay) for peer in told]
         for link, it in self._answers.items():
-            if it is None or self._is_open(me, it):
-                # The other side has to read the table too. A request for its record would not do:
-                # the answer to a copy goes to the original.
-                if it and it.started_ms:
-                    told.append(link)
-                else:
-                    effects.append(Send(link, _HELLO))
+            if it and (meet(me, it) is IGNORE or (is_fellow(me, it) and it.epoch <= me.epoch)):
+                continue  # any other verdict may change: a process without a ring may found one
+            # The other side has to read the table too, unless it is of an earlier release. A
+            # request for its record would not do: the answer to a copy goes to the original.
+            if it and it.started_ms:
+                told.append(link)
+            else:
+                effects.append(Send(link, _HELLO))
         question = self._profile.full()._replace(intent=Intent.QUESTION.value) if told else me
         return effects + [e.AskAnyRing(peer, question) for peer in told]
-
-    @staticmethod
-    def _is_open(me: Introduction, it: Introduction) -> bool:
-        """Whether the verdict may change. A process without a ring may found one."""
-        is_settled = is_fellow(me, it) and it.epoch <= me.epoch
-        return not is_settled and meet(me, it) is not IGNORE
 
 
 def _link(address: str) -> bytes:
@@ -267,10 +250,7 @@ def _link(address: str) -> bytes:
 
 def _described(me: Introduction, rival: Introduction) -> str:
     if rival.member == me.member:
-        return (
-            f"member {me.member.hex()[:8]} is alive at {rival.address} too, on a copy of this data "
-            "directory: one identity cannot run twice, so start the copy with an empty directory"
-        )
+        return alive(rival.address, rival.member)
     return (
         f"another ring than this member's runs at {rival.address}, and rings cannot merge: correct "
         "the seeds, or stop the members of the ring that you give up, and start them with empty "

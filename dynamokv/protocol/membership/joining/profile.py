@@ -27,19 +27,19 @@ _TRACES: Final = (
 
 
 class Profile:
-    """The profile of one run. Make it before the run raises its clock ceiling."""
+    """The profile of one run. Make it before the run raises its clock ceiling.
+
+    Attributes:
+        has_served: this run has been ready.
+    """
 
     def __init__(self, reach: Reachability, stored: RingRecord | None) -> None:
         self.state = state = reach.state
-        self._reach = reach
+        self._reach, self.has_served = reach, False
         self._stake: int = Stake.NOTHING.value if state.seeds else Stake.INDEPENDENCE.value
         address = state.settings.address
         self._is_home = addresses_of(stored).get(state.node_id, address) == address
         self._times = wall_ms_of(state.hybrid.ceiling), state.clock.wall_ms()
-
-    @property
-    def has_served(self) -> bool:
-        return self._reach.is_probing
 
     def sketch(self) -> Introduction:
         """All but ``reach`` and ``stake``, which take time, and matter only between rivals."""
@@ -52,6 +52,7 @@ class Profile:
             epoch=ring.epoch,
             lineage=xxh3_64_intdigest(b"".join(peer + at.encode() for peer, at in members.items())),
             size=len(members),
+            is_durable=ring.durable,
             is_provisional=is_provisional(ring.cluster_id, state.clock.wall_ms()),
             rejoins=state.settings.rejoins and state.settings.durable,
             is_home=self._is_home,

@@ -57,11 +57,7 @@ from dynamokv.protocol.membership.joining.founding import (
     founding_topology,
     this_member,
 )
-from dynamokv.protocol.membership.joining.verdicts import (
-    IGNORE,
-    STOP,
-    meet,
-)
+from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet
 from dynamokv.protocol.membership.own_rows import topology_row
 from dynamokv.protocol.membership.replies import as_newcomer, join_request, member_of, no
 from dynamokv.protocol.node_state import NodeState

@@ -139,7 +139,7 @@ def _is_original(it: Introduction, me: Introduction) -> bool:
 
 def _may_follow(me: Introduction, it: Introduction) -> bool:
     """Whether a process that is outranked gives way without an operator."""
-    serves = it.reach == Reach.SERVING
+    serves, suits = it.reach == Reach.SERVING, _fit(me, it) and it.is_durable >= me.is_durable
     if me.ring != it.ring and me.stake == Stake.NOTHING:
-        return _fit(me, it) and (serves or it.stake > me.stake)
-    return _fit(me, it) and serves and me.rejoins and (me.ring == it.ring or _is_mistake(me, it))
+        return suits and (serves or it.stake > me.stake)
+    return suits and serves and me.rejoins and (me.ring == it.ring or _is_mistake(me, it))

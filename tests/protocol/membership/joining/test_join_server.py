@@ -37,12 +37,6 @@ def wanted(lone: SingleNode) -> set[bytes]:
     return set(lone.node.life.changes.wanted)
 
 
-def identify(lone: SingleNode, node_id: bytes) -> None:
-    """The process at the other member's address says who it is."""
-    question = only(m.Identify, lone.last)
-    lone.receive(OTHER_ID, m.Identified(question.id, node_id, 1))
-
-
 def test_settings_that_differ_are_named() -> None:
     reason, text = answered(leading().receive(ROUTE, request(7, partitions=16, n=2)))
     assert reason == JoinReason.MISMATCH
@@ -78,29 +72,32 @@ def test_without_a_leader_a_member_that_has_moved_is_connected_to() -> None:
 
 def test_a_member_that_answers_at_its_address_has_not_moved() -> None:
     lone = leading()
+    lone.state.slow.clear()
     moved = request(OTHER, address="moved:1")
     assert answered(lone.receive(ROUTE, moved))[0] == JoinReason.BUSY
-    identify(lone, OTHER_ID)
+    lone.wait(OLD_PLACE_SECONDS)
     reason, text = answered(lone.receive(ROUTE, moved))
     assert reason == JoinReason.DUPLICATE
     assert "one identity cannot run twice" in text
     assert wanted(lone) == set()
 
 
-def test_a_silent_process_at_the_old_address_counts_as_the_member() -> None:
+def test_a_silent_process_at_the_old_address_is_waited_for() -> None:
+    """It may be the member, or a host that has died without closing its connections."""
     lone = leading()
+    lone.state.slow.add(OTHER_ID)
     moved = request(OTHER, address="moved:1")
-    for _ in range(round(OLD_PLACE_SECONDS)):
+    for _ in range(round(3 * OLD_PLACE_SECONDS)):
         assert answered(lone.receive(ROUTE, moved))[0] == JoinReason.BUSY
         lone.wait(1.0)
-    assert answered(lone.receive(ROUTE, moved))[0] == JoinReason.DUPLICATE
+    assert wanted(lone) == set()
 
 
 def test_another_process_at_the_old_address_proves_the_move() -> None:
     lone = leading()
     moved = request(OTHER, address="moved:1")
     lone.receive(ROUTE, moved)
-    identify(lone, rings.node_id(9))
+    lone.receive(OTHER_ID, m.Identified(0, rings.node_id(9), 0))
     assert e.Connect(OTHER_ID, "moved:1") in lone.receive(ROUTE, moved)
     assert wanted(lone) == set()
     found_at_its_address(lone, moved)

@@ -69,6 +69,7 @@ RIVALS = {
     "an older ring that starts": (ME._replace(**STARTING), MISTAKE._replace(size=9), STOP),
     "no leave to rejoin": (ME, MISTAKE._replace(rejoins=False), STOP),
     "another layout": (ME, MISTAKE._replace(n=5), STOP),
+    "a ring in memory": (ME, MISTAKE._replace(is_durable=True), STOP),
     "the incumbent": (RIVAL, ME._replace(size=9, **STARTING), STOP),
     "the larger": (RIVAL._replace(size=3), ME, STOP),
     "a fork": (PEER._replace(lineage=1), ME, FOLLOW),
