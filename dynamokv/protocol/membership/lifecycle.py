@@ -100,9 +100,10 @@ class IdentityRows:
         state = self.state
         self.is_written = True
         ceiling = time_at(state.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
-        ceiling = (
-            state.hybrid.last if clean else max(ceiling, state.hybrid.ceiling, state.hybrid.last)
-        )
+        # Copies of a lone member are told apart by when they were used (``joining/profile.py``).
+        # Any other member keeps a wrong wall clock out of its next run.
+        used = time_at(state.clock.wall_ms()) if len(state.member_ids) == 1 else 0
+        ceiling = max(state.hybrid.last, used if clean else max(ceiling, state.hybrid.ceiling))
         row = (row_keys.IDENTITY_ROW, Identity(state.node_id, state.actor, clean, ceiling).encode())
         rows = state.reader.stage([row, *state.doubt.rows()])
         return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)

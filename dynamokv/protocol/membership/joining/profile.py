@@ -9,6 +9,7 @@ from xxhash import xxh3_64_intdigest
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
+from dynamokv.limits import CLOCK_CEILING_STEP_MS
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.replies import as_newcomer
 from dynamokv.ring.record import RingRecord, addresses_of
@@ -39,7 +40,10 @@ class Profile:
         self._stake: int = Stake.NOTHING.value if state.seeds else Stake.INDEPENDENCE.value
         address = state.settings.address
         self._is_home = addresses_of(stored).get(state.node_id, address) == address
-        self._times = wall_ms_of(state.hybrid.ceiling), state.clock.wall_ms()
+        # Only a clean shutdown takes back the lead of the ceiling. With it, a snapshot would seem
+        # later than the shutdown that followed.
+        lead_ms = 0 if state.was_clean else CLOCK_CEILING_STEP_MS
+        self._times = max(0, wall_ms_of(state.hybrid.ceiling) - lead_ms), state.clock.wall_ms()
 
     def sketch(self) -> Introduction:
         """All but ``reach`` and ``stake``, which take time, and matter only between rivals."""

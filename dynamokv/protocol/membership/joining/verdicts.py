@@ -133,7 +133,7 @@ def _is_original(it: Introduction, me: Introduction) -> bool:
     first, second = sorted((it, me), key=lambda p: (p.started_ms, p.run))
     # The second has a later state of the directory. It is a snapshot of the first, unless that
     # state is from before the first began, or the first is the one that came from elsewhere.
-    is_no_snapshot = second.used_ms <= first.started_ms or second.is_home > first.is_home
+    is_no_snapshot = second.used_ms < first.started_ms or second.is_home > first.is_home
     return it is (second if first.used_ms < second.used_ms and is_no_snapshot else first)
 
 

@@ -190,6 +190,24 @@ def test_an_outdated_clone_gives_way_to_the_original_that_was_restarting(seeds, 
     assert values(cluster, original, "session") == ["bob"]
 
 
+@pytest.mark.parametrize(("before", "after"), [(0.1, 0.1), (20.0, 0.1), (0.1, 20.0)])
+def test_a_snapshot_gives_way_to_the_original_that_has_restarted_since(before, after):
+    """The snapshot's clock ceiling was above that of the clean shutdown, so it won, and the writes
+    since were set aside."""
+    cluster, machine = one_host(**CATTLE)
+    original = cluster.start(machine)
+    cluster.run(before)
+    image = cluster.clone(machine, "n1")
+    cluster.run(after)
+    cluster.stop(original)
+    cluster.run(10.0)
+    put(cluster, original := cluster.start(machine), "session", "bob")
+    clone = cluster.start(image, seeds=SEEDS)
+    cluster.run(4.0)
+    assert gave_way(original, clone) == [False, True]
+    assert values(cluster, original, "session") == ["bob"]
+
+
 @pytest.mark.parametrize("settings", [{}, CATTLE])
 def test_a_clone_that_has_served_alone_does_not_take_the_place_of_the_original(settings):
     cluster, machine = one_host(**settings)
