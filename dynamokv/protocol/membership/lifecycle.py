@@ -60,7 +60,7 @@ from dynamokv.protocol.membership.joining.seeker import Seeker
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.own_rows import OwnRowRepair
-from dynamokv.protocol.membership.phase import ENDED, Phase
+from dynamokv.protocol.membership.phase import ENDED, PASSIVE, Phase
 from dynamokv.protocol.membership.replies import turn_away
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
@@ -257,14 +257,14 @@ class Lifecycle:
     @property
     def due(self) -> float:
         """When ``change`` has something to do, in the clock's monotonic seconds."""
-        if self.phase in ENDED or not self.identity.is_durable:
+        if self.phase in PASSIVE or not self.identity.is_durable:
             return min(self.manager.due, self.hand_over.due)
         due = min(self.copies.due, self.changes.due, self.ballots.due)
         return min(due, self.manager.due, self.hand_over.due, self.recovery.due)
 
     def change(self, now: float) -> list[Effect]:
         """Go on with what changes in the ring."""
-        if self.phase in ENDED or not self.identity.is_durable:
+        if self.phase in PASSIVE or not self.identity.is_durable:
             return self.manager.tick(now) + self.hand_over.tick(now)
         effects = self.copies.tick(now) + self.ballots.tick(now) + self.changes.tick(now)
         return effects + self.manager.tick(now) + self.hand_over.tick(now) + self.recovery.tick(now)

@@ -208,6 +208,21 @@ def test_a_snapshot_gives_way_to_the_original_that_has_restarted_since(before, a
     assert values(cluster, original, "session") == ["bob"]
 
 
+def test_a_clone_of_the_only_voter_admits_no_newcomer():
+    """It chose a record while it was outranked, and then displaced the original."""
+    cluster = plain_cluster()
+    hosts = cluster.ring(2, **CATTLE)
+    (voter,) = [it for it in hosts if it.state.node_id in it.state.topology.voters]
+    put(cluster, voter, "session", "ada")
+    clone = cluster.start(cluster.clone(voter.machine, "n3"))
+    cluster.member("n4", seeds=("n3:1",), **CATTLE)
+    epoch = voter.state.epoch
+    cluster.run(0.9)
+    assert clone.state.epoch <= voter.state.epoch == epoch
+    cluster.run(4.0)
+    assert gave_way(voter, clone) == [False, True]
+
+
 @pytest.mark.parametrize("settings", [{}, CATTLE])
 def test_a_clone_that_has_served_alone_does_not_take_the_place_of_the_original(settings):
     cluster, machine = one_host(**settings)
