@@ -128,7 +128,7 @@ class WorkerNode:
         self.state = state
         self._why_absent = why_absent
         self._on_lost = on_member_lost
-        self.member = NodeId(b"")
+        self.member = self._topology_from = NodeId(b"")
         self.ready = False
         self._address = address
         self.linked = False
@@ -309,6 +309,10 @@ class WorkerNode:
         state = self.state
         topology = decode(message.topology)
         is_new = state.topology is not None and topology.cluster_id != state.topology.cluster_id
+        # A member that has given way may join a history of the same ring with a lower epoch.
+        if self._topology_from != self.member and topology.epoch <= state.epoch:
+            is_new = topology != state.topology
+        self._topology_from = self.member
         if is_new or topology.epoch > state.epoch:
             state.set_topology(topology)
             # The member reaches the others for this worker.

@@ -282,6 +282,8 @@ class Runtime:
     # --- inside -----------------------------------------------------------------------------------
 
     async def _why_refused(self) -> str:
+        if self.state.topology is not None:
+            return ""  # a member that knows its ring may have another site at a seed
         transport = self.transport
         return await why_refused(transport.refused_links(), has_keys=transport.keyring is not None)
 

@@ -12,6 +12,7 @@ import pytest
 
 import dynamokv
 from dynamokv import AsyncNode, ConfigError, DistributedKVStore, NodeConfig
+from tests.support.ports import free_addresses
 from tests.waiting import until, until_async
 
 LOOPBACK = "127.0.0.1:0"
@@ -248,3 +249,17 @@ async def rotated_under_writes(folder: Path) -> int:
 @pytest.mark.slow
 def test_a_secret_is_replaced_without_a_failed_call(tmp_path: Path) -> None:
     assert asyncio.run(rotated_under_writes(tmp_path)) > 500
+
+
+@pytest.mark.slow
+def test_a_member_restarts_beside_a_seed_with_another_secret(tmp_path) -> None:
+    """That address had gone to another site, whose refusal ended the start."""
+    ours, theirs = dynamokv.new_secret(), dynamokv.new_secret()
+    settings = {"data_dir": tmp_path, "secret": ours}
+    [address] = free_addresses(1)
+    with dynamokv.join(address, **settings) as kv:
+        kv.put("key", 1)
+    with dynamokv.join("127.0.0.1:0", secret=theirs) as stranger:
+        seeds = [stranger.address, address]
+        with dynamokv.join(address, seeds=seeds, **settings) as kv:
+            assert kv.get("key") == 1

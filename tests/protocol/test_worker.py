@@ -110,6 +110,16 @@ def test_it_greets_the_member_and_serves_once_it_knows_the_ring() -> None:
     assert worker.receive(m.Announce(shown(RING))) == [], "what it does not expect"
 
 
+def test_it_follows_a_new_member_into_a_history_with_a_lower_epoch() -> None:
+    """The workers of a clone that gave way kept its record, which no member had any more."""
+    worker = Worker()
+    worker.link(renewed(RING))
+    assert worker.link(RING) == [], "the same member may not have stored the newest record"
+    worker.receive(m.Identified(0, b"n" * 16, 1))
+    assert worker.link(RING) == [e.NewRing()]
+    assert worker.node.state.epoch == RING.epoch
+
+
 def test_a_request_goes_to_the_member_and_its_answer_to_the_caller() -> None:
     worker = Worker()
     asked = sent(worker.ask(get_request(A)))

@@ -28,7 +28,7 @@ from dynamokv.wire.introductions import Reach, Stake, newcomer
 
 HOSTS = range(4)
 OFF, STARTING, WAITING, SERVING, OUT = "off", "starting", "waiting", "serving", "out"
-"""``WAITING``: an empty host that knows of a ring. ``OUT``: a removed member that stays out."""
+"""``WAITING``: it has set its store aside, and founds no ring. ``OUT``: it is removed."""
 USERS = frozenset({("users", None)})
 """Among the writes of a store, it marks a ring that gets requests."""
 
@@ -183,7 +183,7 @@ def learn(world, at, newer):
 
 
 def join(world, at, other):
-    world, ring = world.but(at, phase=WAITING), world.hosts[other].store
+    ring = world.hosts[other].store
     if not is_ready(world, other):
         return world
     member, group = (at, world.now, ring.ring, ring.epoch), fellows(world, other)
@@ -206,9 +206,7 @@ def meet(world, at, other):
         after = join(after, at, other)
     elif verdict is LEARN:
         after = learn(after, at, theirs.store)
-    elif verdict is TELL and not theirs.store:
-        after = after.but(other, phase=WAITING)
-    elif verdict is TELL and mine.store.ring == theirs.store.ring:
+    elif verdict is TELL and theirs.store and mine.store.ring == theirs.store.ring:
         is_older = (
             mine.store.member != theirs.store.member and mine.store.epoch > theirs.store.epoch
         )
@@ -239,14 +237,24 @@ def serve(world, at):
 
 @cache
 def written(world):
-    """Each ring that is ready and has users takes a write for each of its records."""
-    for at, host in enumerate(world.hosts):
-        if is_ready(world, at) and host.store.writes:
-            value = {(min(group := fellows(world, at)), host.store.record)}
-            for it in group:
-                world = world.stores(it, writes=world.hosts[it].store.writes | value)
-            world = world._replace(acknowledged=world.acknowledged | value)
-    return world
+    """Each ring that is ready and has users takes a write. States that have the same future are
+    then made equal: a write is named by its holders, and counts only if no other has fewer."""
+    stores = {at: host.store for at, host in enumerate(world.hosts) if host.store}
+    holders = {
+        frozenset(at for at, store in stores.items() if write in store.writes)
+        for write in world.acknowledged - world.kept
+    }
+    holders |= {frozenset(fellows(world, at)) for at in stores if _takes_writes(world, at)}
+    writes = frozenset(it for it in holders if not any(other < it for other in holders))
+    for at, store in stores.items():
+        world = world.stores(at, writes=store.writes & USERS | {it for it in writes if at in it})
+        # A starting host that a rival has stopped can do less than one that has not met it.
+        world = world.but(at, stopped_by=None) if world.hosts[at].phase == STARTING else world
+    return world._replace(acknowledged=writes, kept=frozenset())
+
+
+def _takes_writes(world, at):
+    return is_ready(world, at) and world.hosts[at].store.writes
 
 
 def reactions(world):
@@ -383,8 +391,8 @@ def check_one_history(world, at, other):
 
 
 def check(world):
-    if lost := world.acknowledged - world.held():
-        raise Broken(f"the acknowledged writes {set(lost)} are deleted")
+    if world.acknowledged - world.held():
+        raise Broken("an acknowledged write is deleted")
     for at, other in combinations(HOSTS, 2):
         is_same_site = world.hosts[at].site == world.hosts[other].site
         if is_same_site and can_meet(world, at, other) and other not in fellows(world, at):

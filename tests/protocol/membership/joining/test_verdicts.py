@@ -121,4 +121,4 @@ def test_of_two_rivals_with_majorities_exactly_one_goes_on(other):
 @pytest.mark.parametrize("rejoins", [True, False])
 @pytest.mark.parametrize("size", [1, 2, 3])
 def test_the_model_holds(size, rejoins):
-    assert model.search(model.site(size, rejoins=rejoins), 2) > 500
+    assert model.search(model.site(size, rejoins=rejoins), 2) > 400
