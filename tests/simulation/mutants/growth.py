@@ -21,17 +21,16 @@ _DATA_STAYS: Final = "no newcomer or stranger displaces the hosts with the data"
 _KEPT: Final = "no acknowledged write is deleted"
 
 
-def _in_the_model(size: int) -> Trial:
-    return shown_by(table.test_the_model_holds, size, True)
+_IN_THE_MODEL: Final = shown_by(table.test_the_model_holds, 1, True)
+_RECOVERED_AWAY: Final = shown_by(
+    rivals.test_hosts_that_a_recovery_has_removed_never_serve_again, {}
+)
 
 
-def _never(verdict: str, instead: str, rule: str, size: int = 1) -> Mutant:
-    edit = Edit(
-        verdicts.meet,
-        "next(verdict for",
-        f"next({instead} if verdict is {verdict} else verdict for",
-    )
-    return Mutant(f"the verdict {verdict} is {instead}", rule, (edit,), trial=_in_the_model(size))
+def _never(verdict: str, instead: str, rule: str, trial: Trial = _IN_THE_MODEL) -> Mutant:
+    changed = f"next({instead} if verdict is {verdict} else verdict for"
+    edit = Edit(verdicts.meet, "next(verdict for", changed)
+    return Mutant(f"the verdict {verdict} is {instead}", rule, (edit,), trial=trial)
 
 
 GROWTH: Final = (
@@ -62,7 +61,8 @@ GROWTH: Final = (
     _never("SAME", "STOP", _DATA_STAYS),
     _never("IGNORE", "STOP", _DATA_STAYS),
     _never("TELL", "STOP", _DATA_STAYS),
-    _never("LEARN", "SAME", _ONE_HISTORY),
+    # In the model, the other side tells it all the same.
+    _never("LEARN", "SAME", _ONE_HISTORY, _RECOVERED_AWAY),
     _never("STOP", "TELL", _ONE_HISTORY),
     _never("FOLLOW", "SAME", _ONE_HISTORY),
     Mutant(
@@ -97,7 +97,7 @@ GROWTH: Final = (
         "a member serves before it has asked its seeds",
         _ONE_HISTORY,
         (Edit(Meetings._expects, "bool(links)", "False"),),
-        trial=shown_by(rivals.test_hosts_that_a_recovery_has_removed_never_serve_again, {}),
+        trial=_RECOVERED_AWAY,
     ),
     Mutant(
         "an outranked member serves on",
