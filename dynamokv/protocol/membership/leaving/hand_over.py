@@ -145,9 +145,10 @@ class HandOver:
             return []
         # A member that runs on for a whole grace period does not stop after all.
         is_over = not stop.callers and now >= stop.active_at + state.settings.grace_period
-        if record is None or not state.is_member(state.node_id) or is_over:
+        is_member = state.is_member(state.node_id)
+        if record is None or not is_member or is_over or state.refusal:
             self.stop, self.due = None, math.inf
-            return self._end(stop, "")
+            return self._end(stop, state.refusal if is_member else "")
         effects = self._notify(stop, record, now) if now >= stop.notify_at else []
         self.due = stop.notify_at
         return effects + self._review(stop, record, now) if stop.callers else effects
@@ -160,6 +161,9 @@ class HandOver:
         effects = state.features.ask(peers, now)
         # A member that is only now asked for its release gets its notice before any request.
         stop.notify_at = now + REPEAT_SECONDS / (5 if effects else 1)
+        if state.address_of(me) != state.settings.address:
+            # It may be a copy of a member that goes on, and the ring would take it for that one.
+            return effects
         told = [peer for peer in peers if state.features.supports(peer, Feature.HAND_OVER)]
         if stop.for_good or told == peers:
             self._note(me, notice)

@@ -9,6 +9,8 @@ from dynamokv.protocol.membership.joining.meetings import LAPSE_SECONDS
 from dynamokv.protocol.membership.lifecycle import GAVE_WAY
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.ring import ring_id
+from dynamokv.testing.simulation.chance import Delay
+from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from tests.protocol.cluster import plain_cluster
@@ -221,6 +223,22 @@ def test_a_clone_of_the_only_voter_admits_no_newcomer():
     assert clone.state.epoch <= voter.state.epoch == epoch
     cluster.run(4.0)
     assert gave_way(voter, clone) == [False, True]
+
+
+@pytest.mark.parametrize("action", [m.Management.HAND_OVER, m.Management.STEP_ASIDE])
+def test_a_clone_that_is_stopped_does_not_hand_over_for_the_original(action):
+    """The original left the ring, and refused all requests."""
+    cluster = plain_cluster()
+    other, original = cluster.ring(2, **CATTLE)
+    record = other.state.topology
+    assert record.voters == (other.state.node_id,)
+    cluster.network.latencies["n2:1", "n3:1"] = Delay(cluster.random, SECOND // 2, SECOND // 2)
+    clone = cluster.start(cluster.clone(original.machine, "n3"))
+    request = m.ManageRequest(0, 0, 10_000, action, [clone.state.node_id.hex()])
+    ticket = clone.request(request, together=True)
+    cluster.run(4.0)
+    assert (other.state.topology, ready(original, other)) == (record, [True, True])
+    assert "run twice" in clone.replies[ticket].detail
 
 
 @pytest.mark.parametrize("settings", [{}, CATTLE])
