@@ -340,13 +340,18 @@ class Platform:
             self._add(name, spread * self.random.random())
 
     def _call_off(self, operation: Operation) -> None:
-        size = len(self.pods)
-        new = [self._add(delay=self.random.random()) for _ in range(operation.hosts)]
+        """With ``keeps_disks``, the new hosts are clones."""
+        size, image = len(self.pods), None
+        if operation.keeps_disks:
+            self._until_calm()
+            image = self.hosts.take_image(self._some(1)[0])
+        new = [self._add(delay=self.random.random(), image=image) for _ in range(operation.hosts)]
         self._until(
             lambda: any(pod.running and self.hosts.has_member(pod.name) for pod in new), "a join"
         )
         self.idle(self.random.choice((0.3, 1, 3)) * self.random.random())
-        self._shrink(size, first=[pod.name for pod in new])
+        replacements = [pod for pod in self.pods if not pod.ready]
+        self._shrink(size, first=[pod.name for pod in new + replacements])
 
     def _empty_host(self, operation: Operation) -> None:
         self._until(lambda: not self._crashed, "the last crash to be over")

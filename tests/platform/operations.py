@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 from random import Random
 
@@ -111,8 +111,8 @@ def draw_accident(
         possible += [Operation(kind, hosts + more, True) for kind in (Kind.CLONE, Kind.OLD_IMAGE)]
         possible += [Operation(Kind.EMPTY_HOST, (1 if leaves else hosts) + more, True)]
     if more and leaves:
-        called_off = Operation(Kind.CALL_OFF, more)
-        possible += [called_off, replace(called_off, crash=_draw_crash(random))]
+        possible += [Operation(Kind.CALL_OFF, more, crash=_draw_crash(random))]
+        possible += [Operation(Kind.CALL_OFF, more, random.random() < 0.5)]
     return random.choice(possible)
 
 

@@ -29,6 +29,7 @@ ROUTINES = {
     "an old image": Plan(0, (Operation(Kind.SCALE, 2), Operation(Kind.OLD_IMAGE, 3, True)), 1),
     "a roll-back": Plan(0, (Operation(Kind.ROLL_BACK, 1, True),), leaves=False),
     "called off": Plan(0, (Operation(Kind.CALL_OFF, 2),), hosts=1, heavy=True),
+    "clones called off": Plan(1, (Operation(Kind.CALL_OFF, 2, True),), hosts=2),
     "no DNS": Plan(0, (Operation(Kind.NO_DNS, 3, True),)),
     "a stranger": Plan(0, (Operation(Kind.STRANGER, 1),)),
     "a slow reload": Plan(0, (Operation(Kind.RELOAD, 3),) * 2, load_seconds=3.0),
