@@ -294,6 +294,7 @@ def test_another_site_at_a_seed_keeps_nobody_out_and_is_left_alone(stranger):
     cluster.run(0.5)
     cluster.network.mend("n2:1", "n3:1")
     cluster.run(4.0)
+    assert_one_ring([first, second], 2)
     second = cluster.start(cluster.stop(second), address="n4:1")
     cluster.run(4.0)
     assert_one_ring([first, second], 2)
