@@ -59,6 +59,7 @@ class Host(NamedTuple):
     copied: bool = False
     is_cut: bool = False
     stopped_by: int | None = None
+    joined_at: int = 0
 
 
 class World(NamedTuple):
@@ -183,13 +184,14 @@ def learn(world, at, newer):
 
 
 def join(world, at, other):
+    """Once between two events. Otherwise a host could wander between two rings for ever."""
     ring = world.hosts[other].store
-    if not is_ready(world, other):
+    if not is_ready(world, other) or world.hosts[at].joined_at == world.now:
         return world
     member, group = (at, world.now, ring.ring, ring.epoch), fellows(world, other)
     members = frozenset({(member, at), *(it for it in ring.members if it[1] != at)})
     world = world.but(at, phase=SERVING, store=ring._replace(member=member), is_home=True)
-    return decided(world.but(at, copied=False), (*group, at), members)
+    return decided(world.but(at, copied=False, joined_at=world.now), (*group, at), members)
 
 
 @cache
@@ -346,7 +348,8 @@ def check_meeting(before, after, at, other):
         if (now.phase, now.store) != (mine.phase, mine.store) or now.stopped_by == other:
             raise Broken(f"{at} is disturbed by a host of another site")
     elif not mine.store:
-        if now.stopped_by == other or (theirs.store and is_ready(before, other) and not now.store):
+        is_open = theirs.store and is_ready(before, other) and mine.joined_at < before.now
+        if now.stopped_by == other or (is_open and not now.store):
             raise Broken(f"{at} is kept out of its site's ring")
     elif now.store is None or now.phase == OUT or now.stopped_by == other:
         if mine.store.writes and _is_newcomer(before, at, other):

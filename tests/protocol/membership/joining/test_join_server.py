@@ -115,6 +115,14 @@ def test_a_copy_that_has_gone_again_leaves_the_member_its_address() -> None:
     assert e.Connect(OTHER_ID, rings.member(OTHER).address) in lone.after(CLAIM_SECONDS)
 
 
+def test_the_old_address_of_a_member_that_has_moved_is_not_its_place() -> None:
+    lone = leading()
+    lone.step(e.PeerDown(OTHER_ID))
+    lone.receive(ROUTE, request(OTHER, address="moved:1"))
+    successor = request(7, address=rings.member(OTHER).address)
+    assert "has moved" in answered(lone.receive(ROUTE, successor))[1]
+
+
 def test_a_copy_of_the_leader_is_refused_by_itself() -> None:
     lone = leading()
     assert answered(lone.receive(ROUTE, request(LEADER, address="copy:1")))[0] == (
