@@ -1,1 +1,7 @@
-"""Joining: which ring a process belongs to, and how it gets its place there."""
+"""Joining: which ring a process belongs to, and how it gets its place there.
+
+- ``verdicts`` is the table that all others ask when two processes meet. ``profile`` has the facts
+  that it needs, and ``meetings`` asks on behalf of a member, for as long as that runs.
+- ``seeker`` looks for a ring at the ``seeds``, or creates one (``founding``).
+- ``join_server`` grants places, after an ``address_check``. ``address_change`` asks for a new one.
+"""
