@@ -309,7 +309,9 @@ class PutOp(QuorumOperation):
             self.turn = self.deadline
             if self.is_paused:
                 down = set(self.quorum.owners) - state.up
-                may_win = self.epoch != state.epoch or self.quorum.can_spare(down)
+                # The level falls once the releases of the new owners are known.
+                quorum = quorum_of(self._level(state, self.owner_sets), *self.owner_sets)
+                may_win = self.epoch != state.epoch or quorum.can_spare(down)
                 return self.start(state) if may_win else self._pause(state)
             self.quorum.prefer_owners = False
             return self._ask_spare() + self._settle(state)
@@ -421,14 +423,18 @@ class PutOp(QuorumOperation):
         return [Send(owner, Invalidate(*head, *self._part(owner))) for owner in asked]
 
     def _pause(self, state: NodeState) -> list[Effect]:
-        """The level is out of reach: wait for a restart, or fail."""
-        turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
+        """The level is out of reach: wait for a restart, or for what ``_level`` needs to know, or
+        fail."""
+        asked = state.up.intersection(self.quorum.owners if self.must_invalidate else ())
+        unknown = sorted(asked - state.features.levels.keys() - {state.node_id})
+        waits = self.has_waited or bool(unknown)
+        turn = next_attempt(state, self.request, self.deadline, has_waited=waits)
         is_overload = any(NotAsked.NO_CREDIT.value in why for why in self.quorum.failed.values())
         if not turn or is_overload or not state.writable:
             return self._end(FailedCode.INDETERMINATE, "")
         self.turn = turn
         self.is_paused = self.has_waited = True
-        return []
+        return state.features.ask(unknown, state.clock.monotonic())
 
     def _receipt(self) -> Message:
         quorum = self.quorum

@@ -8,6 +8,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.coordinator.retries import PAUSE_SECONDS
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -150,6 +151,7 @@ def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
 def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns: bool) -> None:
     """The first of two puts of a key got a dot after that of the second, and erased it."""
     lone = SingleNode(5)
+    lone.state.features.levels.update(dict.fromkeys(lone.peers, Feature.INVALIDATION - 1))
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.durable()
@@ -211,6 +213,7 @@ def test_a_next_owner_takes_writes_and_coordinates_none() -> None:
 def test_a_next_owner_without_a_copy_takes_no_write() -> None:
     """It still has to delete what an earlier copy has left, and the write would go with that."""
     lone = SingleNode(5)
+    lone.state.features.levels.update(dict.fromkeys(lone.peers, Feature.INVALIDATION - 1))
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     assert lone.state.topology is not None
@@ -356,6 +359,21 @@ def test_a_former_owners_put_fails_if_a_lease_outlasts_it() -> None:
     (first, request), _ = sent(Invalidate, effects).items()
     failure = m.Failed.because(request.id, FailedCode.READ_FAILED, "a lease runs")
     assert failed(lone.receive(first, failure)) == FailedCode.INDETERMINATE
+
+
+def test_a_former_owner_finishes_its_put_once_it_knows_the_releases_of_new_owners() -> None:
+    """It took owners that had just joined for earlier releases, and needed the dead one too."""
+    lone = SingleNode(4, up=[0, 1])
+    lone.learn(before := owned_by(lone.topology, *ids(0, 1, 2)))
+    id = request_id(lone.put())
+    lone.state.features.levels.clear()
+    assert no_reply(lone.refresh(node_id(1), id, owned_by(before, *ids(1, 2, 3))))
+    lone.state.features.levels.update(dict.fromkeys(lone.peers[:2], Feature.INVALIDATION))
+    effects = lone.after(PAUSE_SECONDS)
+    for kind in (m.Replicate, Invalidate):
+        id = sent(kind, effects)[node_id(1)].id
+        effects = acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(2), id)
+    assert reply(effects).replicas == [*ids(1, 2)]
 
 
 def test_a_former_owner_needs_all_owners_of_an_earlier_release() -> None:
