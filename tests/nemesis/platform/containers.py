@@ -198,14 +198,15 @@ class Containers:
         return True
 
     def recycle(self, name):
-        """One worker has served its ``max_requests``, or both have, as under an even load."""
+        """One worker has served its ``max_requests``, or both have, as under an even load. Under
+        uvicorn it is one, because the host would be down until that replaces them."""
 
         def use_up(workers):
             with suppress(OSError):
                 for _ in range(workers):
                     self.get(name, "/recycle")
 
-        _in_background(use_up, self._random.choice((1, 2, 2)))
+        _in_background(use_up, self._random.choice((1, 2, 2)) if self._command == DJANGO else 1)
 
     def reload(self, name):
         self._containers[name].send(signal.SIGHUP)

@@ -26,7 +26,9 @@ def pre_request(worker, request):
 DJANGO = "gunicorn wsgi"
 FASTAPI = (
     "uvicorn tests.nemesis.platform.service:app --host 0.0.0.0 --workers 2 --no-access-log"
-    " --timeout-worker-healthcheck 60"  # on a busy machine, it would kill workers that import
+    " --timeout-worker-healthcheck 10"
 )
+"""uvicorn kills a worker that is silent for that time, as one may be on a busy machine. It may also
+take as long to notice one that has ended."""
 
 FILES = {"settings.py": SETTINGS, "wsgi.py": WSGI, "gunicorn.conf.py": GUNICORN}
