@@ -133,6 +133,7 @@ class Platform:
         log: is told all that the platform does and sees.
         has_majority_without: whether the ring can spare a host, where the checker can see that.
             It only narrows the excuses, and changes no operation.
+        is_only_owner: whether a host has the only copy of some keys. It is used in the same way.
 
     Attributes:
         ran_alone: the empty hosts that have run while no host of the ring did.
@@ -149,10 +150,12 @@ class Platform:
         leaves: bool,
         log: Callable[[str], None],
         has_majority_without: Callable[[str], bool] = lambda _: False,
+        is_only_owner: Callable[[str], bool] = lambda _: False,
     ) -> None:
         self.hosts, self.manifest, self.random = hosts, manifest, random
         self.leaves, self.log = leaves, log
-        self._has_majority_without = has_majority_without
+        self._has_majority_without, self._is_only_owner = has_majority_without, is_only_owner
+        self._told_to_leave: list[float] = []
         self.excuses = Excuses()
         self.counts: Counter[str] = Counter()
         self.pods: list[Pod] = []
@@ -473,6 +476,7 @@ class Platform:
             self.log(f"{name}: SIGTERM")
             pod.kill_at = self.hosts.now() + self.manifest.grace_period
             self._stopping.append(pod)
+            self._told_to_leave += [self.hosts.now()] * (self.leaves and pod.was_ready)
             self.hosts.terminate(name)
         elif name == self._crashed:
             self._ended(pod)
@@ -621,6 +625,10 @@ class Platform:
         few = len(self._holders() - {victim.name}) < 2
         if any(pod.name in self._joined - {victim.name} for pod in self.pods):
             few = few and not self._has_majority_without(victim.name)
+        # Hosts that leave together are short of time, and the other copies are restored later.
+        since = self.hosts.now() - 2 * self.manifest.grace_period
+        if sum(at >= since for at in self._told_to_leave) > self.manifest.budget:
+            few = few or self._is_only_owner(victim.name)
         self.excuses.note(Excuse.RING_OF_TWO, self.hosts.now(), holds=few)
         self._crashed, self._restored_at = victim.name, math.inf
         self._follow_crash(struck=True)

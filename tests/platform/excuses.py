@@ -13,7 +13,8 @@ class Excuse(StrEnum):
     HOST_KILLED = "a request on a host that was killed"
     WRITE_AT_KILL = "a write under way at a kill"
     RING_OF_TWO = "a crash that left fewer than two hosts"
-    """The survivor cannot tell a crash from a network partition. Lasts until the host is back."""
+    """The survivor cannot tell a crash from a network partition. Lasts until the host is back. It
+    also counts if hosts that had just left together had left the victim the only owner of a key."""
     DISK_OF_TWO = "a lost disk that left fewer than two hosts"
     """The same, permanently. It excuses a lost write, and a ring that needs a command."""
     TWO_AWAY = "a crash while another host that keeps its place in the ring was down"

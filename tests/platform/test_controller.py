@@ -104,6 +104,16 @@ def test_a_crash_is_an_excuse_only_in_a_ring_of_two(hosts: int, keeps_disk: bool
     assert bool(platform.excuses.fatal) == (hosts == 2 and not keeps_disk)
 
 
+@pytest.mark.parametrize(("remaining", "is_excused"), [(5, False), (4, True)])
+def test_the_crash_of_an_only_owner_is_excused_only_after_a_mass_exit(
+    remaining: int, is_excused: bool
+) -> None:
+    platform = Platform(Servers(), MANIFEST, Random(0), leaves=True, log=len, is_only_owner=bool)
+    platform.deploy(6)
+    platform.play(Operation(Kind.SCALE, remaining, crash=Crash(5.0, 5.0, True)))
+    assert bool(platform.excuses.outages) == is_excused
+
+
 def test_an_empty_host_is_a_stray_only_until_the_ring_has_been_back_for_a_while() -> None:
     platform, servers = deployed(1)
     admitted: dict[str, float] = {}

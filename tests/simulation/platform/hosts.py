@@ -160,6 +160,11 @@ class SimulatedHosts:
         small = {member for group in groups if len(group) < 3 for member in group}
         return all(self.trace.host_of(member) != name for member in small)
 
+    def is_only_owner(self, name: str) -> bool:
+        assert self.trace.latest is not None
+        alone = (owners[0] for owners in self.trace.latest.owners if len(owners) == 1)
+        return name in map(self.trace.host_of, alone)
+
     def _server(self, name: str) -> Server:
         return self.strangers.get(name) or self.servers[name]
 

@@ -46,6 +46,7 @@ def play(plan: Plan) -> Result:
         leaves=plan.leaves,
         log=trace.log,
         has_majority_without=hosts.has_majority_without,
+        is_only_owner=hosts.is_only_owner,
     )
     trace.may_found = platform.ran_alone
     visitors = Visitors(hosts, platform)
