@@ -131,10 +131,13 @@ def _is_original(it: Introduction, me: Introduction) -> bool:
         its, mine = ((p.reach, p.is_home, p.epoch, -p.started_ms, p.run) for p in (it, me))
         return its > mine
     first, second = sorted((it, me), key=lambda p: (p.started_ms, p.run))
-    # The second has a later state of the directory. It is a snapshot of the first, unless that
-    # state is from before the first began, or the first is the one that came from elsewhere.
-    is_no_snapshot = second.used_ms < first.started_ms or second.is_home > first.is_home
-    return it is (second if first.used_ms < second.used_ms and is_no_snapshot else first)
+    is_home = second.is_home > first.is_home
+    # After a crash, the time of use is some seconds early, so a snapshot may have the same. Then
+    # only the address tells the original, unless the first may have taken writes since.
+    is_later = (first.used_ms, first.reach == Reach.SERVING) < (second.used_ms, is_home)
+    # A later state of the directory is a snapshot of the first, unless that state is from before
+    # the first began, or the first is the one that came from elsewhere.
+    return it is (second if is_later and (is_home or second.used_ms < first.started_ms) else first)
 
 
 def _may_follow(me: Introduction, it: Introduction) -> bool:

@@ -210,6 +210,22 @@ def test_a_snapshot_gives_way_to_the_original_that_has_restarted_since(before, a
     assert values(cluster, original, "session") == ["bob"]
 
 
+def test_a_snapshot_that_starts_first_waits_for_the_original_that_has_crashed():
+    """Both had the same clock ceiling, so the snapshot won, and the last writes were set aside."""
+    cluster, machine = one_host(**CATTLE)
+    original = cluster.start(machine)
+    cluster.run(0.5)
+    image = cluster.clone(machine, "n1")
+    put(cluster, original, "session", "bob")
+    cluster.kill(original)
+    clone = cluster.start(image, seeds=SEEDS)
+    cluster.run(1.0)
+    original = cluster.start(machine, seeds=SEEDS)
+    cluster.run(4.0)
+    assert gave_way(original, clone) == [False, True]
+    assert values(cluster, original, "session") == ["bob"]
+
+
 def test_a_clone_of_the_only_voter_admits_no_newcomer():
     """It chose a record while it was outranked, and then displaced the original."""
     cluster = plain_cluster()
