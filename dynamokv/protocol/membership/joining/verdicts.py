@@ -75,10 +75,8 @@ def same_name(ours: object, theirs: object) -> bool:
     Earlier versions kept those when they read the name from a file, and a ring keeps the name that
     it was founded with.
     """
-    around = " \t\r\n\"'"
-    if isinstance(ours, str) and isinstance(theirs, str):
-        return ours.strip(around) == theirs.strip(around)
-    return ours == theirs
+    one, other = (it.strip(" \t\r\n\"'") if isinstance(it, str) else it for it in (ours, theirs))
+    return one == other
 
 
 def is_rival(me: Introduction, it: Introduction) -> bool:
@@ -126,6 +124,9 @@ def _is_mistake(me: Introduction, it: Introduction) -> bool:
 
 def _is_original(it: Introduction, me: Introduction) -> bool:
     """Which of two processes with one node id is that member."""
+    if any(p.size == 1 < q.size and p.epoch < q.epoch for p, q in ((it, me), (me, it))):
+        # One is from before the ring grew. It may serve, but no other member counts on it.
+        return it.size > 1
     if it.size > 1 or me.size > 1:
         # Other members hold the writes, so it only matters which process they count on.
         its, mine = ((p.reach, p.is_home, p.epoch, -p.started_ms, p.run) for p in (it, me))

@@ -226,6 +226,26 @@ def test_a_snapshot_that_starts_first_waits_for_the_original_that_has_crashed():
     assert values(cluster, original, "session") == ["bob"]
 
 
+def test_an_image_from_before_the_ring_grew_gives_way_though_it_serves():
+    """The original gave way to it, because it was starting and had no majority yet."""
+    cluster, machine = one_host(**CATTLE)
+    image = cluster.clone(machine, "n1")
+    hosts = [cluster.start(machine), cluster.member("n2", seeds=("n3:1",), **CATTLE)]
+    cluster.run(4.0)
+    put(cluster, hosts[0], "session", "bob")
+    machines = [cluster.kill(host) for host in hosts]
+    clone = cluster.start(image, seeds=("n1:1",))
+    cluster.run(2.0)
+    assert ready(clone) == [True]
+    original = cluster.start(machines[0], seeds=SEEDS)
+    cluster.run(4.0)
+    assert (gave_way(original), ready(clone)) == ([False], [False])
+    cluster.start(machines[1], seeds=SEEDS)
+    cluster.run(4.0)
+    assert gave_way(original, clone) == [False, True]
+    assert values(cluster, original, "session") == ["bob"]
+
+
 def test_a_clone_of_the_only_voter_admits_no_newcomer():
     """It chose a record while it was outranked, and then displaced the original."""
     cluster = plain_cluster()
