@@ -156,15 +156,15 @@ def status_of(client: connection.Store, given: list[str], timeout: float) -> dic
     while True:
         status = client.status()
         members = status["members"]
-        if members[status["node_id"]]["address"] in wanted:
+        # A member that has left is not among them.
+        if (answered := members.get(status["node_id"], status)["address"]) in wanted:
             return status
         if wanted.isdisjoint(member["address"] for member in members.values()):
             return status
         if time.monotonic() > deadline:
-            other = members[status["node_id"]]["address"]
             raise dynamokv.JoinTimeout(
                 f"no answer from {', '.join(sorted(wanted))} within {timeout:g} s, but the ring "
-                f"is running: ask {other} instead"
+                f"is running: ask {answered} instead"
             )
         time.sleep(_PAUSE_SECONDS)
 

@@ -37,6 +37,7 @@ def test_the_host_serves_after_it_has_left_also_by_a_new_worker(other, url):
         worker["before"] = 1
         assert [drain(url), drain(url)] == ["left", "not_needed"]
         worker["after"] = 2
+        assert (main(["status", url]), main(["status", "--check", url])) == (0, 1)
     with dynamokv.join(url) as recycled:
         assert (recycled["before"], recycled["after"]) == (1, 2)
         assert list(other.status()["members"]) == [other.node_id]

@@ -140,7 +140,7 @@ LEFT = (
     "this member has left the ring on request; to join again, start it with an empty data directory"
 )
 
-GAVE_WAY = "this member gives way to another history of its site, and sets its store aside"
+GAVE_WAY = "this member gives way, and sets its store aside with any writes that only it has"
 
 NOBODY_TO_ASK = (
     "this member's stored topology is damaged: pass the addresses of other members as seeds, so "
@@ -212,7 +212,8 @@ class Lifecycle:
             return effects + self._seek()
         with suppress(StorageError):  # a damaged store stays
             row = self.state.reader.newest(row_keys.SUCCESSOR_ROW) or b""
-            self.successors = tuple(row.decode(errors="replace").split())
+            # Without seeds, an operator is running a store that was set aside, to save its keys.
+            self.successors = tuple(self.state.seeds and row.decode(errors="replace").split())
         if self.successors:
             self.state.adopt(stored)
             return effects + self._end(Phase.OUT, GAVE_WAY)

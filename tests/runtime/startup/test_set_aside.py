@@ -73,9 +73,8 @@ def test_a_ring_that_was_founded_in_an_outage_gives_way_and_keeps_its_writes(tmp
             assert (new.get("session"), new.get("visit")) == ("ada", None)
     assert "gives way" in caplog.text
     assert (tmp_path / "new/removed/KEEP").exists()
-    engine = LSMEngine(tmp_path / "new/removed")
-    assert any(key.endswith(b"visit") for key, _ in engine.scan(b"", b"\xff"))
-    engine.close()
+    with dynamokv.join(data_dir=tmp_path / "new/removed") as kept:
+        assert (kept.get("session"), kept.get("visit")) == (None, 1)
 
 
 def test_the_next_start_finishes_an_interrupted_move(tmp_path, monkeypatch):

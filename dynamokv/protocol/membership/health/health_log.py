@@ -43,6 +43,7 @@ class HealthLog:
         copies = alerts.copies_text(alerts.write_copies(state), state.topology.n) if names else ""
         faults = dict.fromkeys(names, copies) | {
             "the ring has lost a majority": alerts.why_no_majority(state),
+            "the site is split": life.meetings.split,
             "the seeds are gone": life.meetings.why_gone(),
             "new data is refused": state.memory_full.text if state.memory_full else "",
             "writes are refused": life.reach.vitals.why_ahead(),

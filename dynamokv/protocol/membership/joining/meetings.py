@@ -198,7 +198,8 @@ class Meetings:
     # --- judging ----------------------------------------------------------------------------------
 
     def _judge(self, *, repeats: bool) -> list[Effect]:
-        """Stop, go on or give way, by the worst verdict. Say at once if that has changed."""
+        """Stop, go on or give way, by the worst verdict. Tell the others at once if that has
+        changed. ``health_log`` logs a split that lasts."""
         state, me, now = self._state, self._profile.sketch(), self._state.clock.monotonic()
         met = {it.address: it for it in self._answers.values() if it}
         met |= {address: it for address, (it, _) in self._heard.items()}
@@ -207,8 +208,8 @@ class Meetings:
             me = self._profile.full(it for it in met.values() if is_fellow(me, it))
         verdicts = {meet(me, it): it for it in rivals}
         stronger = verdicts.get(FOLLOW) or verdicts.get(STOP)
-        rival, before = stronger or verdicts.get(TELL), (self.split, state.refusal)
-        self.split = _described(me, rival) if rival else ""
+        rival, before = stronger or verdicts.get(TELL), self.split
+        self.split = _described(me, rival, is_stronger=bool(stronger)) if rival else ""
         state.refusal = self.split if stronger else ""
         self._outranked_at = min(self._outranked_at, now) if stronger else inf
         seconds = now - self._outranked_at
@@ -217,13 +218,10 @@ class Meetings:
         if stronger and not self._profile.has_served and seconds >= REFUSAL_SECONDS:
             reason = m.JoinReason.DUPLICATE if stronger.ring == me.ring else m.JoinReason.MISMATCH
             return [e.JoinFailed(reason, self.split)]
-        if not rival or before == (self.split, state.refusal):
-            return self._ask_again(stronger) if repeats else []
-        # Calls wait for the outcome, as they do for owners that restart.
-        state.changed_at.update(dict.fromkeys(state.member_ids if stronger else (), now))
-        level, what = ("ERROR", "stops serving") if stronger else ("WARNING", "goes on")
-        report = e.Report("ring", level, f"this member {what}: {self.split}")
-        return [report, *self._ask_again(stronger)]
+        if seconds == 0:
+            # Calls wait for the outcome, as they do for owners that restart.
+            state.changed_at.update(dict.fromkeys(state.member_ids, now))
+        return self._ask_again(stronger) if repeats or self.split != before else []
 
     def _ask_again(self, stronger: Introduction | None) -> list[Effect]:
         state, me, effects = self._state, self._profile.sketch(), list[Effect]()
@@ -248,11 +246,13 @@ def _link(address: str) -> bytes:
     return b"seed " + address.encode()
 
 
-def _described(me: Introduction, rival: Introduction) -> str:
+def _described(me: Introduction, rival: Introduction, *, is_stronger: bool) -> str:
+    if not is_stronger:
+        return f"another ring, or a copy of this member, runs at {rival.address}: keep this one"
     if rival.member == me.member:
         return alive(rival.address, rival.member)
     return (
-        f"another ring than this member's runs at {rival.address}, and rings cannot merge: correct "
-        "the seeds, or stop the members of the ring that you give up, and start them with empty "
-        "data directories; a backup can bring their keys along"
+        f"another ring at {rival.address} serves in place of this one: rings cannot merge, so "
+        "correct the seeds, or start this ring's hosts with empty data directories; without "
+        "seeds, they run for a backup"
     )

@@ -104,7 +104,7 @@ def test_a_ring_with_writes_that_may_not_rejoin_serves_nothing_while_its_rival_i
     assert not any(gave_way(old, *new))
     for request in (get_request(level=1), put_request(level=1)):
         assert "cannot merge" in cluster.ask(new[0], request).detail
-    assert "n1:1" in judge(old.core.life).reason or "n2:1" in judge(old.core.life).reason
+    assert "keep this one" in judge(old.core.life).reason
     cluster.stop(old)
     cluster.run(LAPSE_SECONDS - 2)
     assert ready(*new) == [False, False], "its worker may only be replaced"
