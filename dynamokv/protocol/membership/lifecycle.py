@@ -553,8 +553,7 @@ def _is_lost(state: NodeState, key: bytes) -> bool:
 
 def _names(topology: RingRecord, node_id: NodeId) -> bool:
     """Whether a topology has this node as a member that is not lost."""
-    member = topology.member(node_id)
-    return member is not None and member.state is not MemberState.LOST
+    return node_id in addresses_of(topology)
 
 
 def _store(state: NodeState, topology: RingRecord, encoded: list[Any] | None = None) -> e.Write:

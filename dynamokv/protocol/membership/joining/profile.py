@@ -86,11 +86,14 @@ class Profile:
 
     def of_earlier(self, address: str, it: Identified) -> Introduction:
         """A process of an earlier release. It reads no table, so it counts as the incumbent,
-        which has run since the time 0."""
+        which has run since the time 0, unless it is clearly a copy of this member. A disk image has
+        the release of its day, and that copy is refused by its own rules."""
         me = self.sketch()
         known = me._replace(member=it.node_id, address=address, run=me.run ^ 1, epoch=it.epoch)
-        ring = me.ring if it.epoch else b""
-        return known._replace(ring=ring, reach=Reach.SERVING.value, is_home=True, started_ms=0)
+        known = known._replace(ring=me.ring if it.epoch else b"", is_home=False, started_ms=0)
+        is_original = (me.is_home and it.epoch <= me.epoch) or (self.has_served and me.size > 1)
+        is_copy = it.node_id == me.member and is_original
+        return known if is_copy else known._replace(reach=Reach.SERVING.value, is_home=True)
 
     def of_other_ring(self, address: str, cluster: str) -> Introduction:
         """A process of another ring that has not introduced itself, and never will if it is of an

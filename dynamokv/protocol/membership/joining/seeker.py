@@ -191,8 +191,7 @@ class Seeker:
         return now > since and all(self._answered_at.get(link, -inf) > lately for link in others)
 
     def _most_answer(self) -> bool:
-        heard = len(self.seeds) - len(self.silent) + 1
-        return 2 * heard > len(self.seeds) + 1
+        return 2 * len(self.silent) < len(self.seeds) + 1  # this process is one more
 
     def _follows_the_silent(self, state: NodeState, now: float) -> bool:
         """Whether this process founds because those before it, behind the same name, are silent."""

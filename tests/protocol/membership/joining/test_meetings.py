@@ -107,6 +107,24 @@ def test_the_address_of_a_member_is_asked_while_another_process_answers_there(an
     assert e.Disconnect(link) in member.after(1.0)
 
 
+@pytest.mark.parametrize("start", [restarted, serving])
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_clone_that_runs_an_earlier_release_does_not_displace_the_original(count, start):
+    """The original set its store aside, and then the clone was refused by its own rules."""
+    member = start(count, leave_on_exit=True)
+    member.receive(LINK, m.Identified(ASKS_INTRODUCTION, member.me, member.state.epoch))
+    assert not of(e.JoinFailed, member.after(REFUSAL_SECONDS))
+    assert (member.node.ready, member.state.refusal) == (True, "")
+    assert SEED in member.node.life.meetings.split
+
+
+def test_a_copy_of_an_earlier_release_with_a_later_record_has_taken_the_place():
+    member = restarted(1)
+    member.receive(LINK, m.Identified(ASKS_INTRODUCTION, member.me, member.state.epoch + 1))
+    [refusal] = of(e.JoinFailed, member.after(REFUSAL_SECONDS))
+    assert refusal.reason == m.JoinReason.DUPLICATE
+
+
 def test_an_only_member_is_refused_beside_a_ring_of_an_earlier_release():
     member = restarted(1)
     member.receive(LINK, m.WrongCluster("test"))
