@@ -31,7 +31,7 @@ class AddressChange:
     @property
     def correction(self) -> RingMember | None:
         """This member's entry as it should be; None unless the topology has it otherwise."""
-        mine = self.state.topology and self.state.topology.member(self.state.node_id)
+        mine = self.state.topology.member(self.state.node_id) if self.state.topology else None
         entry = mine and replace(this_member(self.state), state=mine.state)
         return None if entry == mine else entry
 
