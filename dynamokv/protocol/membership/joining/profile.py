@@ -97,8 +97,8 @@ class Profile:
 
     def of_other_ring(self, address: str, cluster: str) -> Introduction:
         """A process of another ring that has not introduced itself, and never will if it is of an
-        earlier release. It outranks only a lone member that is starting."""
-        me = self.full()
+        earlier release. It outranks an unwritten ring, and a lone member that is starting."""
+        me = self.sketch()
         known = me._replace(cluster=cluster, member=bytes(16), address=address, run=me.run ^ 1)
-        ring = b"\xff" * 6 + me.ring[6:]
-        return known._replace(ring=ring, size=1, reach=Reach.MAJORITY.value)
+        known = known._replace(ring=b"\xff" * 6 + me.ring[6:], size=1)
+        return known._replace(reach=Reach.MAJORITY.value, stake=Stake.WRITES.value)

@@ -127,6 +127,7 @@ def test_a_copy_of_an_earlier_release_with_a_later_record_has_taken_the_place():
 
 def test_an_only_member_is_refused_beside_a_ring_of_an_earlier_release():
     member = restarted(1)
+    member.state.reader.stage([(ROW, b"trace")])
     member.receive(LINK, m.WrongCluster("test"))
     assert SEED in member.node.why_not_ready()
     [refusal] = of(e.JoinFailed, member.after(REFUSAL_SECONDS))
@@ -136,9 +137,17 @@ def test_an_only_member_is_refused_beside_a_ring_of_an_earlier_release():
 
 def test_a_larger_ring_serves_beside_it_and_reports_the_split():
     member = restarted(3)
+    member.state.reader.stage([(ROW, b"trace")])
     member.receive(LINK, m.WrongCluster("test"))
     assert member.node.ready
     assert SEED in member.node.life.meetings.split
+
+
+def test_an_unwritten_ring_gives_way_to_it():
+    member = serving(3)
+    member.receive(LINK, m.WrongCluster("test"))
+    assert of(e.JoinFailed, member.after(OBJECTION_SECONDS))
+    assert member.node.life.ring_addresses == (SEED,)
 
 
 def test_another_site_is_asked_once_and_is_no_split():
