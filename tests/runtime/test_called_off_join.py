@@ -12,6 +12,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.background import BackgroundAsyncNode
+from dynamokv.protocol.membership.agreeing.changes import Changes
 from tests.support.half_joins import HALF_WAY, await_alone, await_owners, join_half_way, owners
 from tests.support.small_rings import small_environment
 from tests.waiting import until_async
@@ -90,7 +91,15 @@ def test_a_single_newcomer_with_a_disk_steps_aside_and_resumes(first, new, monke
 
 
 def test_several_newcomers_with_disks_leave_and_can_join_again(first, new, monkeypatch):
+    both = set()
+
+    def plan_for_both(changes, record, *more, plan=Changes._plan):
+        """Otherwise the later one has no move that stands still, and its join may end."""
+        both.update(record.members if len(record.members) > 2 else ())
+        return plan(changes, record, *more) if both else ()
+
     with monkeypatch.context() as patch:
+        patch.setattr(Changes, "_plan", plan_for_both)
         join_half_way(patch)
         asyncio.run(call_off(first, new("one"), new("two", shared=True)))
     await_alone(first)

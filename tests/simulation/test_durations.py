@@ -315,7 +315,7 @@ def the_warning_of_a_dead_member():
     return 1 + until(ring.cluster, lambda: any(third.address in it for it in first.reports))
 
 
-@about("operations: alone after [a second], also if no other seed runs")
+@about("protocol: alone after [a second], also if no other seed runs")
 def founding_alone():
     cluster = Cluster(memory=True)
     member = cluster.member("n1", seeds=("n1:1", "n2:1"), expect_members=1)

@@ -60,7 +60,7 @@ from dynamokv.protocol.membership.joining.seeker import Seeker
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.own_rows import OwnRowRepair
-from dynamokv.protocol.membership.phase import ENDED, PASSIVE, Phase
+from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.protocol.membership.replies import turn_away
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
@@ -256,19 +256,23 @@ class Lifecycle:
         return effects + self._become_ready()
 
     @property
+    def _working(self) -> tuple[Any, ...]:
+        """The parts that change the ring. None chooses a record while it is open whether this is
+        the site's history. A copy of an only voter would choose a second one for the same epoch,
+        and an outranked ring would admit the members that have just left it."""
+        if self.state.refusal or self.phase is Phase.CHECKING or not self.identity.is_durable:
+            return self.manager, self.hand_over
+        return self.copies, self.ballots, self.changes, self.manager, self.hand_over, self.recovery
+
+    @property
     def due(self) -> float:
         """When ``change`` has something to do, in the clock's monotonic seconds."""
-        if self.phase in PASSIVE or not self.identity.is_durable:
-            return min(self.manager.due, self.hand_over.due)
-        due = min(self.copies.due, self.changes.due, self.ballots.due)
-        return min(due, self.manager.due, self.hand_over.due, self.recovery.due)
+        due: float = min([part.due for part in self._working])
+        return due
 
     def change(self, now: float) -> list[Effect]:
         """Go on with what changes in the ring."""
-        if self.phase in PASSIVE or not self.identity.is_durable:
-            return self.manager.tick(now) + self.hand_over.tick(now)
-        effects = self.copies.tick(now) + self.ballots.tick(now) + self.changes.tick(now)
-        return effects + self.manager.tick(now) + self.hand_over.tick(now) + self.recovery.tick(now)
+        return [effect for part in self._working for effect in part.tick(now)]
 
     def on_identity_stored(self, event: e.IdentityStored) -> list[Effect]:
         """The identity row is durable: timestamps up to its ceiling may be used."""

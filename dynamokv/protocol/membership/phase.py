@@ -35,7 +35,3 @@ class Phase(Enum):
 SERVING: Final = Phase.SERVING
 ENDED: Final = (Phase.LEFT, Phase.OUT)
 """For code that every request runs: a member of an ``Enum`` takes long to look up."""
-
-PASSIVE: Final = (*ENDED, Phase.CHECKING)
-"""The phases in which a process changes no record. A copy of an only voter would choose a second
-one for the same epoch, and with it outrank the original."""

@@ -112,6 +112,17 @@ def test_a_ring_with_writes_that_may_not_rejoin_serves_nothing_while_its_rival_i
     assert values(cluster, new[1], "session") == ["bob"]
 
 
+def test_a_ring_that_is_outranked_admits_nobody():
+    """It took back a host that had given way, and that host's place in the other ring was lost."""
+    cluster, machine, new = two_rings()
+    put(cluster, new[0], "session", "bob")
+    cluster.start(machine, seeds=SEEDS)
+    cluster.run(1.0)
+    newcomer = cluster.member("n4", seeds=("n1:1",))
+    cluster.run(3.0)
+    assert newcomer.state.topology is None
+
+
 def test_a_forgotten_disk_is_refused_by_a_site_that_is_no_longer_provisional(monkeypatch):
     monkeypatch.setattr(ring_id, "PROVISIONAL_MS", 1000)
     cluster, machine, new = two_rings(**CATTLE)
