@@ -40,7 +40,7 @@ class Restored:
         machine = self.cluster.stop(self.members[2])
         machine.restore(kept)
         machine.clock.jump(-BEHIND_MS)
-        self.started = self.cluster.start(machine)
+        self.started = self.cluster.start(machine, seeds=())  # so that it is ready at once
 
     def put(self, process: Process, name: bytes, *, delete: bool = False) -> bool:
         """Whether it is acknowledged."""
