@@ -74,7 +74,7 @@ GROWTH: Final = (
     Mutant(
         "the copy that started first is the original",
         _DATA_STAYS,
-        (Edit(verdicts._is_original, "and is_no_snapshot", "and False"),),
+        (Edit(verdicts._is_original, "second if ", "second if False and "),),
         trial=shown_by(
             rivals.test_an_outdated_clone_gives_way_to_the_original_that_was_restarting,
             ("n1:1",),
