@@ -60,7 +60,23 @@ class SerializationError(UsageError):
 
 class InvalidValue(SerializationError):
     """In a bucket with ``type=``, the given value or a stored value does not fit that type. The
-    message names the field."""
+    message names the field.
+
+    These are the usual causes at a write:
+
+    - The value is a dict, or an object of a subclass. Pass the class itself, or name the subclass
+      in a union.
+    - Two classes of a union have the same fields. Add a ``Literal`` field that tells them apart.
+    - A field of type ``Any`` holds a dataclass or enum. Declare its type.
+    - A validator changes the value at each read, as by hashing. Do that before you create the
+      object.
+    - A ``field_serializer`` drops information. Give it ``when_used="json"``.
+    - A default is invalid, as in ``tags: list[str] = None``. Correct the type, or set
+      ``validate_default=True``.
+    - The constructor does not restore an attribute. Make it an ordinary field.
+    - A ``datetime`` is in a zone such as ``Europe/Berlin``, of which only the offset is stored.
+      Store UTC, and a ``ZoneInfo`` field.
+    """
 
 
 class InvalidContext(UsageError):

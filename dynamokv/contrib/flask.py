@@ -96,6 +96,24 @@ class _UnreadSession(SessionMixin):
 class Sessions(SessionInterface):
     """Keeps the sessions of an application in a ring: ``app.session_interface = Sessions(kv)``.
 
+    Each request saves only the entries that it changed, by compare-and-set. If, while a slow
+    request runs, another one:
+
+    - changes other entries, both changes are kept;
+    - changes the same entry, the last to end wins, and only flashed messages are merged;
+    - removes that entry, it stays removed;
+    - calls ``clear()``, or logs out and leaves no entry, the slow request saves nothing;
+    - changes the id otherwise, the slow request's changes are saved under the new id, unless those
+      entries have changed. Its sender never learns the new id;
+    - removes the last entry, what the slow request added begins a new session.
+
+    A logout holds even if another request changes the id meanwhile. A request with an old id sees
+    an empty session. For five seconds it saves nothing but an explicit login, so that it cannot
+    overwrite the new cookie.
+
+    Concurrent logins, or requests without a cookie, each start a session. If responses arrive out
+    of order, the browser may keep an invalid id, and the user has to log in again.
+
     Args:
         kv: a blocking handle, such as a ``Node`` or a ``Client``. A member from ``from_url``
             starts in the background.

@@ -54,6 +54,10 @@ class DynamoKVStore(
 ):
     """A py-key-value store in a ring. Pass either ``url`` or ``client``.
 
+    An entry is stored as the library's JSON text under ``COLLECTION/:KEY``, with the collection's
+    name percent-encoded. ``#`` and a SHA-256 hash replace a ``COLLECTION`` of over 200 bytes, and
+    the ``:KEY`` of a key of over 800.
+
     Args:
         url: a URL for ``dynamokv.from_url``. A member starts in the background. Otherwise, and in a
             forked child or after ``close()``, the next call connects. Any event loop may use it.

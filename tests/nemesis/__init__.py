@@ -17,4 +17,19 @@ members, so that members borrow too. A bounded run, or one that leaves out a hot
 lulls and demands no share of local reads.
 
 Nothing is imported here: a process sets its clock before it imports dynamokv.
+
+Besides a workload's check, a run fails if:
+
+- a process crashes, or a write that was reported as not applied becomes visible;
+- the ring does not serve within two minutes of the last repair;
+- too few calls succeeded to check a promise;
+- under half of the clients' reads between faults were local, as happens on a starved machine;
+- with ``--bounded``, nothing was evicted, or a member's files exceed its bound by a tenth.
+
+The summary reports the longest call beside each kind of fault, but fails no run for it.
+
+A failed run leaves a folder in ``nemesis-findings/``. It has the violations in ``findings.txt``,
+the faults in ``faults.log``, and each process's log and calls. ``m2.7`` is the run's seventh
+process, on machine ``m2``, and times are seconds since the start. A seed repeats the faults but not
+their timing, so narrow the search with ``--faults`` and ``--workloads``.
 """

@@ -1,5 +1,13 @@
 """What no design could save. Each rule is stated by what the platform did, never by what the ring
-made of it, so that a fault of the ring cannot excuse itself."""
+made of it, so that a fault of the ring cannot excuse itself.
+
+- A kill excuses that host's requests, and the writes under way.
+- A restart of all hosts excuses requests until all are ready.
+- A crash while another member is down excuses requests until either is ready or recovered away.
+- A crash that leaves fewer than two hosts (unless the ring has not shrunk yet), or hits the only
+  owner that a mass exit left, excuses requests until that host is ready. If its disk never returns,
+  it excuses everything.
+"""
 
 from __future__ import annotations
 

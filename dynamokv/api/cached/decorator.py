@@ -44,7 +44,32 @@ D_co = TypeVar("D_co", covariant=True)
 
 class CachedFunction(Protocol[P, R_co, D_co]):
     """A function that ``kv.cached`` has decorated. The type parameters are its parameters, its
-    result, and the result of ``invalidate``."""
+    result, and the result of ``invalidate``.
+
+    Besides the function's name and its arguments, a key holds the arguments' cached properties, and
+    the values that a factory (a function that defines cached functions) has bound in a function,
+    its decorators or a class. Bound values are read only once. If one of these cannot be part of a
+    key, the call runs without the cache, and warns. If a bound value differs between processes,
+    they share results only with ``name=``.
+
+    Above a decorator that takes ``*args``, ``price("tea")`` and ``price(item="tea")`` have separate
+    results, and ``invalidate`` discards both. If that decorator changes the arguments, spell them
+    as in the call.
+
+    ``invalidate`` needs a slow listing if the key can hold cached properties or a factory's values,
+    or if a decorator adds or hides arguments.
+
+    While one caller runs the function and others wait for its result:
+
+    - If the function raises or is cancelled, one waiting caller takes over. If that fails too, the
+      rest stop waiting, so that they do not fail one after the other.
+    - If its process dies, or blocks the event loop or the GIL, another takes over after
+      ``lock_ttl``, 10 seconds.
+    - If it calls itself with the same key, the inner call skips the cache. From a thread pool, this
+      needs ``contextvars.copy_context().run``, or it waits forever.
+    - If it calls another cached function, it waits at most six times ``lock_ttl`` for that result,
+      in case the two wait for each other.
+    """
 
     __name__: str
     __qualname__: str

@@ -53,6 +53,10 @@ def import_from(
 
     If the file has a key several times, its last entry counts.
 
+    In CSV, ambiguous cells are refused, such as unquoted leading spaces, the ``ttl`` ``86.400`` or
+    the key ``4.00638E+12``. Spaces around cells are dropped if the first row has one at each
+    delimiter.
+
     Args:
         store: a member or client of the ring.
         file: a file opened for reading in binary mode, which may be compressed with gzip. Or the

@@ -16,6 +16,12 @@ Rules:
     - Timestamps count as in any record from a peer. They advance the clock, and are refused if they
       are too far ahead. A write of this node's actor proves that it has lost data.
     - After a few failures in a row, or if no owner offers it, the exchange copies the partition.
+
+The sender notes up to 4,096 keys that are written during a stream, and comparisons find any others.
+A killed receiver repeats at most 32 MiB.
+
+Anti-entropy copies a partition instead if it has fewer than 64 rows, after six failures in a row,
+or unless both sides have the default engine.
 """
 
 from __future__ import annotations

@@ -14,6 +14,11 @@ Rules:
     - A rival that falls silent counts for some seconds more. Its worker may be being replaced.
     - Ports of one machine are reused by unrelated rings with the default name. So another ring is a
       rival only at a seed, or if all hosts have the same settings.
+
+The loser of a meeting stops serving, and relays the rival's introduction to the other members of
+its ring. It gives way after a second, unless one of them objects: it still serves, or has writes in
+a ring that seemed unwritten. A member of release 0.3 or earlier only names its id and epoch, and
+never gives way by the table of ``verdicts.py``.
 """
 
 from __future__ import annotations
