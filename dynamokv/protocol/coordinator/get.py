@@ -145,6 +145,8 @@ class GetOp(QuorumOperation):
             self.spare.sort(
                 key=lambda owner: (credit.is_behind(owner, late, now), owner in state.slow)
             )
+            # In a joint move, owners that count for only one group may have come first now.
+            missing = quorum.missing((), self.spare)
         effects = self._ask(state, missing)
         self.backoff = state.load.hedge_delay(self.waiting)
         self.turn = now + self.backoff

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import combinations_with_replacement
 
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -76,6 +77,20 @@ def test_in_a_joint_move_old_and_new_owners_are_read() -> None:
         assert no_reply(lone.receive(peer, m.Same(id)))
     shown = [lone.receive(peer, m.Fetched(id, [BESIDE])) for peer in asked.intersection(new)]
     assert reply(shown[0]).records == [BOTH]
+
+
+def test_in_a_joint_move_enough_owners_are_asked_whichever_are_slow() -> None:
+    """A read asked the other shared owner and one that counts for one group only. Just a hedge
+    could complete it, so under load it waited for its whole timeout."""
+    for old, new in [((1, 2, 3), (1, 2, 4)), ((1, 2, 3), (0, 1, 2)), ((1, 2, 3), (1, 4, 5))]:
+        for slow in combinations_with_replacement(ids(1, 2, 3, 4), 2):
+            lone = SingleNode(6)
+            lone.learn(joint_with(owned_by(lone.topology, *ids(*old)), *ids(*new)))
+            lone.state.slow.update(slow)
+            effects = lone.get()
+            for peer, asked in sent(m.Fetch, effects).items():
+                effects += lone.receive(peer, m.Fetched(asked.id, [MINE]))
+            assert reply(effects).records == [MINE]
 
 
 def test_at_one_a_next_owner_that_is_down_costs_nothing() -> None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.coordinator import forward, retries
+from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
-from tests.protocol.coordinator import test_put_restarts
+from tests.protocol.coordinator import test_get_restarts, test_put_restarts
 from tests.protocol.coordinator import test_retries as tests
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
@@ -61,6 +62,14 @@ RETRIES: Final = (
         (Edit(PendingRequests.fail, "self.outdated.pop(id, None)", "pass"),),
         trial=shown_by(
             tests.test_a_put_that_a_former_owner_has_refused_before_it_closed_goes_on_once
+        ),
+    ),
+    Mutant(
+        "a read counts its owners before it sorts them",
+        "the first requests of a read can reach its level, also in a joint move",
+        (Edit(GetOp.start, "missing = quorum.missing((), self.spare)", "pass"),),
+        trial=shown_by(
+            test_get_restarts.test_in_a_joint_move_enough_owners_are_asked_whichever_are_slow
         ),
     ),
     Mutant(
