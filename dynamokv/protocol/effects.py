@@ -41,6 +41,8 @@ class Origin(NamedTuple):
 class Coordinated:
     """A request at its coordinator: the id of its last attempt, and its monotonic times."""
 
+    sent: Sequence[Effect] = ()
+
     def __init__(self, id: int, origin: Origin, request: Any, now: float) -> None:
         self.id = id
         self.origin = origin

@@ -31,6 +31,7 @@ from dynamokv.protocol.coordinator.handover import Handover
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.retransmission import Retransmission
 from dynamokv.protocol.coordinator.retries import FailedCall
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
@@ -117,6 +118,7 @@ class MemberNode:
     ) -> None:
         self.state = state
         self.pending = pending = PendingRequests(state)
+        self.retransmission = Retransmission(pending)
         self.fast_path = FastPath(state, pending)
         self.atomic = AtomicCoordinator(self.fast_path, AtomicState(state))
         self._fast: dict[type[Any], Callable[[Origin, Any], list[Effect] | None]] = {
@@ -459,6 +461,7 @@ class MemberNode:
         if self.ready:
             effects += self.reach.vitals.tick(now) + self.health_log.tick(now)
             effects += self.reach.set_passed_over(self.eviction.is_passed_over)
+            effects += self.retransmission.upkeep(now)
         return effects + self.life.tick(now) + self.witnesses.tick() + self.eviction.upkeep(now)
 
     # --- requests of the application and of clients -----------------------------------------------

@@ -353,9 +353,8 @@ class WorkerNode:
         if type(message) in FEED_REQUESTS:
             return self._feeds.on_undelivered(MEMBER, message)
         call = self._calls.get(getattr(message, "id", 0))
-        if call is not None:
-            call.sent = False
-        return []
+        # If only the queue was full, no new link will come and send it.
+        return [] if call is None else self._pause(call)
 
     def _expire(self) -> list[Effect]:
         """Fail the requests whose time is over, and send those that wait."""

@@ -11,7 +11,7 @@ import pytest
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.process_state import ProcessState, Settings
-from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
+from dynamokv.protocol.worker import MEMBER, PAUSE_SECONDS, LostRequest, WorkerNode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.wire import messages as m
@@ -192,6 +192,15 @@ def test_what_was_not_sent_is_sent_later() -> None:
     assert worker.step(e.Undelivered(MEMBER, m.Identify(0))) == []
     worker.lose()
     assert type(sent(worker.link())) is m.PutRequest
+
+
+def test_what_a_full_queue_has_refused_is_sent_after_a_pause() -> None:
+    """It waited for a new link, and so for its whole timeout."""
+    worker = Worker()
+    asked = sent(worker.ask(get_request()))
+    worker.step(e.Undelivered(MEMBER, asked))
+    assert worker.node.next_deadline() == worker.node.state.clock.monotonic() + PAUSE_SECONDS
+    assert sent(worker.step(e.Tick())).id == asked.id
 
 
 def test_reads_and_atomic_calls_are_repeated_as_they_are() -> None:

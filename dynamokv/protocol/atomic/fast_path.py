@@ -159,7 +159,9 @@ class AtomicFastPath:
         operation.version = state.version
         operation.yes = [state.node_id]
         id = self._pending.enter(operation, (first,), operation.size)
-        return [_new(Send, (first, _new(AtomicRequest, (id, state.version, *request[2:]))))]
+        message = _new(AtomicRequest, (id, state.version, *request[2:]))
+        operation.sent = effects = [_new(Send, (first, message))]
+        return effects
 
     def _write(self, operation: FastProposal, others: tuple[NodeId, ...]) -> list[Effect] | None:
         state, [key], request = self._state, operation.keys, operation.request
@@ -181,7 +183,8 @@ class AtomicFastPath:
         id = self._pending.enter(operation, others, MESSAGE_BYTES + len(key) + len(record))
         proposal = _new(Propose, (id, state.version, request.budget_ms, term, [key], [record]))
         operation.proposal, operation.atomic, operation.yes = proposal, atomic, []
-        return replicate(state, id, [(key, record)], proposal, others)
+        operation.sent = effects = replicate(state, id, [(key, record)], proposal, others)
+        return effects
 
     def _read(self, operation: FastRead, others: tuple[NodeId, ...]) -> list[Effect] | None:
         state, [key], id = self._state, operation.keys, self._state.last_id + 1
@@ -202,4 +205,5 @@ class AtomicFastPath:
         operation.atomic, operation.yes = self._atomic, [state.node_id]
         operation.turn = min(operation.deadline, operation.began + state.load.hedging.delay)
         self._pending.enter(operation, asked, message_bytes(operation.claim))
-        return [_new(Send, (owner, operation.claim)) for owner in asked]
+        operation.sent = effects = [_new(Send, (owner, operation.claim)) for owner in asked]
+        return effects

@@ -191,7 +191,8 @@ class FastPath:
         load.hedging.budget.earn()
         id = self.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
         fields = (id, state.version, request.budget_ms, keys, [*map(records.digest, found)], m.CALL)
-        return [_new(e.Send, (peer, _new(m.Fetch, fields)))]
+        get.sent = effects = [_new(e.Send, (peer, _new(m.Fetch, fields)))]
+        return effects
 
     def put(self, origin: Origin, request: m.PutRequest) -> list[Effect] | None:
         """Write locally, and at the other owners; ``None`` if the request does not qualify."""
@@ -208,12 +209,14 @@ class FastPath:
         put.made, put.yes = make_plain(state, request, keys, request.values), []
         put.records = made = [*map(_RECORD, put.made)]
         id = pending.enter(put, others, sum(map(len, keys + made), MESSAGE_BYTES))
+        message = _new(m.Replicate, (id, state.version, request.budget_ms, keys, made, m.CALL))
+        put.sent = effects = replicate(state, id, zip(keys, made, strict=True), message, others)
         if state.amnesia and standing.why_not(state, standing.COUNT, map(partition_of, keys)):
             # A record that it replaces was damaged.
             full = pending.operations[id] = put.full(state)
+            full.sent = effects
             full.abstain(state)
-        message = _new(m.Replicate, (id, state.version, request.budget_ms, keys, made, m.CALL))
-        return replicate(state, id, zip(keys, made, strict=True), message, others)
+        return effects
 
     def answer(self, peer: Any, message: Any) -> list[Effect] | None:
         """Handle an answer to a fast, light or ended request; ``None`` leaves it to the node."""

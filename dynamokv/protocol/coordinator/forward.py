@@ -36,6 +36,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from math import inf
 from typing import Any, Final
 
@@ -103,6 +104,7 @@ class ForwardOp:
     is_light = True
 
     refusal: Failed | None = None
+    sent: Sequence[Effect] = ()
     starts, began = 0, -inf
     waits_for_link = has_lost_attempt = replied = done = has_failed = no_room = False
 

@@ -55,6 +55,7 @@ class PendingOperation(Protocol[OperationState]):
         done: nothing is left to do.
         has_failed: its answer is a ``Failed``, which another attempt might avoid.
         no_room: an owner has had no room for it.
+        sent: the effects of its steps that sent something (``retransmission.py``).
     """
 
     id: int
@@ -67,6 +68,7 @@ class PendingOperation(Protocol[OperationState]):
     done: bool
     has_failed: bool
     no_room: bool
+    sent: Sequence[Effect]
 
     @property
     def request(self) -> Message: ...
@@ -241,7 +243,7 @@ class PendingRequests(Generic[State]):
         if asked is not None:
             load.answer_times.answered(peer, type(message), now - asked, now)
         if isinstance(operation := self.operations.get(id), FastOperation):
-            operation = self._full_operation(id)
+            operation = self.full_operation(id)
         if operation is None:
             self.state.counters["late_replies"] += 1
             return []
@@ -258,7 +260,7 @@ class PendingRequests(Generic[State]):
         if reason == m.CLOSING and self.state.is_member(peer):
             self.state.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
             self.state.changed_at[NodeId(peer)] = now
-        operation = self._full_operation(id)
+        operation = self.full_operation(id)
         if operation is None:
             return []
         if isinstance(operation, ForwardOp) and operation.asked == [peer]:
@@ -294,7 +296,7 @@ class PendingRequests(Generic[State]):
         ]
         for id in due:
             del self.outdated[id]
-            operation = self._full_operation(id)
+            operation = self.full_operation(id)
             if operation is not None and operation.epoch != state.epoch:
                 now = state.clock.monotonic()
                 effects += self._account(id, operation, operation.start(state), now)
@@ -382,7 +384,7 @@ class PendingRequests(Generic[State]):
         timers = self.timers
         while timers[0][0] <= now:
             id = heapq.heappop(timers)[1]
-            operation = self._full_operation(id)
+            operation = self.full_operation(id)
             if operation is None:
                 continue
             effects += self._account(id, operation, operation.on_timer(self.state, now), now)
@@ -410,6 +412,7 @@ class PendingRequests(Generic[State]):
         self.state.idle_until = -inf
         if Send in map(type, effects):
             effects = _charge(self.state, operation, effects, now)
+            operation.sent = [*operation.sent, *effects] if operation.id == id else effects
         if operation.id != id:
             # Answers to the old id now count as late.
             self.operations[operation.id] = self.operations.pop(id)
@@ -445,11 +448,12 @@ class PendingRequests(Generic[State]):
                 passed.append(effect._replace(message=failure))
         return passed
 
-    def _full_operation(self, id: int) -> PendingOperation[State] | None:
+    def full_operation(self, id: int) -> PendingOperation[State] | None:
         """The operation with this id; a fast one is first converted into the full one."""
         operation = self.operations.get(id)
         if isinstance(operation, FastOperation):
-            operation = self.operations[id] = operation.full(self.state)
+            fast, operation = operation, operation.full(self.state)
+            self.operations[id], operation.sent = operation, fast.sent
         return operation
 
     def _shed(self, now: float) -> None:
@@ -459,7 +463,7 @@ class PendingRequests(Generic[State]):
 
     def _all(self) -> list[PendingOperation[State]]:
         """All requests as full operations, in the order in which they began."""
-        found = [self._full_operation(id) for id in list(self.operations)]
+        found = [self.full_operation(id) for id in list(self.operations)]
         return [operation for operation in found if operation is not None]
 
     def end(self, id: int, now: float) -> None:

@@ -13,6 +13,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from dynamokv.protocol.coordinator.get import GetOp
@@ -40,6 +41,7 @@ class TouchOp:
     """One ``Touch``. It has the id and the timers of its read, then those of its write."""
 
     is_light = replied = done = has_failed = no_room = False
+    sent: Sequence[Effect] = ()
 
     def __init__(self, id: int, origin: Origin, request: Touch, now: float) -> None:
         self.origin = origin

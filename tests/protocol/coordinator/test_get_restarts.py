@@ -86,7 +86,7 @@ def test_in_a_joint_move_enough_owners_are_asked_whichever_are_slow() -> None:
         for slow in combinations_with_replacement(ids(1, 2, 3, 4), 2):
             lone = SingleNode(6)
             lone.learn(joint_with(owned_by(lone.topology, *ids(*old)), *ids(*new)))
-            lone.state.slow.update(slow)
+            lone.state.slow = set(slow)
             effects = lone.get()
             for peer, asked in sent(m.Fetch, effects).items():
                 effects += lone.receive(peer, m.Fetched(asked.id, [MINE]))

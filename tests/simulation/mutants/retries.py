@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.coordinator import forward, retries
+from dynamokv.protocol.coordinator import forward, retransmission, retries
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
-from tests.protocol.coordinator import test_get_restarts, test_put_restarts
+from dynamokv.protocol.coordinator.retransmission import Retransmission
+from tests.protocol.coordinator import test_get_restarts, test_put_restarts, test_retransmission
 from tests.protocol.coordinator import test_retries as tests
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
@@ -71,6 +72,18 @@ RETRIES: Final = (
         trial=shown_by(
             test_get_restarts.test_in_a_joint_move_enough_owners_are_asked_whichever_are_slow
         ),
+    ),
+    Mutant(
+        "a lost answer is waited for",
+        "a question that a healthy member has not answered is sent again",
+        (Edit(Retransmission.upkeep, "for id in stalled", "for id in ()"),),
+        trial=shown_by(test_retransmission.test_calls_outlive_the_loss_of_their_answers),
+    ),
+    Mutant(
+        "a forwarded write is retransmitted",
+        "a coordinator gets a write once",
+        (Edit(retransmission._may_repeat, "not is_write(message)", "True"),),
+        trial=shown_by(test_retransmission.test_a_forwarded_write_is_not_sent_again),
     ),
     Mutant(
         "an owner that leaves coordinates puts",
