@@ -249,6 +249,13 @@ class HorizonsGone(NamedTuple):
     doubts: int
 
 
+class SweepRefused(NamedTuple):
+    """The disk refused to delete dead rows with first <= key < end."""
+
+    first: bytes
+    end: bytes
+
+
 class WriteBarrier(NamedTuple):
     """Write barrier: every write queued before ``message`` arrived has been applied, and what the
     message asked for is durable. ``drawn``: number of write fences at its arrival."""
@@ -303,6 +310,7 @@ Completion: TypeAlias = (
     | Confirm
     | GrantDue
     | HorizonsGone
+    | SweepRefused
     | OwnRowsStored
     | WriteBarrier
     | WriteCleanShutdown

@@ -208,6 +208,7 @@ class MemberNode:
             e.ChangesStored: self.streams.catch_up.on_stored,
             e.HintsRefused: self.hint_delivery.on_refused,
             e.HorizonsGone: state.horizons.on_gone,
+            e.SweepRefused: self.collector.sweeper.on_refused,
             e.ClaimStored: lambda event: on_claim_stored(state, event, self._on_reply),
             e.TermsStored: partial(summaries.on_terms_stored, state),
             e.Confirm: partial(confirmations.on_confirm, state),

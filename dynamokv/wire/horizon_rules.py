@@ -75,9 +75,8 @@ def _versions_below(record: bytes | None, time: int) -> tuple[Version, ...]:
 
 def collectable_at(record: bytes) -> int | None:
     """The lowest horizon at which the whole record can be deleted; ``None`` if it has a value that
-    does not expire."""
+    does not expire. Its head is enough."""
     if not records.is_passing(record):
         return None
-    versions, context = records.decode(record)
-    expiries = [time_at(version.expires_ms) for version in versions if not version.tombstone]
-    return max([max(context.values(), default=0) + 1, *expiries])
+    context = records.context_of(record)
+    return max(max(context.values(), default=0) + 1, time_at(records.last_expiry_ms(record)))

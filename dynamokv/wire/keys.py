@@ -111,6 +111,13 @@ def split_name(name: bytes) -> tuple[bytes, bytes]:
     return name[1:end], name[end:]
 
 
+def bucket_prefix(row: bytes) -> bytes:
+    """The part of a data row's key that all keys of its bucket share in that partition. A shorter
+    key is returned as it is."""
+    length = row[ROW_PREFIX_BYTES] % _ATOMIC if len(row) > ROW_PREFIX_BYTES else 0
+    return row[: ROW_PREFIX_BYTES + 1 + length]
+
+
 def row_key(partition: int, name: bytes) -> bytes:
     return partition.to_bytes(2) + b"\x01" + name
 

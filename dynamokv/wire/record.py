@@ -276,6 +276,15 @@ def is_passing(record: bytes) -> bool:
     return True
 
 
+def last_expiry_ms(record: bytes) -> int:
+    """The latest expiry of the values in a record, or in its head; 0 if none expires."""
+    if record[2:5] == _SINGLE:
+        flags_and_expiry = record[_FLAGS_AND_EXPIRY[record[5]]]
+        return 0 if flags_and_expiry[0] else int.from_bytes(flags_and_expiry)
+    versions = versions_without_values(record)
+    return max([it.expires_ms for it in versions if not it.tombstone], default=0)
+
+
 def context_of(record: bytes) -> Context:
     return dict(_ENTRY.iter_unpack(context_bytes(record)))
 

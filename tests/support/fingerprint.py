@@ -40,6 +40,7 @@ _KINDS = {
             *(e.BlockRead, e.TableBuilt, e.TableInstalled, e.ChangesStored),
             e.OwnRowsStored,
             *(e.Confirm, e.GrantDue, e.TermsStored),
+            e.SweepRefused,
         ]
     )
 }

@@ -12,6 +12,8 @@ Rules:
       after a clean stop without loss, so a stale tree is never loaded.
     - One batch writes the trees and the mark of a clean shutdown. If a record changes while that
       mark stands, the same batch deletes the stored trees, because they are stale.
+    - Each tree has an expiry index (``expiry_index.py``), which follows the same changes and is
+      built by the same scan.
     - The seed comes from the topology and its secret: shared by all owners, unknown to others.
 """
 
@@ -30,11 +32,18 @@ from dynamokv.merkle.tree import Tree, decode
 from dynamokv.ports import Changes, Reader, Row
 from dynamokv.protocol.effects import Effect, Write
 from dynamokv.protocol.stored.damage import DamagedPartitions
+from dynamokv.protocol.stored.expiry_index import (
+    MEMBER_BYTES,
+    PARTITION_BYTES,
+    UNKNOWN_ROWS,
+    ExpiryIndex,
+)
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Actor
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import record as records
 from dynamokv.wire.blocks import BlockSummary
+from dynamokv.wire.horizon_rules import collectable_at
 from dynamokv.wire.keys import is_data_row, partition_of
 from dynamokv.wire.record import head_of
 
@@ -51,7 +60,7 @@ end, and the partition leaves the round."""
 
 
 class PartitionTree:
-    """The Merkle tree of one partition, and its number of rows.
+    """The Merkle tree of one partition, its number of rows, and its expiry index.
 
     Changes are queued, and hashed when the tree is read or the queue is full. So a key that is
     written repeatedly is hashed once, and the rest costs less in a batch. To count rows hashes
@@ -64,9 +73,21 @@ class PartitionTree:
             or if they were too many.
     """
 
-    __slots__ = ("_before", "_noted", "_passing", "_rows", "_tree", "after", "seed", "written")
+    __slots__ = (
+        "_before",
+        "_index",
+        "_noted",
+        "_passing",
+        "_rows",
+        "_tree",
+        "after",
+        "seed",
+        "written",
+    )
 
-    def __init__(self, tree: Tree, rows: int = 0, passing: int = 0) -> None:
+    def __init__(
+        self, tree: Tree, rows: int = 0, passing: int = 0, index: ExpiryIndex | None = None
+    ) -> None:
         self.seed = tree.seed
         self.after: dict[bytes, bytes | None] = {}
         self.written: set[bytes] | None = None
@@ -75,6 +96,7 @@ class PartitionTree:
         self._tree = tree
         self._rows = rows
         self._passing = passing
+        self._index = index or ExpiryIndex()
 
     def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """Queue the change of a record from ``old`` to ``new``; the head of ``old`` is enough."""
@@ -96,6 +118,8 @@ class PartitionTree:
         self._tree.add(decode(summary.tree, self.seed))
         self._rows += summary.rows
         self._passing += summary.passing
+        if summary.passing:
+            self._index.cover(UNKNOWN_ROWS)
 
     def _apply_pending(self) -> Tree:
         before, after = self._before, self.after
@@ -117,10 +141,14 @@ class PartitionTree:
         self._tree.replace(key, records.digest(old), records.digest(new))
         if old is not None:
             self._rows -= 1
-            self._passing -= records.is_passing(old)
+            if records.is_passing(old):
+                self._passing -= 1
+                self._index.remove(key)
         if new is not None:
             self._rows += 1
-            self._passing += records.is_passing(new)
+            if records.is_passing(new) and (at := collectable_at(new)) is not None:
+                self._passing += 1
+                self._index.add(key, at)
 
     # --- notes of changes, for ``tombstone_gc/notes.py`` ------------------------------------------
 
@@ -156,6 +184,10 @@ class PartitionTree:
         for key, new in self.after.items():
             passing += _is_passing(new) - _is_passing(before[key])
         return passing
+
+    def expiry_index(self) -> ExpiryIndex:
+        self._apply_pending()
+        return self._index
 
     def root(self) -> bytes:
         return self._apply_pending().root()
@@ -241,6 +273,7 @@ class MerkleTrees:
         self.late = self.was_written = False
         self._reader = reader
         self._in_store: list[bytes] | None = None
+        self._index_room = PARTITION_BYTES
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -263,6 +296,12 @@ class MerkleTrees:
         tree = self.by_partition.get(partition)
         return tree.passing if tree is not None else 0
 
+    def expiry_index(self, partition: int) -> ExpiryIndex | None:
+        """Where the rows of a partition are that can be collected; ``None`` while the tree is not
+        known."""
+        tree = self.by_partition.get(partition)
+        return tree.expiry_index() if tree is not None else None
+
     # --- which trees there are --------------------------------------------------------------------
 
     def adopt(self, topology: RingRecord, owned: Iterable[int], actor: Actor) -> None:
@@ -283,11 +322,19 @@ class MerkleTrees:
         for partition in sorted(wanted):
             if partition not in self.by_partition:
                 self.unknown.setdefault(partition)
+        room = min(PARTITION_BYTES, MEMBER_BYTES // max(1, len(wanted)))
+        if room != self._index_room:
+            self._index_room = room
+            for tree in self.by_partition.values():
+                tree.expiry_index().room = room
+
+    def _empty_tree(self) -> PartitionTree:
+        return PartitionTree(Tree(self.seed), index=ExpiryIndex(self._index_room))
 
     def begin_empty(self, partition: int) -> None:
         """Keep a tree for a partition of which the store has no row."""
         self.unknown.pop(partition, None)
-        self.by_partition[partition] = PartitionTree(Tree(self.seed))
+        self.by_partition[partition] = self._empty_tree()
         self.fresh.append(partition)
 
     def forget(self, partition: int) -> None:
@@ -362,7 +409,7 @@ class MerkleTrees:
     def begin(self, partition: int) -> TreeBuild:
         """Start to build a tree. The snapshot is taken as soon as no batch is being applied. A
         known tree stays in use meanwhile."""
-        self.build = build = TreeBuild(partition, PartitionTree(Tree(self.seed)))
+        self.build = build = TreeBuild(partition, self._empty_tree())
 
         def take() -> None:
             try:
@@ -456,7 +503,10 @@ class MerkleTrees:
         version, whose, rows, passing = _KEPT.unpack_from(data)
         if version != KEPT_VERSION or whose != actor:
             return None
+        index = ExpiryIndex()
+        if passing:
+            index.cover(UNKNOWN_ROWS)
         try:
-            return PartitionTree(decode(data[_KEPT.size :], self.seed), rows, passing)
+            return PartitionTree(decode(data[_KEPT.size :], self.seed), rows, passing, index)
         except ValueError:
             return None

@@ -125,23 +125,19 @@ class TombstoneCollector:
         return any(self.state.trees.root(p) != root for p, root in earlier.items())
 
     def _collectable(self, time: int) -> list[int]:
-        """Partitions that this member drives, and that have a dead row below this time. A partition
-        without a scan result is scanned first."""
-        state, sweeper, trees = self.state, self.sweeper, self.state.trees
+        """Partitions that this member drives, and that have a dead row below this time. One that
+        still has such rows below its present horizon is swept first."""
+        state, sweeper = self.state, self.sweeper
         found = []
         for partition, owners in enumerate(state.owners):
-            if state.node_id not in owners or not trees.passing(partition):
+            if state.node_id not in owners:
                 continue
             if state.is_moving(partition):
                 continue
+            sweeper.begin(partition)
             if sweeper.is_under_way(partition):
                 continue
-            scan_result = sweeper.scan_results.get(partition)
-            if scan_result is None or scan_result.collectable_at <= state.horizons.collected.get(
-                partition, 0
-            ):
-                sweeper.begin(partition)
-            elif owners[0] == state.node_id and scan_result.next_at(trees.root(partition)) <= time:
+            if owners[0] == state.node_id and sweeper.has_dead(partition, time):
                 found.append(partition)
         return found
 

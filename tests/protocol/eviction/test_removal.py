@@ -233,9 +233,7 @@ def test_an_atomic_key_is_read_while_only_its_coordinator_has_yet_to_collect_it(
     cache.first = next(it for it in cache.members if it.state.node_id == leader)
     cache.put("key")
     assert remove(cache, judged(cache)) == 1
-    sweeper = cache.first.core.collector.sweeper
-    dead = sweeper._dead
-    sweeper._dead = lambda *arguments: dead(*arguments)[:0]
+    cache.first.core.collector.sweeper.begin = lambda partition: None
     cache.cluster.run_until(lambda: sum(not cache.record("key", it) for it in cache.members) == 2)
     assert cache.ask(cache.reading("key")._replace(again=True))[1:] == (False, 0, b"", 0)
 

@@ -14,6 +14,7 @@ from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import Settings
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
+from dynamokv.protocol.stored.expiry_index import ExpiryIndex
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
@@ -21,6 +22,7 @@ from dynamokv.types import Actor, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire import rounds
+from dynamokv.wire.horizon_rules import collectable_at
 from dynamokv.wire.keys import is_data_row, name_of, partition_range
 from dynamokv.wire.rounds import RoundStep
 from tests.protocol.fakes import Store
@@ -45,8 +47,12 @@ class ShownTrees:
         rows = repr([(key, records.digest(row)) for key, row in self._rows(partition)])
         return None if partition in self.unknown else rows.encode()
 
-    def passing(self, partition: int) -> int:
-        return sum(records.is_passing(row) for _, row in self._rows(partition))
+    def expiry_index(self, partition: int) -> ExpiryIndex:
+        index = ExpiryIndex()
+        for key, row in self._rows(partition):
+            if (at := collectable_at(row)) is not None:
+                index.add(key, at)
+        return index
 
     def _rows(self, partition: int) -> list[tuple[bytes, bytes]]:
         first, last = partition_range(partition)
@@ -98,7 +104,8 @@ class Seat:
         self.state.up = {mb.node_id for mb in council.topology.members}
         self.state.last_id = number * 1000
         self.state.hints = self.hints
-        self.state.trees.root, self.state.trees.passing = self.trees.root, self.trees.passing
+        self.state.trees.root = self.trees.root
+        self.state.trees.expiry_index = self.trees.expiry_index
         self.collector = TombstoneCollector(self.state, self.reads)
         self.state.topology_listeners.append(self.collector.on_topology_changed)
 
@@ -141,6 +148,8 @@ class Seat:
                 self.do(self.collector.on_write_barrier(after))
             elif type(after) is e.HorizonsGone:
                 self.do(self.state.horizons.on_gone(after))
+            elif type(after) is e.SweepRefused:
+                self.do(self.collector.sweeper.on_refused(after))
             else:
                 assert type(after) is e.Send
                 self.do([after])

@@ -55,7 +55,7 @@ class BusyCouncil(Council):
             for partition in list(state.trees.unknown):
                 state.trees.begin_empty(partition)
             seat.store.change_listener = state.trees
-            del state.trees.root, state.trees.passing
+            del state.trees.root, state.trees.expiry_index
             seat.collector.state.features.levels = dict.fromkeys(self.by_id, level)
         self.tombstone, self.hot, self.key = self.keys_in(self.partition, 3)
         self.owners = [self.by_id[it] for it in self.driver.state.owners[self.partition]]
@@ -368,9 +368,9 @@ def test_partitions_take_turns_if_there_is_no_room_for_all(
     driven = [p for p, owners in enumerate(driver.state.owners) if owners[0] == driver.id]
     keys = [council.keys_in(partition, 2) for partition in driven[:2]]
     council.hot = keys[0][1]
-    # These die later than any round here, but the scans of the sweeper take them for new ones.
-    for dead, _ in keys:
-        council.write(dead, record(tombstone(X, LATE)), *council.owners)
+    # Both partitions have something to collect in every round.
+    collected = driver.state.horizons.collected
+    driver.collector.sweeper.has_dead = lambda p, at: p in driven[:2] and at > collected.get(p, 0)
     council.write(council.tombstone, record(tombstone(X, LATE)), *council.owners)
     for number in range(round(10 * GRACE * 10)):
         council.write(keys[1][1], record(value(X, LATE + number)), *council.owners[1:])

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
+from math import inf
 
 from dynamokv.merkle.tree import Tree
 from dynamokv.ports import StorageEngine
 from dynamokv.protocol.stored.trees import PartitionTree
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import keys as row_keys
+from dynamokv.wire.horizon_rules import collectable_at
 from tests.simulation.campaign.inspection import looked
 
 
@@ -52,3 +54,19 @@ def wrong_trees(process: Process) -> Iterator[str]:
                 f"rows, {tree.passing} of them passing, and there are {right.rows} and "
                 f"{right.passing}"
             )
+        missed = looked(process, partial(_not_indexed, process, partition, tree))
+        if missed:
+            yield f"the expiry index of {process.name} would miss the rows {missed}"
+
+
+def _not_indexed(process: Process, partition: int, tree: PartitionTree) -> list[bytes]:
+    """Rows that the index does not lead to as soon as they can be collected."""
+    index, missed = tree.expiry_index(), []
+    for key, record in process.engine.scan(*row_keys.partition_range(partition)):
+        at = collectable_at(record) if row_keys.is_data_row(key) else None
+        if at is None or key in process.state.reader.staged:
+            continue
+        known = [span.at for span in index.spans() if span.first <= key < span.end]
+        if min([index.listed.get(key, inf), *known]) > at:
+            missed.append(key)
+    return missed

@@ -32,7 +32,7 @@ ROUNDS: Final = (
         "a tombstone goes only after a round in which all owners agreed",
         (
             Edit(
-                TombstoneSweeper.step,
+                TombstoneSweeper._horizon,
                 "self.state.horizons.collected.get(partition, 0)",
                 "self.state.clock.wall_ms() << 20",
             ),

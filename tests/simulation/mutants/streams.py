@@ -84,7 +84,7 @@ STREAMS: Final = (
     Mutant(
         "streamed tombstones are not counted",
         "a tree equals one that is built from the store",
-        (Edit(PartitionTree.take_block, "summary.passing", "0"),),
+        (Edit(PartitionTree.take_block, "+= summary.passing", "+= 0"),),
         trial=shown_by(tests.test_a_join_streams_all_rows_and_lists_no_key),
     ),
     Mutant(
