@@ -278,8 +278,9 @@ class AsyncClientRole(AsyncManagement):
         return with_own_reads(found, self._session.running())
 
     async def metrics(self) -> dict[str, Any]:
-        """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
-        lag and event counters. Raises ``QuorumError`` if no member answers."""
+        """Ask any reachable member for its metrics: a dict of its disk use, replication lag and
+        event counters. The latencies are those of this client's own calls, once it has made some.
+        Raises ``QuorumError`` if no member answers."""
         found = await self._run(calls.ask_metrics(self._scope))
         found = with_own_reads(found, self._session.running())
         return with_own_metrics(found, self._session, self._scope)
@@ -314,8 +315,9 @@ class BlockingClientRole(BlockingManagement):
         return with_own_reads(found, self._session.running())
 
     def metrics(self) -> dict[str, Any]:
-        """Ask any reachable member for its metrics: a dict of its latencies, disk use, replication
-        lag and event counters. Raises ``QuorumError`` if no member answers."""
+        """Ask any reachable member for its metrics: a dict of its disk use, replication lag and
+        event counters. The latencies are those of this client's own calls, once it has made some.
+        Raises ``QuorumError`` if no member answers."""
         found = self._run(calls.ask_metrics(self._scope))
         found = with_own_reads(found, self._session.running())
         return with_own_metrics(found, self._session, self._scope)

@@ -33,13 +33,13 @@ except ImportError as error:
 PREFIX: Final = "dynamokv_"
 
 GAUGES: Final = {
-    "read_latency_p99": ("read_latency_p99_seconds", "99th percentile of this process's reads."),
-    "write_latency_p99": ("write_latency_p99_seconds", "99th percentile of this process's writes."),
-    "cache_hit_rate": ("cache_hit_ratio", "Share of reads from tables that needed no disk."),
+    "read_latency_p99": ("read_latency_p99_seconds", "99th percentile of the latest reads."),
+    "write_latency_p99": ("write_latency_p99_seconds", "99th percentile of the latest writes."),
+    "cache_hit_rate": ("cache_hit_ratio", "Share of the member's reads that needed no disk."),
     "storage_used": ("storage_used_bytes", "Size of the store."),
     "replication_lag": (
         "replication_lag_seconds",
-        "99th percentile of the age of writes when they arrive from their coordinators.",
+        "Age of recent writes on arrival, or of the oldest write that another owner lacks.",
     ),
     "storage_used_fraction": (
         "storage_used_ratio",
@@ -153,7 +153,9 @@ def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[
         yield from _local_reads(reads)
     for key, (name, text) in GAUGES.items():
         if metrics.get(key) is not None:
-            yield GaugeMetricFamily(PREFIX + name, text, metrics[key])
+            # Any worker may answer a scrape, so its own latency must not hide that of its member.
+            value = max(metrics[key], metrics.get(f"member_{key}") or 0)
+            yield GaugeMetricFamily(PREFIX + name, text, value)
     for name, text in COUNTERS.items():
         yield CounterMetricFamily(PREFIX + name, text, metrics.get(name, 0))
     events = CounterMetricFamily(

@@ -29,6 +29,7 @@ SUMMED: Final = (
 )  # fmt: skip
 GREATEST: Final = (
     "read_latency_p99", "write_latency_p99", "replication_lag", "loop_lag", "storage_used_fraction",
+    "member_read_latency_p99", "member_write_latency_p99",
 )  # fmt: skip
 OWN: Final = (
     "local_copy_hits", "local_copy_misses", "local_copies", "local_copies_bytes", "watched_keys",
@@ -96,6 +97,7 @@ class RingMetrics:
             **self._last.get(status["node_id"], found[0]),
             **{name: sum(figures(name)) for name in SUMMED},
             **{name: max(figures(name), default=None) for name in GREATEST},
+            "cache_hit_rate": min(figures("cache_hit_rate"), default=None),
             **{name: self._last[answered].get(name, 0) for name in OWN},
             **self._totals,
             "counters": dict(self._events),

@@ -82,7 +82,7 @@ class NodeState(ProcessState):
         subscriptions: to channels, of the processes that this member serves.
         watched: the rows whose changes the runtime reports, each with those who watch it.
         topology_listeners: called after each change of the topology.
-        lags_ms: the age of recent writes when they came from their coordinators.
+        lags_ms: the wall time at which each recent write came from its coordinator, and its age.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class NodeState(ProcessState):
         self.subscriptions = 0
         self.watched: dict[bytes, dict[Any, None]] = {}
         self.topology_listeners: list[TopologyListener] = []
-        self.lags_ms: deque[int] = deque(maxlen=LAG_SAMPLES)
+        self.lags_ms: deque[tuple[int, int]] = deque(maxlen=LAG_SAMPLES)
         self.hints = HintStore(
             reader,
             clock,

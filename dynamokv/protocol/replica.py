@@ -25,6 +25,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.causality.vector_clock import Context, dominates
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
 from dynamokv.protocol.cleared import as_listed
@@ -97,7 +98,7 @@ def supersede(
     if not (earliest and state.horizons.let_in(earliest) and state.hybrid.observe(latest, wall_ms)):
         return None
     if purpose is CALL:
-        state.lags_ms.append(wall_ms - wall_ms_of(latest))
+        state.lags_ms.append((wall_ms, wall_ms - wall_ms_of(latest)))
     done = _new(Send, (peer, _new(Replicated, (id,))))
     refused = _new(Send, (peer, _new(Refused, (id, _STORAGE, DISK_REFUSED, True))))
     return [_new(Write, (reader.stage(zip(keys, found, strict=True)), done, refused, False))]
@@ -116,8 +117,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 kept_out.add(joined)
                 continue
             if joined is not None and message.purpose is CALL:
-                written_ms = wall_ms_of(max(theirs.values(), default=0))
-                state.lags_ms.append(state.clock.wall_ms() - written_ms)
+                _note_lag(state, key, theirs)
             if joined is not incoming and message.id:
                 held = joined or state.held(key)
                 if held and (context := records.beside(incoming, held)):
@@ -153,6 +153,14 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
         done = Send(peer, Refused(message.id, RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value))
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     return [*later, Write(state.reader.stage(rows), done, failed)]
+
+
+def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:
+    """Note the age of a write that is new here. ``extend`` sends an old write once more, with a
+    later expiry, and its age is no lag."""
+    held, wall_ms = state.held(key), state.clock.wall_ms()
+    if not held or not dominates(records.context_of(held), theirs):
+        state.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
 
 
 def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:

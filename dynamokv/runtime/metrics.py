@@ -17,7 +17,7 @@ from dynamokv.config import NodeConfig
 from dynamokv.ports import Bounded, Stat, StorageEngine
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.runtime.calls.call_queue import CallQueue
-from dynamokv.runtime.latency import Window, percentile
+from dynamokv.runtime.latency import Latencies, percentile
 from dynamokv.runtime.local_reads import local_reads, read_counters, read_leases
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.status import horizons, members, status_and_levels, tree_status
@@ -52,6 +52,10 @@ WATCHED = (
 """Counters that operators watch. They are reported as 0 from the start, so that alerts on them find
 a value."""
 
+LAG_SECONDS = 10
+"""A write counts in the replication lag for this long after it has arrived. Otherwise the late
+writes of one outage would show until a thousand more have been made."""
+
 
 def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
     """What ``Node.metrics()`` returns."""
@@ -59,8 +63,7 @@ def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
     storage = runtime.committer.engine.stats()
     return metrics_of(
         runtime.member,
-        reads=runtime.calls.reads,
-        writes=runtime.calls.writes,
+        latencies=runtime.latencies,
         storage=storage,
         fraction=_fraction(config, runtime.committer.engine, storage),
         loop_lag=runtime.background.loop_lag,
@@ -72,8 +75,7 @@ def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
 def metrics_of(
     core: MemberNode,
     *,
-    reads: Window,
-    writes: Window,
+    latencies: Latencies,
     storage: Mapping[str, Stat],
     fraction: float | None,
     loop_lag: float,
@@ -82,17 +84,16 @@ def metrics_of(
 ) -> dict[str, Any]:
     """The metrics of a member whose figures are passed in. ``fraction``: the share of its volume
     that is used; ``loop_lag``: in seconds."""
-    state, hit_rate = core.state, storage.get("cache_hit_rate", 1.0)
-    assert isinstance(hit_rate, int | float)
+    state = core.state
     return {
         "node_id": state.node_id.hex(),
         "version": VERSION,
-        "read_latency_p99": reads.percentile(0.99),
-        "write_latency_p99": writes.percentile(0.99),
-        "cache_hit_rate": float(hit_rate),
+        "read_latency_p99": latencies.reads.percentile(0.99),
+        "write_latency_p99": latencies.writes.percentile(0.99),
+        "cache_hit_rate": _hit_rate(state, storage),
         "storage_used": _bytes(storage),
         "storage_used_fraction": fraction,
-        "replication_lag": max(0, percentile(list(state.lags_ms), 0.99)) / 1000,
+        "replication_lag": _replication_lag(core),
         "loop_lag": loop_lag,
         "in_flight": len(core.pending.operations),
         "calls_waiting": len(calls),
@@ -109,6 +110,29 @@ def metrics_of(
         "storage": dict(storage),
         "peers": {key: _peer(state, key, value) for key, value in members(core.reach).items()},
     }
+
+
+def _hit_rate(state: NodeState, storage: Mapping[str, Stat]) -> float | None:
+    """The share of reads that needed no file: those of the store, and the local reads of this
+    member's process and its workers. None if the engine does not say."""
+    reads, disk_reads = storage.get("reads"), storage.get("disk_reads")
+    if not (isinstance(reads, int) and isinstance(disk_reads, int)):
+        rate = storage.get("cache_hit_rate")
+        return float(rate) if isinstance(rate, int | float) else None
+    if state.copies.table is not None:
+        reads += state.copies.table.hits
+    return 1 - disk_reads / max(1, reads, disk_reads)
+
+
+def _replication_lag(core: MemberNode) -> float:
+    """Seconds by which a copy is behind, as far as this member knows: the age of recent writes when
+    they arrived here, or of the oldest write that another owner still lacks."""
+    state, now_ms = core.state, core.state.clock.wall_ms()
+    core.anti_entropy.forget_caught_up()
+    recent = [age for at, age in state.lags_ms if abs(now_ms - at) <= LAG_SECONDS * 1000]
+    missed = [*state.hints.missed_ms.values()]
+    missed += [it.oldest_ms for it in state.hints.by_target.values()]
+    return max(0, percentile(recent, 0.99), now_ms - min(missed, default=now_ms)) / 1000
 
 
 def _peer(state: NodeState, key: str, member: dict[str, Any]) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Protocol
 
 from dynamokv.protocol.process_state import ProcessState
+from dynamokv.runtime.latency import Latencies
 
 
 class RunningProcess(Protocol):
@@ -18,6 +19,11 @@ class RunningProcess(Protocol):
     @property
     def core(self) -> object:
         """Its protocol core: that of a member, a worker or a client."""
+        ...
+
+    @property
+    def latencies(self) -> Latencies:
+        """Of its reads and writes."""
         ...
 
 

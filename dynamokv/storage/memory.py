@@ -104,8 +104,8 @@ class MemoryEngine:
         )
 
     def stats(self) -> Mapping[str, Stat]:
-        """``rows``, and the bytes of keys and values as ``storage_bytes``."""
-        return {"rows": len(self.rows), "storage_bytes": self.size_bytes}
+        """``rows``, and the bytes of keys and values as ``storage_bytes``. No read needs a disk."""
+        return {"rows": len(self.rows), "storage_bytes": self.size_bytes, "cache_hit_rate": 1.0}
 
     def close(self) -> None:
         """No effect: there are no files to close."""

@@ -176,8 +176,9 @@ class RocksDBEngine:
 
     def stats(self) -> Mapping[str, int | float]:
         """Return RocksDB's statistics. ``rows`` is an estimate. ``failed`` is 1 when writes are
-        refused. ``storage_bytes`` counts SSTables and memtables; the memtables approximate the
-        write-ahead log, which holds the same rows."""
+        refused. ``storage_bytes`` is the size of the SSTables and the write-ahead log. There is no
+        hit rate, because RocksDB does not tell the cache misses of reads from those of
+        compactions."""
         try:
             found = {
                 name: self._db.property_int_value(f"rocksdb.{theirs}") or 0
@@ -187,7 +188,7 @@ class RocksDBEngine:
             raise _read_error(self._directory, error) from error
         return {
             **found,
-            "storage_bytes": found["table_bytes"] + found["memtable_bytes"],
+            "storage_bytes": found["table_bytes"] + _log_bytes(self._directory),
             "syncs": self._syncs,
             "stalls": self._stalls,
             "failed": int(self._failure is not None),
@@ -433,6 +434,15 @@ def write(store: rocksdict.Rdict, rows: Sequence[Row]) -> None:
     options = rocksdict.WriteOptions()
     options.no_slowdown = True
     store.write(batch, options)
+
+
+def _log_bytes(directory: Path) -> int:
+    """The size of the files of the write-ahead log, which RocksDB may be deleting meanwhile."""
+    size = 0
+    for path in directory.glob("*.log"):
+        with contextlib.suppress(OSError):
+            size += path.stat().st_size
+    return size
 
 
 def stalled(error: Exception) -> bool:

@@ -179,8 +179,7 @@ class _SimulatedMember(Participant, MemberRole):
         }
         found = metrics.metrics_of(
             core,
-            reads=session.reads,
-            writes=session.writes,
+            latencies=process.latencies,
             storage=process.engine.stats(),
             fraction=None,
             loop_lag=0.0,

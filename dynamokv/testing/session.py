@@ -43,7 +43,6 @@ from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.ring.record import named
 from dynamokv.runtime import management, status
 from dynamokv.runtime.calls.pending import ReplyFuture
-from dynamokv.runtime.latency import Window
 from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.thread import ThreadFuture
 from dynamokv.testing.simulation.cluster import Cluster
@@ -213,7 +212,6 @@ class SimulatedSession(Access):
 
     Attributes:
         process: its current process, or the last one.
-        reads, writes: latencies of requests.
         config: the settings of a member.
         on_start: called with each new process.
     """
@@ -224,8 +222,6 @@ class SimulatedSession(Access):
         self.machine = process.machine
         self.process = process
         self._scheduler = SimulatedScheduler(run, process)
-        self.reads = Window()
-        self.writes = Window()
         self.config: Any = None
         self.on_start: Callable[[Process], None] | None = None
 
@@ -425,8 +421,8 @@ class RequestsInFlight:
         run, name = self._session.run, self._session.name
         for message, reply in zip(self._messages, found, strict=True):
             run.note(name, f"{_shown(message)}: {_outcome(reply)}")
-            window = self._session.writes if is_write(message) else self._session.reads
-            window.add(run.seconds - self._began)
+        for first in self._messages[:1]:  # together they are one call
+            self._process.latencies.add(first, run.seconds - self._began)
         if missing:
             raise self._error()
         return found

@@ -66,7 +66,9 @@ def test_documented_counters_exist_before_they_count(tmp_path: Path) -> None:
     with dynamokv.join("127.0.0.1:0", data_dir=tmp_path) as member:
         metrics, status = member.metrics(), member.status()
     assert counters <= metrics["counters"].keys()
-    assert documented("Figures") - {"metrics"} == metrics.keys()
+    assert (
+        documented("The five key metrics") | documented("Figures") == {"metrics"} | metrics.keys()
+    )
     assert documented("Storage") <= metrics["storage"].keys()
     assert documented("`status()`") <= status.keys() | status["trees"].keys()
 

@@ -382,3 +382,16 @@ def test_no_increment_is_lost_while_a_member_restarts(ring: Ring) -> None:
     assert sorted(counted) == [*range(1, cache.get("count") + 1)]
     winners = Counter(turn for _, added in found for turn, mine in enumerate(added) if mine)
     assert winners == Counter(range(max(len(added) for _, added in found)))
+
+
+def test_the_calls_of_the_cache_count_in_the_latencies(opened: Open) -> None:
+    cache = opened()
+    assert cache.store.metrics()
+    own = cache.store._session.own_latencies()
+    own.reads.samples.clear()
+    own.writes.samples.clear()
+    cache.set("key", 1)
+    assert cache.get("key") == 1
+    found = cache.store.metrics()
+    assert found["write_latency_p99"] == max(own.writes.samples) > 0
+    assert found["read_latency_p99"] == max(own.reads.samples) > 0

@@ -12,6 +12,7 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol import effects as e
 from dynamokv.protocol import replica
 from dynamokv.protocol.effects import Effect, Event
+from dynamokv.testing import Ring
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
@@ -168,7 +169,7 @@ def test_the_lag_of_what_is_applied_is_measured() -> None:
     lone = SingleNode()
     lone.wait(0.03)
     lone.receive(lone.peers[0], replicate(lone, record((ELSE, NOW + (10 << 20), b"x"))))
-    assert list(lone.state.lags_ms) == [20]
+    assert [age for _, age in lone.state.lags_ms] == [20]
 
 
 @pytest.mark.parametrize("purpose", m.Purpose)
@@ -179,6 +180,16 @@ def test_only_writes_of_coordinators_count_as_lag(purpose: m.Purpose) -> None:
         message = replicate(lone, record((actor, NOW, b"x")))
         lone.receive(lone.peers[0], message._replace(purpose=purpose))
     assert len(lone.state.lags_ms) == (2 if purpose is m.CALL else 0)
+
+
+def test_a_later_expiry_of_a_known_write_is_no_lag() -> None:
+    """``extend`` showed the age of the value as replication lag."""
+    with Ring(2) as ring:
+        ring[0].put("key", 1, ttl=60)
+        ring.advance(1)
+        assert ring[0].extend("key", 120)
+        assert ring[1].read("key", consistency="ONE").ttl > 100
+        assert ring[1].metrics()["replication_lag"] < 0.1
 
 
 # --- refusing -------------------------------------------------------------------------------------

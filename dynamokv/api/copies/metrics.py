@@ -7,10 +7,12 @@ from typing import Any
 from dynamokv.api.calls import Copies, Scope
 from dynamokv.api.sessions.access import Access
 
+LATENCIES = ("read_latency_p99", "write_latency_p99")
+
 
 def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> dict[str, Any]:
-    """A member's metrics, with the local copies and watches of this handle, and the lookups of this
-    process's caches. Any thread may call."""
+    """A member's metrics, with the latencies, local copies and watches of this handle, and the
+    lookups of this process's caches. Any thread may call."""
     parts = session.parts()
     copies, keys = parts.get(Copies), ()
     if parts:  # otherwise this module need not be loaded
@@ -19,6 +21,7 @@ def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> 
         keys = parts.get(WatchedKeys, ())
     return {
         **metrics,
+        **_latencies(metrics, session),
         "local_copy_hits": copies.hits if copies else 0,
         "local_copy_misses": copies.misses if copies else 0,
         "local_copies": copies.count if copies else 0,
@@ -27,3 +30,14 @@ def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> 
         "cache_hits": scope.lookups.hits,
         "cache_misses": scope.lookups.misses,
     }
+
+
+def _latencies(metrics: dict[str, Any], session: Access) -> dict[str, float]:
+    """The member's latencies under names of their own. A worker or client that has made calls
+    reports how long it has waited, which includes the way to the member and its local reads."""
+    found = {f"member_{name}": metrics[name] for name in LATENCIES}
+    if (own := session.own_latencies()) is not None:
+        for name, window in zip(LATENCIES, (own.reads, own.writes), strict=True):
+            if window.samples:
+                found[name] = window.percentile(0.99)
+    return found

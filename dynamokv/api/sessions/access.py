@@ -9,6 +9,7 @@ from typing import Any, Protocol, TypeVar
 from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.protocol.coordinator.batch import group
+from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.owners import RunningProcess
 
@@ -49,10 +50,19 @@ class Access(abc.ABC):
         """``Scheduler.parts``, for any thread; none while the process is not open."""
         return self.scheduler().parts
 
+    def own_latencies(self) -> Latencies | None:
+        """Those of the process, for any thread; None while it is not open."""
+        return self.running().latencies
+
     def read_here(self, name: bytes) -> bytes | None:
         """The record in this process's own replica, ``b""`` for none. ``None`` if this process does
         not own the key, or cannot read it. Any thread may call."""
-        return self.running().state.read_here(name)
+        process = self.running()
+        state = process.state
+        began = state.clock.monotonic()
+        if (record := state.read_here(name)) is not None:
+            process.latencies.reads.add(state.clock.monotonic() - began)
+        return record
 
     def copy_of(self, name: bytes) -> bytes | None:
         """The copy of a key under read leases (``wire.read_leases``). ``None`` if the caller has to

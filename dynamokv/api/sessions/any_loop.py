@@ -24,12 +24,12 @@ from dynamokv.api.sessions.requests import (
     before_sending,
     closed_error,
     local_replies,
+    note_end,
 )
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.sessions.session import ProcessSession, ViewSession
 from dynamokv.errors import ClosedError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.runtime.inspection.observer import SLOW_SECONDS
 from dynamokv.runtime.loop import Runtime
 
 
@@ -109,8 +109,7 @@ class AnyLoopSession(Access):
                 raise error_without_answer(messages, STUCK) from None
             raise
         finally:
-            if monotonic() - began > SLOW_SECONDS:
-                runtime.observer.note_slow(messages, began)
+            note_end(runtime, messages, began)
 
 
 def _submit(

@@ -26,6 +26,7 @@ from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.errors import ClosedError, DynamoKVError
 from dynamokv.interrupts import ignoring
+from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.servers import uwsgi
 from dynamokv.runtime.thread import CLOSED, LoopThread
@@ -207,6 +208,9 @@ class LazySession(BlockingAccess):
 
     def scheduler(self) -> Scheduler:
         return self._session().scheduler()
+
+    def own_latencies(self) -> Latencies | None:
+        return runtime.latencies if (runtime := self.peek()[1]) else None
 
     def parts(self) -> dict[type[Any], Any]:
         with ignoring(ClosedError):

@@ -37,7 +37,10 @@ def local_reply(runtime: Runtime, message: Any) -> Any:
     table = runtime.table
     if table is None or type(message) not in READS:
         return None
-    return reply_from(table, runtime.state, 0, message)
+    began = time.monotonic()
+    if (reply := reply_from(table, runtime.state, 0, message)) is not None:
+        runtime.latencies.reads.add(time.monotonic() - began)
+    return reply
 
 
 def local_replies(runtime: Runtime, messages: list[Any]) -> list[Any] | None:
@@ -63,8 +66,19 @@ def call_all_on(
     try:
         return _ask_all(loop, runtime, messages)
     finally:
-        if time.monotonic() - began > SLOW_SECONDS:
-            runtime.observer.note_slow(messages, began, time.process_time() - cpu)
+        note_end(runtime, messages, began, cpu)
+
+
+def note_end(runtime: Runtime, messages: list[Any], began: float, cpu: float | None = None) -> None:
+    """A caller has stopped waiting for these requests. Together they count as one call, in the
+    latencies and in the slow log. ``cpu``: the CPU time of the process when a thread began to wait.
+    Any thread may call."""
+    seconds = time.monotonic() - began
+    if messages:
+        runtime.latencies.add(messages[0], seconds)
+    if seconds > SLOW_SECONDS:
+        cpu_seconds = 0.0 if cpu is None else time.process_time() - cpu
+        runtime.observer.note_slow(messages, began, cpu_seconds)
 
 
 def _ask_all(

@@ -249,7 +249,10 @@ class LoopScheduler(Scheduler):
         return self._loop.call_later(seconds, action)
 
     def submit(self, request: m.Message, task: Task) -> None:
-        self.runtime.calls.submit(request, self.runtime.observer.timed_if_lock(request, task))
+        runtime = self.runtime
+        runtime.calls.submit(
+            request, runtime.observer.timed_if_lock(request, task, runtime.latencies)
+        )
 
     def poll(self, request: m.Poll, waiter: ReplyFuture) -> None:
         self.runtime.calls.poll(request, waiter)

@@ -31,6 +31,7 @@ from dynamokv.api.sessions.requests import (
     closed_error,
     local_replies,
     local_reply,
+    note_end,
 )
 from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
@@ -38,6 +39,7 @@ from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime import signals, stopping, switch_interval
 from dynamokv.runtime.greenlets import is_patched
 from dynamokv.runtime.inspection.observer import SLOW_SECONDS
+from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.loop import Runtime
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
 from dynamokv.runtime.thread import CLOSED, LoopThread
@@ -216,6 +218,9 @@ class ProcessSession(BlockingAccess):
         assert self._scheduler is not None
         return self._scheduler
 
+    def own_latencies(self) -> Latencies | None:
+        return runtime.latencies if (runtime := self._runtime) else None
+
     def parts(self) -> dict[type[Any], Any]:
         return {} if self._scheduler is None else self._scheduler.parts
 
@@ -223,10 +228,14 @@ class ProcessSession(BlockingAccess):
         runtime = self._runtime
         if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
             return None
-        if not self._shares_thread:
-            return table.get(name)
-        self._hits = hits = (self._hits + 1) % HITS_IN_A_ROW
-        return table.get(name) if hits and (self.thread or runtime.calls.runs_here()) else None
+        if self._shares_thread:
+            self._hits = hits = (self._hits + 1) % HITS_IN_A_ROW
+            if not (hits and (self.thread or runtime.calls.runs_here())):
+                return None
+        began = monotonic()
+        if (copy := table.get(name)) is not None:
+            runtime.latencies.reads.add(monotonic() - began)
+        return copy
 
     def copy_for_others(self, name: bytes) -> bytes | None:
         """``copy_of`` for the callers of a view, which may be tasks or greenlets."""
@@ -234,7 +243,10 @@ class ProcessSession(BlockingAccess):
         if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
             return None
         self._hits = hits = (self._hits + 1) % HITS_IN_A_ROW
-        return table.get(name) if hits else None
+        began = monotonic()
+        if (copy := table.get(name) if hits else None) is not None:
+            runtime.latencies.reads.add(monotonic() - began)
+        return copy
 
     def serves_this_thread(self) -> bool:
         """Whether it is open, and its event loop runs on another thread. This takes no system call,
@@ -389,7 +401,9 @@ class ProcessSession(BlockingAccess):
         except ClosedError as error:
             raise closed_error(error, [message], [ticket]) from None
         finally:
-            if monotonic() - began > SLOW_SECONDS:
+            # ``note_end`` inlined, because every single call ends here.
+            runtime.latencies.add(message, seconds := monotonic() - began)
+            if seconds > SLOW_SECONDS:
                 runtime.observer.note_slow([message], began)
 
     async def requests(self, messages: list[Any]) -> list[Any]:
@@ -407,8 +421,7 @@ class ProcessSession(BlockingAccess):
                 runtime.calls.forget(ticket)
             raise
         finally:
-            if monotonic() - began > SLOW_SECONDS:
-                runtime.observer.note_slow(messages, began)
+            note_end(runtime, messages, began)
         for reply in replies:
             if isinstance(reply, ClosedError):
                 raise closed_error(reply, messages, tickets)

@@ -33,6 +33,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Any, Final
 
 from dynamokv import limits
@@ -190,6 +191,19 @@ class AntiEntropyScheduler:
         due = sum(map(len, self._scheduled.values())) + len(self._later)
         return due + len(self.sessions) + len(trees.fresh) + len(trees.unknown)
 
+    def forget_caught_up(self) -> None:
+        """An owner lacks no missed write any more once it is up, and all comparisons with it have
+        ended. Only the metric of the replication lag depends on this."""
+        state, missed = self.state, self.state.hints.missed_ms
+        for peer in [*missed]:
+            is_behind = peer not in state.up or state.hints.unhinted or self._is_comparing(peer)
+            if not (is_behind and state.is_member(peer)):
+                del missed[peer]
+
+    def _is_comparing(self, peer: NodeId) -> bool:
+        pairs = chain(self._later, self.sessions)
+        return bool(self._scheduled.get(peer)) or any(it == peer for it, _ in pairs)
+
     def _equal(self, peer: NodeId, partition: int) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
         self.state.doubt.on_equal(peer, partition)
@@ -275,6 +289,7 @@ class AntiEntropyScheduler:
         """Continue the slow rounds. Schedule partitions in which an owner missed a write and no
         hint for it could be stored."""
         self._rounds_at = now + limits.EXCHANGE_BEAT_SECONDS
+        self.forget_caught_up()
         if self._new_rounds:
             others = {p: self.state.other_owners(p) for p in range(len(self.state.owners))}
             self.rounds, self._new_rounds = SlowRounds(self.state.node_id, others), False

@@ -37,7 +37,6 @@ from dynamokv.wire.atomic import (
     encode_outcome,
     mark_of,
 )
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.registers import latest
 from dynamokv.wire.schema import is_write
@@ -216,7 +215,7 @@ class AtomicBatchOp(AtomicSteps):
             return self._repeat("too few owners of the keys are reachable for a majority")
         self.proposed = True
         if self.quorum.failed:
-            state.hints.unhinted.update(map(partition_of, keys))
+            state.hints.add_unhinted(self.quorum.failed, keys)
         terms = [self.terms[key] for key in keys]
         message = ProposeAll(*self._head(state), terms, keys, list(changed.values()))
         return replicate(state, self.id, changed.items(), message, others)

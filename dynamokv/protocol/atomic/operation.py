@@ -408,7 +408,7 @@ class AtomicOp(AtomicSteps):
             return self._fail("")
         self.proposed = True
         if self.quorum.failed:
-            state.hints.unhinted.add(partition_of(self.key))
+            state.hints.add_unhinted(self.quorum.failed, [self.key])
         message = _new(Propose, (*self._head(state), self.term, [self.key], [record]))
         return replicate(state, self.id, [(self.key, record)], message, others)
 

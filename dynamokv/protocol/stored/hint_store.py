@@ -151,6 +151,7 @@ class HintStore:
         doubtful: partitions with hints that could not be read in the last count.
         unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
             compare them.
+        missed_ms: by owner, the wall time of the first such write that it may still lack.
     """
 
     def __init__(
@@ -165,6 +166,7 @@ class HintStore:
         self.by_target: dict[NodeId, HintStats] = {}
         self.size = 0
         self.unhinted: set[int] = set()
+        self.missed_ms: dict[NodeId, int] = {}
         self._reader = reader
         self._clock = clock
         self._counters = counters
@@ -204,6 +206,12 @@ class HintStore:
 
     # --- adding -----------------------------------------------------------------------------------
 
+    def add_unhinted(self, owners: Iterable[NodeId], keys: Iterable[bytes]) -> None:
+        """These owners miss a write of these rows, and get no hint of it."""
+        self.unhinted.update(map(row_keys.partition_of, keys))
+        for owner in owners:
+            self.missed_ms.setdefault(owner, self._clock.wall_ms())
+
     def add_reference(
         self, target: NodeId, keys: Sequence[bytes], new: Sequence[bytes]
     ) -> list[Row]:
@@ -212,7 +220,7 @@ class HintStore:
         rows = self._add_hints(target, keys, new, HintKind.REFERENCE)
         if rows is None:
             self._counters["hints_dropped"] += len(keys)
-            self.unhinted.update(map(row_keys.partition_of, keys))
+            self.add_unhinted([target], keys)
             return []
         self._counters["hints_owed"] += len(rows)
         return rows

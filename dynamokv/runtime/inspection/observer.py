@@ -12,11 +12,12 @@ from dynamokv.gil import HAS_GIL
 from dynamokv.ports import CopyReader
 from dynamokv.runtime.calls.pending import ReplyFuture
 from dynamokv.runtime.inspection.sampling import KeySample, Taps
+from dynamokv.runtime.latency import KEY_CALLS, Latencies
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import INCREMENT, TOUCH, WRITE
 from dynamokv.wire.inspection import SlowCall
 from dynamokv.wire.keys import is_lease_name
-from dynamokv.wire.schema import Trait, having, is_of_lease_holder, is_write
+from dynamokv.wire.schema import is_of_lease_holder, is_write
 
 SLOW_SECONDS: Final = 0.05
 """A call is slow from here on: ten times a synced write, and two samples of ``waits.py``."""
@@ -26,8 +27,6 @@ SLOW_CALLS_MAX: Final = 128
 
 SHARE_MIN: Final = 1 / 4
 """The share of a duration that a cause has to account for."""
-
-KEY_CALLS: Final = having(Trait.MEASURED)
 
 
 class CallObserver:
@@ -58,10 +57,10 @@ class CallObserver:
         )
         self._unreported.append(call)
 
-    def timed_if_lock(self, request: Any, waiter: ReplyFuture) -> ReplyFuture:
+    def timed_if_lock(self, request: Any, waiter: ReplyFuture, latencies: Latencies) -> ReplyFuture:
         """The waiter for a request of a background task. Each request of a lock is timed alone, so
         the wait for another holder is no slow call."""
-        return _TimedReply(self, request, waiter) if _is_lock_write(request) else waiter
+        return _TimedReply(self, latencies, request, waiter) if _is_lock_write(request) else waiter
 
     def on_link(self, peer: bytes) -> None:
         """A link works, or broke."""
@@ -78,15 +77,19 @@ class CallObserver:
 
 
 class _TimedReply:
-    """A ``ReplyFuture`` that logs its request if the reply is late. It lives on the event loop."""
+    """A ``ReplyFuture`` that times its request, and logs it if it is slow. It lives on the loop."""
 
-    def __init__(self, observer: CallObserver, request: Any, waiter: ReplyFuture) -> None:
+    def __init__(
+        self, observer: CallObserver, latencies: Latencies, request: Any, waiter: ReplyFuture
+    ) -> None:
+        self._latencies = latencies
         self._observer, self._request, self._waiter = observer, request, waiter
         self._began = time.monotonic()
         self.done, self.set_exception = waiter.done, waiter.set_exception
 
     def set_result(self, result: m.Message, /) -> None:
-        if time.monotonic() - self._began > SLOW_SECONDS:
+        self._latencies.add(self._request, seconds := time.monotonic() - self._began)
+        if seconds > SLOW_SECONDS:
             self._observer.note_slow([self._request], self._began)
         self._waiter.set_result(result)
 

@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import zmq
@@ -149,7 +150,8 @@ class Workers(Watched):
             send(m.Refused(request.id, m.RefusedReason.NOT_READY, m.CLOSING))
         else:
             self.waiting += 1
-            self._runtime.calls.submit(request, Answer(partial(self._answer, send), request.id))
+            answer = partial(self._answer, request, monotonic(), send)
+            self._runtime.calls.submit(request, Answer(answer, request.id))
 
     def _serve(self, route: bytes, message: Any) -> None:
         runtime = self._runtime
@@ -174,7 +176,8 @@ class Workers(Watched):
             runtime.calls.poll(message, Answer(partial(self._send, route), message.id))
         else:
             self.waiting += 1
-            answer = Answer(partial(self._answer, partial(self._send, route)), message.id)
+            send = partial(self._send, route)
+            answer = Answer(partial(self._answer, message, monotonic(), send), message.id)
             if type(message) is m.ManageRequest and message.action == m.Management.LIMIT:
                 answer.set_result(self._limit(message.members))
             elif type(message) is m.ManageRequest:
@@ -207,7 +210,8 @@ class Workers(Watched):
         apply_limits(self._runtime, self._config)
         return m.StatusReply(0, codec.encode({}))
 
-    def _answer(self, send: Callable[[Any], None], reply: Any) -> None:
+    def _answer(self, request: Any, began: float, send: Callable[[Any], None], reply: Any) -> None:
+        self._runtime.latencies.add(request, monotonic() - began)
         self.waiting -= 1
         if self._closing and type(reply) is m.Failed and reply.code in NOT_SERVED:
             reply = m.Refused(reply.id, m.RefusedReason.NOT_READY, m.CLOSING)

@@ -126,6 +126,8 @@ class LSMEngine:
         self._get_cached = self.store.rows.get
         self._closed = self._fenced = False
         self._start_key, self._fitted_bytes = room.start_key, 0
+        # Calls of ``get``, and those that read a block from a file. Exact while one thread reads.
+        self.reads = self.disk_reads = 0
         # A simulated disk exists in this process only, so a child process could not read it.
         use_workers = background and isinstance(self._files, RealFiles)
         self._workers = (
@@ -228,6 +230,7 @@ class LSMEngine:
         Raises:
             CorruptionError: the key is, or may be, in a damaged part of a file.
         """
+        self.reads += 1
         view = self.store.view
         value = view.rows.get(key, MISSING)
         if value is not MISSING:
@@ -247,7 +250,7 @@ class LSMEngine:
         if view.lost:
             view.check_lost(key, key + b"\0")
         blocks = self.store.blocks
-        hits = blocks.hits
+        hits, misses = blocks.hits, blocks.misses
         try:
             value = view.find(key, key_hash(key))
         except TableDamaged as error:
@@ -257,6 +260,7 @@ class LSMEngine:
             raise storage_error(
                 f"cannot read from the data directory {self.directory}", error
             ) from error
+        self.disk_reads += blocks.misses != misses
         if value is MISSING or value is None:
             return None
         if blocks.hits != hits or not blocks.budget_bytes:
@@ -565,6 +569,8 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
         "user_bytes": user_bytes,
         "write_amplification": written / max(user_bytes, 1),
         "space_amplification": table_bytes / max(sum(meta.size_bytes for meta in deepest), 1),
+        "reads": engine.reads,
+        "disk_reads": engine.disk_reads,
         # Of the reads that no memtable answered, the share that needed no disk.
         "cache_hit_rate": _rate(store.rows.hits + store.blocks.hits, store.blocks.misses),
         "row_cache_bytes": store.rows.size_bytes,

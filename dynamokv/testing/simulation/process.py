@@ -165,6 +165,7 @@ class Process:
         listener = _ProcessListener(self)
         self.watched = _WatchedCore(self, core)
         self.executor = Executor(self.watched, endpoint, self.committer, listener, on_bug=raised)
+        self.latencies = self.executor.latencies
         self.executor.handle(e.Observe, self._inspect)
         self.calls = SimulatedCalls(self, listener.answer)
         self.do(lambda: self.executor.perform(self.executor.core.start()))

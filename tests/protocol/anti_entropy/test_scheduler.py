@@ -302,3 +302,17 @@ def test_partitions_without_a_tree_are_waiting() -> None:
                 break
             ring.advance(0.01)
         assert ring[2].get("key", consistency="ONE") == 1
+
+
+def test_an_owner_counts_as_behind_until_it_has_been_compared() -> None:
+    with Ring(3, partitions=8) as ring:
+        a, b, c = ring
+        ring.crash(c)
+        ring.advance(2)
+        a.atomic("a").put("key", 1)
+        ring.advance(1)
+        ring.restart(c)
+        assert max(it.metrics()["replication_lag"] for it in (a, b)) >= 1
+        ring.advance(5)
+        assert a.atomic("a").explain("key")["agree"]
+        assert not any(it.session.process.state.hints.missed_ms for it in ring)
