@@ -76,6 +76,14 @@ def test_pages_name_what_is_in_the_code(name: str) -> None:
     assert not named - words
 
 
+def test_the_files_of_the_dynamo_part_exist() -> None:
+    page = prose(ROOT / "docs" / "internals" / "architecture.md")
+    table = page.partition("## The Dynamo part")[2].partition("\n## ")[0]
+    paths = re.findall(r"`(\w+/[^`]*)`", table.partition("|---|---|")[2])
+    assert len(paths) > 10
+    assert not [path for path in paths if not (ROOT / "dynamokv" / path).exists()]
+
+
 def test_the_manual_stays_short() -> None:
     manual = [page for page in PAGES if page.parent.name not in ("adr", "api", "formats")]
     pages = [page for page in manual if page.parent != ROOT or page.name == "README.md"]
@@ -98,6 +106,7 @@ RUNNABLE: Final = [
 @pytest.mark.parametrize("name", RUNNABLE)
 def test_code_in_the_pages_runs(name: str, tmp_path: Path) -> None:
     blocks = list(python_blocks((ROOT / name).read_text("utf-8")))
+    blocks = [it for it in blocks if not it.mark.startswith("recipe: ")]  # tests/recipe runs those
     assert {block.mark for block in blocks} <= {"", IN_PROCESSES}
     blocks = [block for block in blocks if not block.mark]
     # The name of a page may be that of a package which its code imports.

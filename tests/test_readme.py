@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import textwrap
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
 import pytest
 
+import dynamokv
 from tests.documents import (
     IN_PROCESSES,
     Block,
     check_program,
+    expected_output,
     program,
     python_blocks,
+    run_python,
 )
 from tests.support.ports import free_ports
 from tests.support.small_rings import small_environment
@@ -33,10 +38,54 @@ def block_with(text: str) -> Block:
 def test_the_code_runs_and_prints_what_it_says(tmp_path: Path) -> None:
     """That of the README; ``tests/test_docs.py`` runs the other pages, and ``tests/recipe`` the
     settings for web frameworks."""
-    blocks = [block for block in README if not block.mark.startswith("recipe: ")]
-    assert len(blocks) >= 2
+    blocks = [block for block in README if not block.mark.startswith(("recipe: ", "names: "))]
     assert not [block.mark for block in blocks if block.mark]
     check_program(program(blocks), "README", tmp_path)
+
+
+PROGRAM: Final = """\
+kv_store = DistributedKVStore(nodes=["node1:6379", "node2:6379"])
+await kv_store.put("user:123", value, consistency="QUORUM")
+value = await kv_store.get("user:123", consistency="QUORUM")
+await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
+"""
+
+
+@pytest.mark.slow
+def test_the_client_uses_the_ring_of_three_applications(tmp_path: Path) -> None:
+    """Both programs of the README as they stand, with loopback addresses in place of the names."""
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
+    app, client = [block.code for block in README if block.mark.startswith("names: ")]
+    assert textwrap.indent(PROGRAM, "    ") in client
+    for number, address in enumerate(addresses, start=1):
+        app, client = (code.replace(f"node{number}:6379", address) for code in (app, client))
+    secret = run_python("-m", "dynamokv", "keygen", cwd=tmp_path).stdout.strip()
+    with ExitStack() as stack:
+        hosts = []
+        for number, address in enumerate(addresses):
+            (folder := tmp_path / str(number)).mkdir()
+            host = subprocess.Popen(
+                [sys.executable, "-c", app, address],
+                cwd=folder,
+                env={**small_environment(), "DYNAMOKV_SECRET": secret},
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+            hosts.append(stack.enter_context(host))
+            stack.callback(host.kill)
+        for host, address in zip(hosts, addresses, strict=True):
+            assert host.stdout.readline() == f"serving at {address}\n"
+        # A client that is never closed ends quietly too, unless ResourceWarning is turned on.
+        unclosed = client.replace("await kv_store.aclose()", "")
+        for code, warnings in ((unclosed, ""), (client, "error")):
+            run = run_python(
+                "-c", code, cwd=tmp_path, DYNAMOKV_SECRET=secret, PYTHONWARNINGS=warnings
+            )
+            assert (run.returncode, run.stderr) == (0, "")
+            assert run.stdout.splitlines() == expected_output(client)
+        with dynamokv.connect(addresses[2:], secret=secret) as kv:
+            found = kv.batch_get(["user:123", "key1", "key2"])
+        assert dict(found) == {"user:123": {"name": "Ada"}, "key1": "value1", "key2": "value2"}
 
 
 def test_the_quickstart_has_the_first_code_of_the_page() -> None:

@@ -108,7 +108,7 @@ class AsyncClient(RealClient, AsyncClientRole, AsyncClosing):
 
 
 DistributedKVStore = AsyncClient
-"""The older name of ``AsyncClient``."""
+"""Another name of ``AsyncClient``."""
 
 
 class Client(RealClient, BlockingClientRole, ThreadHandle):

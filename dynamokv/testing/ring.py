@@ -16,6 +16,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
@@ -31,6 +32,7 @@ from dynamokv.testing.handles import Participant, SimulatedClient, SimulatedNode
 from dynamokv.testing.session import LockedCluster, SimulatedSession
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
+from dynamokv.wire.keys import partition_of
 
 HEAL_SECONDS: Final = 60.0
 """Timeout in virtual time. A member that is not up by then never will be."""
@@ -286,6 +288,19 @@ class Ring(Closing):
             self.cluster.run(_checked_seconds(in_seconds(seconds)))
 
     # --- what it looks like -----------------------------------------------------------------------
+
+    def owners(self, key: calls.Key, *, bucket: calls.Key | None = None) -> list[SimulatedNode]:
+        """Return the members that store an ordinary key, including those that are down, in the
+        order in which ``explain`` lists them. No time passes.
+
+        Raises:
+            UsageError: the key or the name of the bucket is invalid.
+        """
+        name = (self[0] if bucket is None else self[0].bucket(bucket))._scope.name(key)
+        by_id = {node.session.process.state.node_id: node for node in self._participants.started}
+        newest = max((node.session.process.state for node in self.nodes), key=attrgetter("epoch"))
+        row, _ = newest.locate(name)
+        return [by_id[owner] for owner in newest.owners[partition_of(row)]]
 
     def status(self) -> dict[str, Any]:
         """Return the state of the simulation as a dict with the keys ``seed``, ``seconds``,

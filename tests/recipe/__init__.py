@@ -1,1 +1,1 @@
-"""The README's section "In place of Redis", word for word."""
+"""The recipes of the README and of ``docs/operate/deployment.md``, word for word."""

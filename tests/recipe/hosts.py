@@ -91,7 +91,7 @@ class Host:
         return subprocess.run(self._shell(RECIPE["check"]), capture_output=True, text=True)
 
     def wait_until_healthy(self, members):
-        """Run the README's check until it passes."""
+        """Run the recipe's check until it passes."""
         said = []
 
         def passes():

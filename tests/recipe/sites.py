@@ -1,4 +1,4 @@
-"""Two small sites with logins, whose settings and commands are taken from the README.
+"""Two small sites with logins, whose settings and commands are taken from the recipes.
 
 ``/login/NAME`` logs in, ``/`` answers with the user's name, ``/visit`` also stores a visit, and
 ``/ready`` is the health check.
@@ -11,11 +11,10 @@ from pathlib import Path
 
 from tests.documents import ROOT, clean_environment
 
-RECIPE = dict(
-    re.findall(
-        r"<!-- recipe: (.+?) -->\n```\w+\n(.+?)```", (ROOT / "README.md").read_text("utf-8"), re.S
-    )
+PAGES = "".join(
+    (ROOT / it).read_text("utf-8") for it in ("README.md", "docs/operate/deployment.md")
 )
+RECIPE = dict(re.findall(r"<!-- recipe: (.+?) -->\n```\w+\n(.+?)```", PAGES, re.S))
 
 DJANGO_SETTINGS = f"""
 SECRET_KEY, ALLOWED_HOSTS, ROOT_URLCONF = "of a test", ["*"], "app"

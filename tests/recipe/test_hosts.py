@@ -1,4 +1,4 @@
-"""Hosts that are set up by the README come and go, and no user notices (``hosts.py``)."""
+"""Hosts that are set up by the recipes come and go, and no user notices (``hosts.py``)."""
 
 import subprocess
 import sys

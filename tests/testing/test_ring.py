@@ -330,3 +330,16 @@ def test_a_member_is_what_an_application_takes(ring: Ring) -> None:
 
     assert application(ring[0]) == 1
     assert application(ring[1]) == 2
+
+
+def test_the_owners_of_a_key_are_those_that_store_it() -> None:
+    with Ring(5) as ring:
+        for bucket in (None, "carts"):
+            owners = ring.owners("cart", bucket=bucket)
+            explained = (ring[0].bucket(bucket) if bucket else ring[0]).explain("cart")["owners"]
+            assert [it.address for it in owners] == [it["address"] for it in explained]
+        ring.crash(0)
+        ring.crash(owners[-1] if owners[-1] is not ring[0] else owners[0])
+        assert ring.owners("cart", bucket="carts") == owners
+        with pytest.raises(dynamokv.UsageError):
+            ring.owners("")
