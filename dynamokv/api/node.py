@@ -120,7 +120,22 @@ class RealMember(MemberRole):
 
     def status(self) -> dict[str, Any]:
         """Return a dict with this member's health, its storage, and which members are up or
-        down."""
+        down.
+
+        Its entry ``"read_leases"`` has these fields:
+
+        - ``local_share``, ``why_not``, ``why_no_loans``: as ``share`` and ``why_not`` of the entry
+          ``"local_reads"``.
+        - ``held_from``, ``without``: owners whose leases it holds; absent owners that it goes
+          without.
+        - ``settled_share``, ``unsettled_keys``: share of its store that answers first reads
+          locally; recently written keys that still need a quorum.
+        - ``granted_to``, ``borrowers``, ``lent_keys``, ``borrowed_keys``: who holds its leases, and
+          the size of its loans.
+        - ``paused``, ``paused_borrowers``: holders and borrowers that it refuses, because they
+          delayed writes.
+        - ``mean_wait``: the mean delay of those answers that waited for a holder.
+        """
         return self._report("status") or self._session.view(status.node_status, self.config)
 
     def metrics(self) -> dict[str, Any]:

@@ -114,6 +114,12 @@ class Sessions(SessionInterface):
     Concurrent logins, or requests without a cookie, each start a session. If responses arrive out
     of order, the browser may keep an invalid id, and the user has to log in again.
 
+    A session also stores values that only dynamokv can serialize, such as a ``set``. An invalidated
+    id leaves a small record for ``PERMANENT_SESSION_LIFETIME``.
+
+    A request with a cookie costs one read. A change adds a write, and refreshing a permanent
+    session adds a read and at most one write a second. A write may need another read.
+
     Args:
         kv: a blocking handle, such as a ``Node`` or a ``Client``. A member from ``from_url``
             starts in the background.

@@ -57,6 +57,11 @@ class DynamoKVStorage(
     """The blocking storage, for all three strategies. A member starts in the background, and a
     client connects at its first call. Both connect again in a forked child.
 
+    A fixed window is stored as its count under ``fixed:KEY``, a moving window as ``[time in ms,
+    cost]`` for each hit under ``moving:KEY``, and a sliding window as ``[start in ms, previous
+    count, current count]`` under ``sliding:KEY``. A key of over 1,000 bytes has ``#`` and its
+    SHA-256 hash in place of ``:KEY``.
+
     Args:
         uri: a URL for ``dynamokv.from_url``.
         wrap_exceptions: raise ``limits.errors.StorageError`` instead of dynamokv's errors.

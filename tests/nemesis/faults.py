@@ -4,6 +4,9 @@ entering causes the fault, and leaving repairs it.
 They stay within what the documentation promises to survive. A disk is only lost while all other
 copies exist: a change of members is done before the next one begins, and only one member
 is damaged at a time.
+
+A third of the faults overlap. Throughout, event loops are blocked for up to 20 ms, and clock rates
+differ by up to 10 %.
 """
 
 from __future__ import annotations

@@ -60,6 +60,22 @@ _log = get_logger("dynamokv.backup")
 class Moved(NamedTuple):
     """The result of ``import_for`` and ``export_for``.
 
+    These are the reasons in ``unsupported``:
+
+    - ``for celery``, ``another key prefix``: import again with that ``adapter`` or ``key_prefix``.
+    - ``of no adapter``: your own key: use ``import_redis``.
+    - ``compressed, or of an unknown serializer``: a cached value that is not an integer, a pickle
+      or JSON. Sessions under django-redis's lz4 compressor or MessagePack serializer are lost,
+      unless the engine is ``cached_db``.
+    - ``moving or sliding window``, ``list``: such a rate limit starts again at zero. Celery's
+      queues stay with the broker.
+    - ``running chord``: let chords finish before you move.
+    - ``hash``, ``set``, ``zset``, ``stream``: no adapter reads it.
+    - ``value over 1 MiB``: it cannot be a large entry: it is py-key-value's, or Django's while a
+      member is down, or exceeds 32 MiB.
+    - ``long key``: on the way back, a key of over about 1,000 bytes, of which the ring has only a
+      hash.
+
     Attributes:
         written: the number of keys written.
         kept: the number of keys skipped because the destination already had them.

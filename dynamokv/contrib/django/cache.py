@@ -87,6 +87,13 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
     """A Django cache backend that stores its entries in a ring. It has the methods of all Django
     caches, and ``lock``, ``ttl``, ``keys``, ``iter_keys`` and ``delete_pattern`` of django-redis.
 
+    - ``incr`` of anything but a 64-bit integer, or with a ``SERIALIZER`` that encodes integers,
+      uses compare-and-set, which may time out on a busy key.
+    - Keys over 1,024 bytes are stored as hashes, which patterns do not match.
+    - Async reads unpickle a local value of up to 64 KiB on the event loop. Other async calls run in
+      a thread. So do all reads with your own ``KEY_FUNCTION`` or serializer, or if ``get``,
+      ``get_many`` or ``make_key`` is overridden or patched.
+
     Args:
         location: a URL as for ``dynamokv.from_url``, or addresses of members, as a list or as text.
             Default: ``DYNAMOKV_NODES``.

@@ -5,6 +5,9 @@ Rules:
       it sends ``SampleReads`` only to those that have sent it a ``ReadSample``.
     - Slow calls are sent without being asked for, so that they outlive a worker that is recycled.
     - Sampling ends by itself, unless the member asks again.
+
+A new process reports its local reads after about 2 seconds. A local read of a large entry counts
+more than once.
 """
 
 from __future__ import annotations

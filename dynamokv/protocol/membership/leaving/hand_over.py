@@ -23,6 +23,10 @@ Rules:
       has moved is in the record, so a kill undoes none of it.
     - A leader of an earlier release plans no hand-over. It is asked for a leave that keeps ``n``
       members, and no member steps aside.
+
+A partition shrinks only when time is short, because one with a single owner survives no crash. A
+leaving member gives up its vote at once. Beside just two others, it waits until its partitions have
+moved, so that the only vote does not go to a member that has just died.
 """
 
 from __future__ import annotations
