@@ -14,6 +14,7 @@ from xxhash import xxh3_128_hexdigest
 
 from dynamokv.errors import CorruptionError, StorageError, UsageError
 from dynamokv.ports import Row
+from dynamokv.storage.engine_mark import ENGINE_MARK
 from dynamokv.storage.files import LOCK_NAME, RealFiles
 from dynamokv.storage.lsm.file_names import CURRENT, DAMAGED, RESERVE, SYNCED
 from dynamokv.storage.lsm.framing import (
@@ -58,7 +59,7 @@ def inspect(path: Path, *, rows: bool = False) -> Iterator[str]:
         data = path.read_bytes()
     except OSError as error:
         raise StorageError(f"{path} cannot be read: {error.strerror}") from error
-    if name in (CURRENT, LOCK_NAME):
+    if name in (CURRENT, ENGINE_MARK, LOCK_NAME):
         yield f"{name}: {data.decode('ascii', 'replace').strip()}"
     elif name == RESERVE:
         yield f"{name}: {len(data)} bytes, kept free for the manifest"

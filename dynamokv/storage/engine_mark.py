@@ -1,0 +1,52 @@
+"""The engine mark: the file in which a data directory names its storage engine.
+
+``docs/formats/engine-mark.md`` has the format. The name is only compared and shown. It is never
+imported, because a file must not choose what code runs.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from dynamokv.errors import CorruptionError
+from dynamokv.storage.files import RealFiles
+from dynamokv.storage.lsm.atomic_files import write_file
+
+ENGINE_MARK: Final = "ENGINE"
+VERSION: Final = 1
+
+_LINE: Final = re.compile(rb"(dynamokv engine (\d{1,9}) (.+)) ([0-9a-f]{8})\n")
+
+
+def read_mark(directory: Path) -> str | None:
+    """The name in a directory's mark. None if there is no mark, or it is damaged or unreadable: the
+    store beside it may still be sound.
+
+    Raises:
+        CorruptionError: the mark is of a newer format version.
+    """
+    path = directory / ENGINE_MARK
+    try:
+        found = _LINE.fullmatch(path.read_bytes())
+    except OSError:
+        return None
+    if found is None or zlib.crc32(found[1]) != int(found[4], 16):
+        return None
+    if int(found[2]) > VERSION:
+        raise CorruptionError(
+            f"{path} has format version {int(found[2])}, and this release reads {VERSION}: start "
+            "the newer release of dynamokv"
+        )
+    return found[3].decode(errors="replace")
+
+
+def write_mark(directory: Path, name: str) -> None:
+    """Write a directory's mark, atomically and durably. Raises ``OSError``."""
+    line = f"dynamokv engine {VERSION} {name}".encode()
+    with closing(RealFiles()) as files:
+        files.make_dir(directory)
+        write_file(files, directory / ENGINE_MARK, [b"%s %08x\n" % (line, zlib.crc32(line))])
