@@ -8,8 +8,10 @@ from pathlib import Path
 
 from dynamokv import UsageError
 from dynamokv.cli.text import printable, show
+from dynamokv.config.engines import LSM
 from dynamokv.runtime.clocks import SystemRng
 from dynamokv.runtime.startup.boot import remembered
+from dynamokv.storage.engine_mark import read_mark
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import parse_name
 from dynamokv.storage.lsm.inspect import DAMAGE
@@ -63,6 +65,8 @@ def abandon(arguments: argparse.Namespace) -> int:
         raise UsageError(
             f"{directory} is not a data directory of dynamokv's default (lsm) storage engine"
         )
+    if (marked := read_mark(directory)) not in (None, LSM):
+        raise UsageError(f"{directory} belongs to the engine {marked!r}: abandon only opens 'lsm'")
     engine = LSMEngine(directory, background=False)
     try:
         lines = _abandon(engine)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
-from dataclasses import replace
 from typing import Final, cast
 
 import dynamokv
@@ -38,9 +37,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     if "://" in arguments.url:
-        config, timeout = load_member(arguments.url, {})
+        config, timeout = load_member(arguments.url, {"shared": "attach"})
     elif "/" in arguments.url:
-        config, timeout = load_member(None, {"data_dir": arguments.url})
+        config, timeout = load_member(None, {"data_dir": arguments.url, "shared": "attach"})
     else:
         raise dynamokv.UsageError(
             f"{arguments.url!r} is neither a URL nor a path: drain runs on the host that stops, "
@@ -48,7 +47,7 @@ def run(arguments: argparse.Namespace) -> int:
         )
     logging.basicConfig(format="%(message)s")
     logging.getLogger("dynamokv.ring").setLevel(logging.INFO)  # it says why a member stays
-    result = asyncio.run(_drain(replace(config, shared="attach"), timeout or ATTACH_SECONDS))
+    result = asyncio.run(_drain(config, timeout or ATTACH_SECONDS))
     show(arguments, _TEXTS[result], {"result": result})
     return int(result == "failed")
 

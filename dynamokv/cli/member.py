@@ -24,7 +24,7 @@ from dynamokv.api.node import JOIN_SECONDS, refresh
 from dynamokv.cli.connection import seconds
 from dynamokv.cli.http import serving
 from dynamokv.cli.text import printable
-from dynamokv.config import setting
+from dynamokv.config import has_files, setting
 from dynamokv.config.url import load_member
 from dynamokv.limits import CLOSE_SECONDS_MAX
 from dynamokv.logs import get_logger
@@ -111,6 +111,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def _add_process_options(parser: argparse.ArgumentParser) -> None:
     """The options that concern the process, as opposed to the member's place in the ring."""
+    parser.add_argument(
+        "--engine",
+        metavar="NAME",
+        help="storage engine: lsm, memory, rocksdb, a path such as myapp.store.MyEngine, or an "
+        "entry point (default: lsm with --data-dir, or else memory)",
+    )
     parser.add_argument(
         "--memory-bytes-max",
         metavar="SIZE",
@@ -269,7 +275,7 @@ def _settings(arguments: argparse.Namespace) -> tuple[dynamokv.NodeConfig, float
     fields = (
         "seeds", "data_dir", "cluster", "zone", "weight", "durability", "expect_members",
         "advertise", "insecure", "secret_file", "replace", "shared", "memory_bytes_max",
-        "data_bytes_max", "config", "timeout", "remove_after",
+        "data_bytes_max", "config", "timeout", "remove_after", "engine",
     )  # fmt: skip
     given = {name: value for name in fields if (value := getattr(arguments, name)) is not None}
     config, timeout = load_member(arguments.address, given)
@@ -282,7 +288,7 @@ def _greeting(node: dynamokv.AsyncNode) -> str:
     return (
         f"member {node.node_id[:8]} serves at {node.address}: ring {status['cluster']!r}, "
         f"{states.count('up')} of {len(states)} members up; data in "
-        f"{node.config.data_dir or 'memory only'}"
+        f"{node.config.data_dir if has_files(node.config) else 'memory only'}"
     )
 
 
@@ -291,6 +297,6 @@ def _farewell(node: dynamokv.AsyncNode) -> str:
         return "stopped: it has left the ring, and the others have its data"
     if node.config.leave_on_exit:
         return "stopped: under leave_on_exit it has left the ring, unless the log says otherwise"
-    if node.config.data_dir is None:
-        return "stopped: without --data-dir it cannot come back, and the others replace it"
+    if not has_files(node.config):
+        return "stopped: with its data in memory it cannot come back, and the others replace it"
     return f"stopped: it keeps its place, and comes back with {node.config.data_dir}"

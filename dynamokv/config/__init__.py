@@ -9,7 +9,7 @@ docstring (``docs/configuration_tables.py``).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Final, Literal, Self
@@ -25,6 +25,7 @@ from dynamokv.addresses import (
 )
 from dynamokv.addresses import split_address as split_address
 from dynamokv.classes import ByFields
+from dynamokv.config.engines import LSM, MEMORY, EngineSetting, engine, imported_engine
 from dynamokv.config.parsing import (
     Parser,
     address,
@@ -32,7 +33,6 @@ from dynamokv.config.parsing import (
     addresses_to_ask,
     consistency,
     durability,
-    engine,
     flag,
     have_ports,
     integer,
@@ -57,7 +57,7 @@ from dynamokv.config.parsing import (
 from dynamokv.config.sources import Given, config_file, from_environment, from_file, refuse_unknown
 from dynamokv.errors import ConfigError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.ports import Serializer, StorageEngine
+from dynamokv.ports import Serializer
 from dynamokv.security.secret import Secret, masked
 from dynamokv.types import Consistency, Durability, RateLimit
 
@@ -385,14 +385,20 @@ class NodeConfig(CommonConfig):
     When the data takes two thirds of it (up to four fifths of a bound above 3 GiB), new data is
     refused; reads and deletes go on. Default: what the disk can hold."""
 
-    engine: Callable[[Path], StorageEngine] | None = None
-    """Factory of a custom storage engine, called with the data directory.
+    engine: EngineSetting = None
+    """``lsm``, ``memory``, ``rocksdb``, or your own storage engine. Default: ``lsm`` with
+    ``data_dir``, or else ``memory``.
 
-    Default: the built-in LSM engine, or an in-memory engine without ``data_dir``."""
+    Your own is a path such as ``myapp.store.MyEngine`` or ``myapp.store:MyEngine``, the name of an
+    entry point in the group ``dynamokv.engines``, or a class or function that takes the data
+    directory and returns a ``StorageEngine``. A directory remembers its engine, and refuses
+    another. With ``memory``, it holds no data, which ends with the process that runs the member."""
 
     def __post_init__(self) -> None:
         address, seeds = self.address, _listed(self, "seeds")
         sources = _parse_fields(self, _NODE_PARSERS)
+        if self.shared != "attach":  # otherwise this process never opens the store
+            _parse_fields(self, {"engine": optional(imported_engine)}, sources)
         if type(address) is _NotGiven:
             object.__setattr__(self, "address", _default_address(self, have_ports(seeds)))
         for names, text in (*_secret_conflicts(self), *_member_conflicts(self)):
@@ -459,6 +465,11 @@ def is_private(member: NodeConfig) -> bool:
     return type(member.address) is _NotGiven and not (member.has_keys or member.insecure)
 
 
+def has_files(member: NodeConfig) -> bool:
+    """Whether a member keeps its rows in its data directory."""
+    return member.data_dir is not None and member.engine != MEMORY
+
+
 def client_of(member: NodeConfig) -> ClientConfig:
     """The settings of a client of a member's ring. Raises ``ConfigError`` if it has no seeds."""
     names = [field.name for field in fields(ClientConfig) if field.name != "nodes"]
@@ -472,10 +483,12 @@ def _overridden(values: dict[str, Any], later: Mapping[str, Any]) -> dict[str, A
     return {**values, **later}
 
 
-def _parse_fields(config: CommonConfig, parsers: Mapping[str, Parser]) -> dict[str, str]:
+def _parse_fields(
+    config: CommonConfig, parsers: Mapping[str, Parser], known: Mapping[str, str] | None = None
+) -> dict[str, str]:
     """Convert and check every field. Returns the source of each field that was set by a file or an
-    environment variable."""
-    sources: dict[str, str] = {}
+    environment variable. ``known`` has the sources from an earlier call."""
+    sources = dict(known or {})
     for option, parse in parsers.items():
         value = getattr(config, option)
         if type(value) is Given:
@@ -630,20 +643,23 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
             "'python -m dynamokv keygen', or pass insecure=True if everyone on that network may "
             "read and write everything",
         )
-    if config.engine is not None and config.data_dir is None:
-        yield ["engine"], "engine needs data_dir: your engine is called with this directory"
+    if config.engine not in (None, MEMORY) and config.data_dir is None:
+        yield (
+            ["engine"],
+            "engine needs data_dir for its files, unless it is 'memory'",
+        )
     # A shared member in memory gets a directory in /dev/shm, so ``SharedDirectory`` checks it.
-    if config.memory_bytes_max is not None and config.data_dir is not None and not config.shared:
+    if config.memory_bytes_max is not None and has_files(config) and not config.shared:
         yield ["memory_bytes_max", "data_dir"], BOUND_WITH_DIRECTORY
     if config.data_bytes_max is not None and config.data_dir is None:
         yield (
             ["data_bytes_max"],
             "data_bytes_max needs data_dir: without one, set memory_bytes_max instead",
         )
-    if config.data_bytes_max is not None and config.engine is not None:
+    if config.data_bytes_max is not None and config.engine not in (None, LSM):
         yield (
             ["data_bytes_max", "engine"],
-            "only the built-in engine can keep its files within data_bytes_max: remove engine or "
+            "only the engine 'lsm' can keep its files within data_bytes_max: remove engine or "
             "data_bytes_max",
         )
     if config.advertise is None and is_only_for_binding(host):

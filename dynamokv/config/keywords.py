@@ -7,13 +7,14 @@ A function must not have a parameter that its ``**`` also has. So the ``Override
 ``import dynamokv`` does not load this module.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, TypeAlias, TypedDict
 
 from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.config.engines import EngineSetting
 from dynamokv.durations import Duration
-from dynamokv.ports import Serializer, StorageEngine
+from dynamokv.ports import Serializer
 from dynamokv.security.secret import Secret
 from dynamokv.types import Durability, Level, RateLimit
 
@@ -78,7 +79,7 @@ class NodeOverrides(_Common, total=False):
     cache_bytes: _Bytes
     memory_bytes_max: _Bytes | None
     data_bytes_max: _Bytes | None
-    engine: Callable[[Path], StorageEngine] | None
+    engine: EngineSetting
 
 
 class _Member(NodeOverrides, total=False):

@@ -398,17 +398,8 @@ def secrets_in(text: str) -> list[Secret]:
 # --- objects --------------------------------------------------------------------------------------
 
 
-def engine(value: Any) -> Any:
-    if callable(value):
-        return value
-    raise ValueError(
-        "must be a storage engine class or function that takes the data directory, such as "
-        f"dynamokv.storage.rocksdb.RocksDBEngine, not {value!r}"
-    )
-
-
 def serializer(value: Any) -> Any:
-    if not all(_takes_one(getattr(value, method, None)) for method in ("dumps", "loads")):
+    if not all(accepts(getattr(value, method, None), None) for method in ("dumps", "loads")):
         cure = f": pass an instance, {value.__name__}()" if isinstance(value, type) else ""
         raise ValueError(
             f"must be an object with the methods dumps(value) and loads(data), not {value!r}{cure}"
@@ -426,11 +417,12 @@ def serializer(value: Any) -> Any:
     return value
 
 
-def _takes_one(method: Any) -> bool:
+def accepts(method: Any, *arguments: object, **keywords: object) -> bool:
+    """Whether this is a function, not async, that can be called with these arguments."""
     if not callable(method) or inspect.iscoroutinefunction(method):
         return False
     try:
-        inspect.signature(method).bind(None)
+        inspect.signature(method).bind(*arguments, **keywords)
     except TypeError as error:
         raise_interrupt(error)
         return False

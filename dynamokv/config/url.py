@@ -54,7 +54,7 @@ _SLIPS: Final = {
 }
 """Patterns of paths that are valid, but hardly meant. A %-escape avoids each."""
 
-_FILES_OF_A_RING: Final = ("CURRENT", "LOCK")
+_FILES_OF_A_RING: Final = ("CURRENT", "ENGINE", "LOCK")
 """A data directory that was ever opened has one of these."""
 
 

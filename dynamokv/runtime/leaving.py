@@ -24,7 +24,7 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, Final
 
-from dynamokv.config import NodeConfig
+from dynamokv.config import NodeConfig, has_files
 from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.ring.record_plan import is_joining_beside_others, stepped_aside
@@ -55,7 +55,7 @@ RETURNS: Final = "this host has handed over but has not stopped, so its member s
 
 def may_hand_over(config: NodeConfig) -> bool:
     """Whether the ring may need this member at its stop."""
-    return config.shared != "attach" and (config.leave_on_exit or config.data_dir is not None)
+    return config.shared != "attach" and (config.leave_on_exit or has_files(config))
 
 
 def is_stop_due(program: Program, config: NodeConfig) -> bool:

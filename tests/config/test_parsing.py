@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import pytest
 
-from dynamokv.config import parsing
+from dynamokv.config import engines, parsing
 from dynamokv.config.parsing import Parser
 from dynamokv.types import Durability
 
@@ -115,7 +115,7 @@ def test_serializers() -> None:
 PARSERS: Final = [
     parsing.text, parsing.name, parsing.integer, parsing.power_of_two, parsing.number_of_bytes,
     parsing.seconds, parsing.flag, parsing.durability, parsing.consistency, parsing.address,
-    parsing.reachable, parsing.addresses, parsing.path, parsing.serializer, parsing.engine,
+    parsing.reachable, parsing.addresses, parsing.path, parsing.serializer, engines.engine,
 ]  # fmt: skip
 
 

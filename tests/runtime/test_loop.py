@@ -312,7 +312,9 @@ async def test_a_loop_that_is_held_is_seen_to_be_late() -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_transport_error_is_not_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_transport_error_is_not_silent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A bind that fails closes the store that was opened before it."""
 
     def fail(self: ZeroMQTransport, address: str) -> str:
@@ -323,5 +325,5 @@ async def test_a_transport_error_is_not_silent(monkeypatch: pytest.MonkeyPatch) 
     closed: list[int] = []
     monkeypatch.setattr(made, "close", lambda: closed.append(1))
     with pytest.raises(OSError, match="no sockets"):
-        await open_node(NodeConfig(data_dir=Path("unused"), engine=lambda _: made), 20.0)
+        await open_node(NodeConfig(data_dir=tmp_path, engine=lambda _: made), 20.0)
     assert closed == [1]

@@ -39,8 +39,10 @@ from typing import Final
 from xxhash import xxh3_64_hexdigest
 
 from dynamokv.classes import NamedTuple
-from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig
+from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig, has_files
+from dynamokv.config.engines import name_of
 from dynamokv.errors import ConfigError, DiskFull, StorageError
+from dynamokv.runtime.engines.ownership import check_mark
 from dynamokv.runtime.leaving import may_hand_over
 from dynamokv.runtime.path_lock import is_path_locked
 from dynamokv.runtime.read_table.files import STAMP
@@ -105,7 +107,7 @@ class SharedDirectory:
     Raises:
         ConfigError: the settings name neither a directory nor a fixed address, or they bound the
             memory of a member with a directory.
-        StorageError: the files cannot be made, or belong to another user.
+        StorageError: the files cannot be made, or belong to another user or another engine.
     """
 
     def __init__(self, config: NodeConfig) -> None:
@@ -114,8 +116,10 @@ class SharedDirectory:
         self.attaches = config.shared == "attach"
         self.may_hand_over = may_hand_over(config)
         if config.data_dir is not None:
-            if config.memory_bytes_max is not None:
+            if config.memory_bytes_max is not None and has_files(config):
                 raise ConfigError(BOUND_WITH_DIRECTORY)
+            if not self.attaches:  # now, and not when it is this process's turn to run the member
+                check_mark(config.data_dir, name_of(config.engine))
             folder = Path(os.path.realpath(config.data_dir))
         elif is_fixed(config.address):
             ours = folder_of_user(IN_MEMORY, create=not self.attaches)
@@ -406,7 +410,9 @@ def _in_memory(config: NodeConfig, folder: Path) -> NodeConfig:
     """The settings of a member whose files are in this folder, which has no disk."""
     space_bytes = shutil.disk_usage(folder.parent.parent).total
     hint_bytes = min(config.hint_bytes, int(space_bytes * HINT_SHARE) or config.hint_bytes)
-    return replace(config, data_dir=folder, durability=Durability.OS, hint_bytes=hint_bytes)
+    return replace(
+        config, data_dir=folder, engine=None, durability=Durability.OS, hint_bytes=hint_bytes
+    )
 
 
 def _digest(text: str) -> str:

@@ -6,7 +6,7 @@ theirs differ.
 Rules:
     - A difference is a warning. With an error, the new workers of a rolling restart could never
       bring changed settings. ``startup.member.compare`` refuses settings that are fixed for the
-      ring.
+      ring, and the directory refuses another engine.
     - A process that attaches needs no settings, so its defaults are no difference. The exception is
       the serializer, with which it reads the values of the others.
     - Secrets are compared by a hash, and not even that is logged.
@@ -25,10 +25,10 @@ from dynamokv.config import NodeConfig
 
 _NOT_COMPARED: Final = frozenset(
     {"shared", "data_dir", "consistency", "request_timeout", "replace", "wait"}
-    | {"server", "switch_interval", "cluster", "partitions", "n"}
+    | {"server", "switch_interval", "cluster", "partitions", "n", "engine"}
     | {"local_copies_max", "local_copies_bytes_max"}
 )
-"""Settings of each single process, of the first start only, and of the ring."""
+"""Settings of each single process, of the first start only, of the ring, and of the directory."""
 
 
 def described(config: NodeConfig) -> dict[str, str]:
@@ -60,7 +60,7 @@ def is_fixed(address: str) -> bool:
 def _text(name: str, value: Any) -> str:
     if name == "secret":
         return " ".join(secret.derived(b"shared member").hex() for secret in value)
-    if name in ("engine", "serializer") and value is not None:
+    if name == "serializer" and value is not None:
         # Not the module: that of a script is ``__main__`` in one process and not in the next.
         if isinstance(value, ModuleType):
             return value.__name__

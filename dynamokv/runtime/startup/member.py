@@ -12,11 +12,10 @@ from typing import Any, Final
 
 from dynamokv import limits, resources
 from dynamokv.addresses import is_auto, spelled
-from dynamokv.config import CLUSTER_WIDE, NodeConfig
+from dynamokv.config import CLUSTER_WIDE, NodeConfig, has_files
 from dynamokv.errors import ClusterMismatch, DataDirLocked, JoinRefused, JoinTimeout
 from dynamokv.logs import get_logger
-from dynamokv.ports import Bound, Bounded, Row, StorageEngine
-from dynamokv.protocol.eviction.candidates import candidate_of
+from dynamokv.ports import Bound, Bounded
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.ring.record import RingRecord
@@ -24,12 +23,12 @@ from dynamokv.runtime import forked, metrics
 from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.committer import Committer
 from dynamokv.runtime.directory_guard import DirectoryGuard
+from dynamokv.runtime.engines.opening import open_engine
 from dynamokv.runtime.forwarding import forward_after_leaving
 from dynamokv.runtime.inspection.member import MemberObserver
 from dynamokv.runtime.key_files import open_keys
 from dynamokv.runtime.leaving import watch_stop
 from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.path_lock import PathLock
 from dynamokv.runtime.rate_limits import apply_limits
 from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.shared.unshared_warning import tell_alone, warn_of_others
@@ -46,56 +45,13 @@ from dynamokv.runtime.startup.set_aside import (
 from dynamokv.runtime.status import why_alone
 from dynamokv.runtime.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.storage.lsm.options import LSMOptions
-from dynamokv.storage.lsm.space import SMALL_DISK_BYTES, Room, volume_bytes_at
-from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability
-from dynamokv.wire import keys as row_keys
 
 log = get_logger("dynamokv.runtime")
 
 HINT_SHARE: Final = 1 / 8
 """The part of ``memory_bytes_max`` or ``data_bytes_max`` that hints may take."""
-
-
-def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:
-    """Open the store of a member. It may read a lot, so call it off the event loop."""
-    bound = config.memory_bytes_max or config.data_bytes_max
-    if config.data_dir is None:
-        return MemoryEngine() if bound is None else BoundedMemoryEngine(bound, _is_bookkeeping)
-    set_aside(config)
-    if config.engine is not None:
-        engine = config.engine(Path(config.data_dir))
-        access.close_to_others(Path(config.data_dir))
-        return engine
-    options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
-    directory = Path(config.data_dir)
-    room = Room(is_evictable=_is_evictable, start_key=row_keys.IDENTITY_ROW)
-    if in_memory or bound is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:
-        from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
-
-        return SmallSpaceEngine(
-            directory,
-            options,
-            _is_bookkeeping,
-            bound,
-            in_memory=in_memory,
-            room=room,
-            lock=PathLock,
-        )
-    return LSMEngine(directory, options, lock=PathLock, room=room)
-
-
-def _is_evictable(row: Row) -> bool:
-    key, record = row
-    found = candidate_of(key, record) if record and key < row_keys.END_OF_DATA else None
-    return found is not None and found.is_marked
-
-
-def _is_bookkeeping(key: bytes) -> bool:
-    """Whether a member needs this row to serve at all, or to collect deleted and expired rows."""
-    return key >= row_keys.TERMS and not key.startswith(row_keys.HINTS)
 
 
 async def open_node(
@@ -211,8 +167,8 @@ async def _member(
             finds_address=is_auto(config.address),
             join_timeout=timeout,
             zone=config.zone or "",
-            durable=config.data_dir is not None and not in_memory,
-            has_witnesses=config.data_dir is not None,
+            durable=has_files(config) and not in_memory,
+            has_witnesses=has_files(config),
             hint_bytes=_hint_bytes(config),
             **({} if known.topology else _as_returning(config)),
         ),

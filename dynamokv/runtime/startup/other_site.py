@@ -27,6 +27,7 @@ from typing import Any, Final
 
 from dynamokv.addresses import split_address
 from dynamokv.config import NodeConfig, client_of
+from dynamokv.config.engines import LSM
 from dynamokv.errors import AddressInUse, ConfigError, JoinError
 from dynamokv.protocol.membership.joining.verdicts import STOP, meet
 from dynamokv.ring.record import addresses_of
@@ -89,7 +90,7 @@ async def check_command(config: NodeConfig, is_taken: Callable[[], bool], timeou
 
     def is_foreign() -> bool:
         is_used = not is_taken() and any(map(own_address.is_in_use, bound))
-        return is_used and not (config.engine is None and _is_open(directory))
+        return is_used and not (config.engine in (None, LSM) and _is_open(directory))
 
     # Asked twice, because the directory's own member may start meanwhile.
     if _is_noted(directory, config, own) or (

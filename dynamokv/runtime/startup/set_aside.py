@@ -9,7 +9,7 @@ Rules:
     - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
       the next start finishes what a crash has interrupted.
     - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
-      apart from the member's locks, sockets and key files.
+      apart from the member's locks, sockets and key files. The engine mark stays, and is copied.
     - The addresses of the ring are kept too. The new member waits for that ring, and asks there as
       well as at its seeds. After the loss of a directory, so is the id of the member to replace.
 """
@@ -23,8 +23,11 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.config import NodeConfig
+from dynamokv.config.engines import LSM
 from dynamokv.errors import StorageError
-from dynamokv.storage.files import LOCK_NAME, DirectoryLock, RealFiles, owner_of
+from dynamokv.runtime.engines.ownership import is_of_member
+from dynamokv.storage.engine_mark import read_mark, write_mark
+from dynamokv.storage.files import DirectoryLock, RealFiles, owner_of
 from dynamokv.storage.lsm.atomic_files import write_file
 from dynamokv.storage.lsm.file_names import DAMAGED, UNNUMBERED, is_ours
 
@@ -33,9 +36,6 @@ UNFINISHED: Final = "removed.tmp"
 ADDRESSES: Final = "ADDRESSES"
 KEEP: Final = "KEEP"
 REPLACES: Final = "REPLACES"
-
-_STAYING: Final = (LOCK_NAME, "lost+found")
-_STAYING_SUFFIXES: Final = (".lock", ".sock", ".stamp")
 
 
 def set_aside(
@@ -115,6 +115,9 @@ def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
     for name in files.list_dir(directory):
         if _is_of_store(directory / name, config):
             files.replace(directory / name, target / name)
+    if engine_name := read_mark(directory):
+        with suppress(OSError):  # a full disk must not keep the old store in place
+            write_mark(target, engine_name)
     files.sync_dir(target)
     files.sync_dir(directory)
     _vacate(files, directory / REMOVED)
@@ -135,9 +138,8 @@ def _vacate(files: RealFiles, path: Path) -> None:
 
 def _is_of_store(path: Path, config: NodeConfig) -> bool:
     name = path.name.removesuffix(DAMAGED)
-    if config.engine is None:
+    if config.engine in (None, LSM):
         return name in UNNUMBERED or is_ours(name)
     keys = (file.resolve() for file in (config.secret_file, config.authorized_keys) if file)
     holds_keys = any(file.is_relative_to(path.resolve()) for file in keys)
-    stays = name in _STAYING or path.stem == REMOVED or name.endswith(_STAYING_SUFFIXES)
-    return not (stays or holds_keys)
+    return not (is_of_member(name) or holds_keys)

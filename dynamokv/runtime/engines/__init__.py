@@ -1,0 +1,1 @@
+"""Storage engines as plug-ins: opening the chosen one, and the checks around that."""

@@ -1,0 +1,185 @@
+"""Which engine a data directory belongs to. Any other engine would find no rows in it, and its
+member would serve as a new, empty one.
+
+Rules:
+    - A directory with a mark (``storage.engine_mark``) refuses an engine of another name.
+    - An engine that finds no member is refused if other files in the directory hold one. This
+      protects directories of earlier releases, which have no mark, and tells apart two engines of
+      one name. It also makes it safe to delete the mark after a class was renamed.
+    - Unknown files alone are no reason to refuse: applications keep their own in the directory.
+    - Both checks come before the engine opens, if they can. Otherwise a refused engine may leave
+      the files of an empty store, but never its mark.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from base64 import b64encode
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from dynamokv.config.engines import LSM, ROCKSDB, short_name
+from dynamokv.errors import CorruptionError, StorageError
+from dynamokv.limits import MiB
+from dynamokv.logs import get_logger
+from dynamokv.ports import StorageEngine
+from dynamokv.runtime.read_table.files import STAMP
+from dynamokv.storage.engine_mark import ENGINE_MARK, read_mark, write_mark
+from dynamokv.storage.files import LOCK_NAME, owner_of
+from dynamokv.wire.keys import IDENTITY_ROW
+
+log = get_logger("dynamokv.storage")
+
+SEARCH_BYTES_MAX: Final = 256 * MiB
+SEARCH_FILES_MAX: Final = 10_000
+"""Bounds on the search for a member in unknown files, which keep it to about a second."""
+
+_OF_MEMBER: Final = re.compile(
+    rf"{LOCK_NAME}|{ENGINE_MARK}(\.tmp)?|lost\+found|removed(\..*)?|.*\.(lock|sock|stamp)"
+)
+_NUMBERED: Final = {
+    LSM: re.compile(r"(wal|table|manifest)-\d{8,}(\..*)?"),
+    ROCKSDB: re.compile(r"(MANIFEST|OPTIONS)-\d{6,}|\d{6,}\.(sst|log|blob)"),
+}
+_IDENTITY_SPELLINGS: Final = (
+    IDENTITY_ROW[2:],
+    rb"\x00identity",
+    rb"\u0000identity",
+    b"%00identity",
+    IDENTITY_ROW.hex().encode(),
+    IDENTITY_ROW.hex().upper().encode(),
+    b64encode(IDENTITY_ROW)[3:-2],
+)
+"""The key that every member's store has, as engines may write it."""
+
+
+def is_of_member(name: str) -> bool:
+    """Whether this file of a data directory belongs to the member, and to no engine's store."""
+    return _OF_MEMBER.fullmatch(name) is not None
+
+
+def check_mark(directory: Path, engine_name: str | None) -> None:
+    """Raise ``StorageError`` if the directory's mark names another engine. ``engine_name`` is None
+    while it is unknown."""
+    marked = read_mark(directory)
+    if marked is None or engine_name is None or short_name(marked) == short_name(engine_name):
+        return
+    raise StorageError(
+        f"data directory {directory} belongs to the storage engine {marked!r}, but this process "
+        f"has {engine_name!r}: set engine to the former, or use an empty directory. If the "
+        f"engine's class was only renamed, stop the member, and delete {directory / ENGINE_MARK}"
+    )
+
+
+class EngineClaim:
+    """One engine's claim to a directory. Create it before the engine opens, and ``confirm`` it
+    afterwards. Both raise ``StorageError`` if the directory belongs to another engine.
+
+    Args:
+        engine_name: None if it is only known when the engine is open.
+    """
+
+    def __init__(self, directory: Path, engine_name: str | None) -> None:
+        self._directory = directory
+        self._is_marked = read_mark(directory) is not None
+        self._files = [name for name in _names_in(directory) if not is_of_member(name)]
+        self._is_searched = False
+        if engine_name in _NUMBERED and not any(map(_NUMBERED[engine_name].fullmatch, self._files)):
+            self._refuse_other_store(engine_name)
+
+    def confirm(self, engine: StorageEngine, engine_name: str) -> None:
+        """Check the open engine, and leave its mark."""
+        directory = self._directory
+        check_mark(directory, engine_name)
+        if not self._is_searched and not _finds_member(engine):
+            self._refuse_other_store(engine_name)
+        try:
+            if not self._is_marked:
+                write_mark(directory, engine_name)
+        except OSError as error:  # a member on a full disk has to start, so that it can delete
+            log.warning("%s is written at the next start: %s", directory / ENGINE_MARK, error)
+
+    def _refuse_other_store(self, engine_name: str) -> None:
+        self._is_searched = True
+        own = _NUMBERED.get(engine_name)
+        others = [name for name in self._files if not (own and own.fullmatch(name))]
+        if sign := self._sign_of_store(others):
+            raise StorageError(
+                f"the storage engine {engine_name!r} finds no member in the data directory "
+                f"{self._directory}, which seems to hold the store of another engine ({sign}): set "
+                "engine to the one that wrote it, or use an empty directory"
+            )
+
+    def _sign_of_store(self, names: list[str]) -> str:
+        """What shows that these files hold a store; empty if nothing does."""
+        directory = self._directory
+        if not self._is_marked:
+            for engine_name, pattern in _NUMBERED.items():
+                if any(map(pattern.fullmatch, names)):
+                    return f"it has files of {engine_name!r}"
+        # To close a file would release the POSIX locks that this process has on it, such as those
+        # of the application's SQLite database.
+        in_use = _open_files()
+        size_bytes = 0
+        for count, (path, found) in enumerate(_regular_files(directory, names)):
+            if (found.st_dev, found.st_ino) in in_use:
+                continue
+            size_bytes += found.st_size
+            if size_bytes > SEARCH_BYTES_MAX or count >= SEARCH_FILES_MAX:
+                return "" if self._is_marked else "it has too many unknown files to search"
+            if _has_identity(path):
+                return f"{path.relative_to(directory)} has a member's rows"
+        if size_bytes and not self._is_marked and owner_of(directory / STAMP) is not None:
+            return f"{STAMP} shows that a member has run there"
+        return ""
+
+
+def _finds_member(engine: StorageEngine) -> bool:
+    """An engine that reports damage has found its own files."""
+    try:
+        return engine.get(IDENTITY_ROW) is not None or engine.forgot
+    except CorruptionError:
+        return True
+
+
+def _names_in(directory: Path) -> list[str]:
+    try:
+        return sorted(path.name for path in directory.iterdir())
+    except OSError:
+        return []  # the engine says what is wrong with the directory
+
+
+def _regular_files(directory: Path, names: list[str]) -> Iterator[tuple[Path, os.stat_result]]:
+    """Those of these names, and those in folders of these names. A folder with a mark is the data
+    directory of another member."""
+    for name in names:
+        inner = _names_in(directory / name)
+        for path in [directory / name / it for it in inner] or [directory / name]:
+            with suppress(OSError):
+                if ENGINE_MARK not in inner and stat.S_ISREG((found := path.stat()).st_mode):
+                    yield path, found
+
+
+def _open_files() -> set[tuple[int, int]]:
+    """The device and inode of each file that this process has open."""
+    opened = set()
+    for descriptor in _names_in(Path("/dev/fd")):
+        with suppress(OSError):
+            found = os.fstat(int(descriptor))
+            opened.add((found.st_dev, found.st_ino))
+    return opened
+
+
+def _has_identity(path: Path) -> bool:
+    with suppress(OSError), path.open("rb") as file:
+        text = os.fsencode(path.name)
+        while not any(spelling in text for spelling in _IDENTITY_SPELLINGS):
+            if not (piece := file.read(MiB)):
+                return False
+            text = text[-2 * len(IDENTITY_ROW) :] + piece
+        return True
+    return False
