@@ -46,6 +46,7 @@ from dynamokv.errors import (
     UsageError,
     ValueTooLarge,
 )
+from dynamokv.ports import Checkpoints, DropsRanges, Quarantines, ReportsLoss, Row, StorageEngine
 from dynamokv.resources import explained as _explained
 from dynamokv.types import Consistency, Durability, Level, RateLimit
 from dynamokv.version import VERSION as _VERSION
@@ -74,6 +75,7 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.sets.blocking import SetBucket
     from dynamokv.api.url import from_url
     from dynamokv.config.keywords import ClientSettings, NodeSettings
+    from dynamokv.storage.files import DirectoryLock
 else:
 
     def __getattr__(name: str) -> object:
@@ -133,6 +135,7 @@ __all__ = [
     "ChangeError",
     "ChangeRefused",
     "ChangeTimeout",
+    "Checkpoints",
     "Client",
     "ClientConfig",
     "ClientSettings",
@@ -143,8 +146,10 @@ __all__ = [
     "Consistency",
     "CorruptionError",
     "DataDirLocked",
+    "DirectoryLock",
     "DiskFull",
     "DistributedKVStore",
+    "DropsRanges",
     "Durability",
     "Duration",
     "DynamoKVError",
@@ -167,15 +172,19 @@ __all__ = [
     "NodeConfig",
     "NodeSettings",
     "Overloaded",
+    "Quarantines",
     "QuorumError",
     "RateLimit",
     "RateLimited",
     "ReadFailed",
     "Receipt",
+    "ReportsLoss",
     "ResourceExhausted",
+    "Row",
     "SerializationError",
     "SetBucket",
     "SiblingsError",
+    "StorageEngine",
     "StorageError",
     "Store",
     "Subscription",

@@ -16,8 +16,8 @@ from dynamokv.classes import NamedTuple
 from dynamokv.errors import DiskFull
 
 Row: TypeAlias = tuple[bytes, bytes | None]
-"""A key and its new value; ``None`` deletes the row from the store. (Tombstones are a layer above:
-they are values.)"""
+"""A key and its new value; ``None`` deletes the row from the store. (A deleted key of the ring is
+a tombstone, which to a storage engine is a value like any other.)"""
 
 
 class Staged(list[Row]):
@@ -202,74 +202,135 @@ class ChangeListener(Protocol):
 
 
 class StorageEngine(Protocol):
-    """An ordered, durable map of bytes. Applications may bring their own
-    (``NodeConfig(engine=...)``). ``Quarantines`` and ``ReportsLoss`` are optional extensions.
+    """A member's local store: an ordered, durable map from bytes to bytes. An engine needs no base
+    class. It needs these six methods and two attributes, which ``join`` checks.
+    ``dynamokv.testing.EngineConformance`` tests the rest of this contract.
 
-    ``apply``, ``drop``, ``flush``, ``checkpoint`` and ``close`` are called by one thread at a time,
-    though not always the same one. ``get``, ``scan`` and ``stats`` may be called by any thread at
-    any moment, also during an ``apply``. They see each row of a batch either before or after its
-    change.
+    **Opening.** The class or function given as ``engine`` is called with the data directory, a
+    ``Path``. It creates the directory if that is missing, and opens the store in it, also after a
+    crash. It raises ``DataDirLocked`` while another engine has the store open; ``DirectoryLock``
+    does that. The member's own files are there too: ``ENGINE``, ``removed*``, ``*.lock``,
+    ``*.sock`` and ``*.stamp``. Leave them alone, and use other names. Keep the whole store inside
+    the directory, because a member that has lost its place in the ring moves these files aside.
+
+    **Rows.** Keys and values are ``bytes`` with any content, never ``memoryview`` or ``bytearray``.
+    Keys have 1 to 1,110 bytes, and sort as ``bytes`` do. (LMDB's usual limit is 511, so an engine
+    on it has to map longer ones.) A value may be empty, and may have 24 MiB.
+
+    **Threads.** ``apply``, ``flush``, ``close`` and the optional methods that write are called one
+    at a time, but on different threads, and not on the one that opened the engine. ``get``,
+    ``scan`` and ``stats`` are called by any threads at any moment, also during a write. They may
+    see each row of that batch either before or after its change, but once they have seen it, it
+    stays. One lock around all methods is correct. It is slow, because reads run on the member's
+    event loop, which then waits for each fsync.
+
+    **Errors.** Raise ``StorageError`` or a subclass in place of ``OSError`` and the errors of your
+    library: ``CorruptionError`` for damaged data, and ``DiskFull`` for a lack of space. The request
+    then fails on this member, and other owners can answer it. Never return ``None`` or end a scan
+    early in place of an error: that would say that the rows do not exist.
+
+    **Optional methods** are those of ``DropsRanges``, ``Checkpoints``, ``Quarantines`` and
+    ``ReportsLoss``.
 
     Attributes:
-        forgot: True if acknowledged writes may be missing, because a file was truncated, damaged or
-            quarantined when the engine was opened. The node then writes under a new actor. It also
-            counts in no quorum until it has caught up, unless the engine has an attribute
-            ``damaged`` that is False: it has lost only unsynced writes, or quarantines the keys.
-        congested: True if the next ``apply`` may block, because of missing space or too much
-            unfinished work. The node then calls ``apply`` off the event loop. An engine that never
-            blocks returns False.
+        forgot: whether the opening found that writes may be missing, for example because it cut off
+            a damaged log. The member then counts in no quorum until it has caught up with the other
+            owners. It does not wait if the engine also has an attribute ``damaged`` that is False,
+            which says that only unsynced writes are lost, or that the lost keys are quarantined.
+            An engine that raises an error for all damage sets ``forgot = False``.
     """
 
     forgot: bool
 
     @property
     def congested(self) -> bool:
-        """Whether the next ``apply`` may block. Read before every write, so it must be fast."""
+        """Whether an ``apply`` without ``sync`` may block now. If so, the member calls it on a
+        thread, and otherwise on its event loop. It is read before each such write, so it must be
+        fast. ``congested = True`` is always correct."""
         ...
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or ``None``. Raises ``CorruptionError`` for bytes that fail their checksum."""
-        ...
-
-    def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
-        """Write all rows or none, then make them visible. With ``sync`` they are on the disk before
-        they are visible.
+        """The value of a key, or ``None`` if it has none.
 
         Raises:
-            DiskFull: nothing was applied, and none of it will ever appear. Later calls may succeed.
-            StorageError: the disk failed. The batch may or may not be there after a restart. Until
-                then, every later ``apply`` is refused, and reads continue.
+            CorruptionError: the row is damaged.
+            StorageError: it cannot be read.
         """
         ...
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Rows with start <= key < end in key order, as of the call. Batches that are applied later
-        do not appear."""
+        """An iterator over the rows with start <= key < end, in key order. ``start`` may be empty,
+        and there are no rows if it is not below ``end``.
+
+        The rows are a snapshot as of this call: later writes do not show, and do not wait for the
+        scan. So ``scan`` cannot be a generator function, whose code only starts at the first
+        ``next``. The member keeps several scans open while it writes, and drops many before their
+        end, without closing them. To read the whole range into a list is correct, but costs the
+        time and memory of a partition for each page of a listing.
+
+        Raises as ``get`` does, also from the iterator.
+        """
         ...
 
-    def drop(self, start: bytes, end: bytes) -> None:
-        """Delete all rows with start <= key < end. On return, the deletion is on the disk. It is
-        not atomic, because there may be many rows: after a crash or an error some may be deleted,
-        and the caller repeats the call. Earlier scans still return the rows. Raises as ``apply``
-        does. The node drops the partitions that it has given away, and deletes what is left of
-        them by ``apply``."""
+    def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
+        """Write a batch of rows, atomically: after a crash or an error, the store has all of them
+        or none. On return, reads see them.
+
+        Args:
+            batch: pairs of a key and its new value, or ``None`` to delete it. It may be empty, and
+                may delete keys that do not exist. Of several rows with one key, the last wins.
+            sync: this batch and all earlier ones must survive a power cut (fsync) before reads see
+                it. Without it, a crash may lose the latest batches, but none before one that it
+                keeps. To sync every batch is correct.
+
+        Raises:
+            DiskFull: nothing was applied, and none of it will ever appear. Later calls may succeed.
+            StorageError: the batch may or may not be there after a restart. Unless you know that
+                the files are intact, as after a rollback, refuse all later writes. Reads continue.
+        """
         ...
 
     def flush(self) -> None:
-        """On return, all earlier batches are on the disk. Raises as ``apply`` does."""
-        ...
-
-    def checkpoint(self, directory: Path) -> None:
-        """Write a snapshot that the same engine can open to ``directory``, which must not exist."""
+        """Sync all earlier batches, as ``sync`` does. Raises as ``apply`` does."""
         ...
 
     def stats(self) -> Mapping[str, Stat]:
-        """At least ``rows`` and ``storage_bytes`` (on disk, or in memory for an engine without a
-        disk). ``rows`` may be an estimate if counting is expensive."""
+        """Figures for ``metrics()["storage"]``: numbers, or lists of strings. It is called on the
+        event loop, so it should be quick.
+
+        ``rows`` and ``storage_bytes`` (the size of the store) are required, and may be estimates.
+        The metric ``cache_hit_rate`` needs a figure of that name, or the counters ``reads`` and
+        ``disk_reads``.
+        """
         ...
 
     def close(self) -> None:
-        """Flush, and close all files. A second call does nothing."""
+        """Flush, close all files, and unlock the directory, even if scans are unfinished. A second
+        call does nothing."""
+        ...
+
+
+class DropsRanges(Protocol):
+    """An optional extension of ``StorageEngine``: delete a range of keys at once. A member drops
+    the partitions that it has given away. Without this extension, it deletes them row by row."""
+
+    def drop(self, start: bytes, end: bytes) -> None:
+        """Delete all rows with start <= key < end, durably. It need not be atomic: after a crash or
+        an error, the member deletes what is left. Earlier scans still return the rows. Raises as
+        ``apply`` does."""
+        ...
+
+
+class Checkpoints(Protocol):
+    """An optional extension of ``StorageEngine``: copy the open store, for your own tools. A member
+    never calls it, because backups read through the ring."""
+
+    def checkpoint(self, directory: Path) -> None:
+        """Write a snapshot that the same engine can open.
+
+        Raises:
+            StorageError: ``directory`` exists already, or cannot be written.
+        """
         ...
 
 

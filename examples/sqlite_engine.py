@@ -1,6 +1,6 @@
 """A storage engine of one's own, on SQLite: ``join(data_dir=..., engine=SQLiteEngine)``.
 
-``StorageEngine`` in ``dynamokv/ports.py`` is the contract. This engine meets it as follows:
+``dynamokv.StorageEngine`` is the contract. This engine meets it as follows:
 
 - Any thread may read, even during a write. So reads use a second connection, under a lock.
 - A synced batch is durable before it is visible, by ``synchronous = FULL``. Batches are also synced
@@ -13,8 +13,8 @@
 - It raises only ``StorageError`` and its subclasses. A member logs any other exception, and counts
   it as a failed write.
 
-``tests/storage/test_guide_engine.py`` runs the tests of the built-in engines against it. An engine
-with ``quarantined`` and ``heal`` should also pass ``tests/storage/quarantine_conformance.py``.
+It also has the optional ``drop`` and ``checkpoint``, and passes
+``dynamokv.testing.EngineConformance``.
 """
 
 import contextlib
@@ -25,9 +25,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import dynamokv
-from dynamokv.errors import CorruptionError, DiskFull, StorageError
-from dynamokv.ports import Row
-from dynamokv.storage.files import DirectoryLock, RealFiles
+from dynamokv import CorruptionError, DirectoryLock, DiskFull, Row, StorageError
+from dynamokv.storage.files import RealFiles
 
 KINDS = {
     sqlite3.SQLITE_FULL: DiskFull,

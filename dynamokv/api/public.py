@@ -19,3 +19,4 @@ from dynamokv.api.sets.asynchronous import AsyncSetBucket
 from dynamokv.api.sets.blocking import SetBucket
 from dynamokv.api.url import from_url
 from dynamokv.config.keywords import ClientSettings, NodeSettings
+from dynamokv.storage.files import DirectoryLock

@@ -291,11 +291,12 @@ def resolved(directory: Path) -> Path:
 class DirectoryLock:
     """An exclusive ``flock`` on a data directory, held until ``release`` or the end of the process.
 
-    The kernel releases it however the process ends, so a stale lock cannot exist. The pid in the
-    file serves the error message only. A forked child inherits a copy, which ``runtime.forked``
-    closes.
+    A storage engine takes it when it opens, and releases it in ``close``. The kernel releases it
+    however the process ends, so a stale lock cannot exist. The pid in the file ``LOCK`` serves the
+    error message only. The forked child of a member closes its copy.
 
     Args:
+        directory: it must exist.
         labelled: write the pid. False where the file may belong to another program.
 
     Raises:
@@ -367,10 +368,13 @@ class DirectoryLock:
 
     def release(self) -> None:
         """Release the lock. A forked child only closes its copy, so it cannot release the lock of
-        its parent. The parent unlocks explicitly, which covers all inherited copies."""
-        if not self._origin.is_inherited:
-            fcntl.flock(self._descriptor, fcntl.LOCK_UN)
-        os.close(self._descriptor)
+        its parent. The parent unlocks explicitly, which covers all inherited copies. A second call
+        does nothing."""
+        descriptor, self._descriptor = self._descriptor, -1
+        if descriptor >= 0:
+            if not self._origin.is_inherited:
+                fcntl.flock(descriptor, fcntl.LOCK_UN)
+            os.close(descriptor)
 
 
 PRIVATE: Final = 0o600

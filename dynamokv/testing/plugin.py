@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     from dynamokv.testing.handles import SimulatedNode
     from dynamokv.testing.ring import Ring, RingFactory
 
+# So that a failed conformance test shows the values that it compared.
+pytest.register_assert_rewrite("dynamokv.testing.conformance")
+
 MARKER = "dynamokv_seeds"
 SEED_OPTION = "--dynamokv-seed"
 SEEDS_OPTION = "--dynamokv-seeds"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -15,11 +16,10 @@ from dynamokv.storage.lsm.file_names import FileType, file_name
 from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.storage.memory import MemoryEngine
+from dynamokv.testing import EngineConformance, QuarantineConformance
 from dynamokv.testing.disk import SimulatedDisk
-from tests.storage.conformance import DurableConformance, EngineConformance, OpenEngine
 from tests.storage.lsm.stores import open_store
 from tests.storage.lsm.workload import STORE
-from tests.storage.quarantine_conformance import QuarantineConformance
 
 TINY: Final = LSMOptions(
     block_bytes=256,
@@ -52,11 +52,9 @@ class TestLSMQuarantine(QuarantineConformance):
 
 
 class TestMemory(EngineConformance):
+    engine = "memory"
+    durable = False
     counts_rows = True
-
-    @pytest.fixture
-    def open_engine(self) -> OpenEngine:
-        return lambda directory: MemoryEngine()
 
     def test_it_has_nothing_to_checkpoint(self, tmp_path: Path) -> None:
         with pytest.raises(StorageError, match="in memory only"):
@@ -64,37 +62,32 @@ class TestMemory(EngineConformance):
         assert not (tmp_path / "copy").exists()
 
 
-class TestLSM(DurableConformance):
-    @pytest.fixture
-    def open_engine(self) -> OpenEngine:
-        return LSMEngine
+class TestLSM(EngineConformance):
+    engine = "lsm"
 
 
-class TestLSMTiny(DurableConformance):
+class TestLSMTiny(EngineConformance):
     """Flushes and merges within ``apply``."""
 
-    @pytest.fixture
-    def open_engine(self) -> OpenEngine:
-        return lambda directory: LSMEngine(directory, TINY, background=False)
+    engine = partial(LSMEngine, options=TINY, background=False)
 
 
-class TestLSMTinyInTheBackground(DurableConformance):
+class TestLSMTinyInTheBackground(EngineConformance):
     """The same in threads, and where there is a little to do in child processes."""
 
-    @pytest.fixture
-    def open_engine(self, monkeypatch: pytest.MonkeyPatch) -> OpenEngine:
+    engine = partial(LSMEngine, options=TINY)
+
+    @pytest.fixture(autouse=True)
+    def _early_children(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(lsm_engine, "CHILD_BYTES_MIN", 50_000)
-        return lambda directory: LSMEngine(directory, TINY)
 
 
-class TestLSMTinySizeTiered(DurableConformance):
-    @pytest.fixture
-    def open_engine(self) -> OpenEngine:
-        options = LSMOptions(
-            block_bytes=256,
-            memtable_bytes=10_000,
-            merge_tables=2,
-            compaction=Compaction.SIZE_TIERED,
-            bloom_bits=0,
-        )
-        return lambda directory: LSMEngine(directory, options, background=False)
+class TestLSMTinySizeTiered(EngineConformance):
+    options = LSMOptions(
+        block_bytes=256,
+        memtable_bytes=10_000,
+        merge_tables=2,
+        compaction=Compaction.SIZE_TIERED,
+        bloom_bits=0,
+    )
+    engine = partial(LSMEngine, options=options, background=False)

@@ -1,4 +1,4 @@
-"""The example of a custom engine passes the conformance suite, and a node runs on it."""
+"""The engine of the guide and that of the example pass the conformance tests."""
 
 from __future__ import annotations
 
@@ -7,28 +7,26 @@ from pathlib import Path
 
 import pytest
 
-import dynamokv
-from dynamokv.config import NodeConfig
 from dynamokv.errors import CorruptionError, DataDirLocked, StorageError
+from dynamokv.testing.conformance import EngineConformance, all_rows
 from examples.sqlite_engine import SQLiteEngine
-from tests.storage.conformance import DurableConformance, OpenEngine, all_rows
+from tests.documents import ROOT, program, python_blocks, run_python
 
 
-class TestGuideEngine(DurableConformance):
+class TestExampleEngine(EngineConformance):
+    engine = SQLiteEngine
     counts_rows = True
 
-    @pytest.fixture
-    def open_engine(self) -> OpenEngine:
-        return SQLiteEngine
 
-
-def test_a_node_keeps_its_data_in_it(tmp_path: Path) -> None:
-    config = NodeConfig(data_dir=tmp_path, engine=SQLiteEngine)
-    for expected in (None, "value"):
-        with dynamokv.join(config=config) as node:
-            assert node.get("key") == expected
-            node.put("key", "value")
-    assert (tmp_path / "rows.db").exists()
+@pytest.mark.slow
+def test_the_guide_passes_in_a_project_of_its_own(tmp_path: Path) -> None:
+    """With strict settings, and without any of ours."""
+    blocks = python_blocks((ROOT / "docs/guides/engines.md").read_text("utf-8"))
+    (tmp_path / "test_mine.py").write_text(program(list(blocks)))
+    options = ["-q", "-Werror", "--strict-markers", f"--basetemp={tmp_path / 'stores'}"]
+    run = run_python("-m", "pytest", *options, cwd=tmp_path, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    tests = sum(name.startswith("test_") for name in vars(EngineConformance))
+    assert f"\n{tests - 4} passed, 4 skipped" in run.stdout, run.stdout
 
 
 def test_its_errors_are_ours(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.storage import rocksdb
 from dynamokv.storage.rocksdb import RocksDBEngine
-from tests.storage.conformance import END, DurableConformance, OpenEngine, all_rows
+from dynamokv.testing.conformance import END, EngineConformance, all_rows
 
 pytest.importorskip("rocksdict")
 
@@ -36,16 +36,12 @@ def small(directory: Path) -> RocksDBEngine:
     return RocksDBEngine(directory, cache_bytes=64 * KiB, memtable_bytes=64 * KiB, tune=tune)
 
 
-class TestRocksDB(DurableConformance):
-    @pytest.fixture
-    def open_engine(self) -> OpenEngine:
-        return RocksDBEngine
+class TestRocksDB(EngineConformance):
+    engine = "rocksdb"
 
 
-class TestSmallRocksDB(DurableConformance):
-    @pytest.fixture
-    def open_engine(self) -> OpenEngine:
-        return small
+class TestSmallRocksDB(EngineConformance):
+    engine = small
 
 
 # --- what is visible ------------------------------------------------------------------------------

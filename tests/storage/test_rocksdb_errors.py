@@ -13,8 +13,8 @@ import dynamokv
 from dynamokv.errors import CorruptionError, DataDirLocked, DiskFull, StorageError
 from dynamokv.ports import Row
 from dynamokv.storage.rocksdb import RocksDBEngine
+from dynamokv.testing.conformance import END, all_rows
 from tests.documents import run_python
-from tests.storage.conformance import END, all_rows
 
 pytest.importorskip("rocksdict")
 
