@@ -12,6 +12,7 @@ Rules:
       also lists the ids of the latest adds that it has seen.
     - An expired sibling contributes no items, but its removals still count. Otherwise they would be
       undone by a sibling that lives longer.
+    - A sibling forgets the actors below the floor of its context (``_without_old_actors``).
     - Items are opaque bytes here. So a tool can merge sets without the application's serializer.
 
 Sources: Bieniusa et al., "An optimized conflict-free replicated set" (arXiv 1210.3368).
@@ -23,12 +24,16 @@ from collections.abc import Container, Iterable, Sequence
 from itertools import chain, zip_longest
 from typing import Final
 
-from dynamokv.causality.vector_clock import Context, Dot, covers, join_contexts
+from dynamokv.causality.vector_clock import FLOOR, Context, Dot, covers, join_contexts
 from dynamokv.classes import NamedTuple
+from dynamokv.types import Actor
 
 RECENT_ADDS_MAX: Final = 32
 """Ids that a sibling lists. The two copies of a repeated write meet within a few later writes, and
 each id costs every write of the set 9 bytes."""
+
+RETIRED: Final = b"-"
+"""After an actor's id in ``seen``: the entry holds a time by which all its adds were removed."""
 
 
 class Add(NamedTuple):
@@ -83,9 +88,35 @@ def merge(live: Sequence[SetState], expired: Sequence[SetState], context: Contex
         context = join_contexts(context, sibling.seen)
         if len(siblings) > 1:
             adds = dict(_not_removed(adds, sibling))
+    if FLOOR in context:
+        context = _without_old_actors(context, live)
     by_age = chain.from_iterable(zip_longest(*[sibling.recent for sibling in siblings]))
     recent = [id for id in dict.fromkeys(by_age) if id is not None]
     return SetState(adds, context, recent[:RECENT_ADDS_MAX])
+
+
+def _without_old_actors(seen: Context, live: Sequence[SetState]) -> Context:
+    """A context without the actors that its floor covers, and whose adds were removed below it.
+
+    The floor alone would do for this release. But an earlier one knows no floor, and would undo a
+    removal that it merges with a concurrent sibling. So an actor without adds is first retired, and
+    is forgotten when the floor has passed that moment, and with it every such sibling.
+    """
+    floor, latest = seen[FLOOR], max(seen.values())
+    adding = {add.dot.actor for sibling in live for add in sibling.adds.values() if add.dot}
+    kept: dict[Actor, int] = {}
+    for actor, time in seen.items():
+        if len(actor) > len(FLOOR):
+            continue
+        if time > floor or actor == FLOOR or actor in adding:
+            kept[actor] = time
+            continue
+        mark = Actor(actor + RETIRED)
+        # An earlier release keeps a mark although its actor has written again.
+        retired = seen[mark] if seen.get(mark, 0) >= time else latest
+        if retired > floor:
+            kept |= {actor: time, mark: retired}
+    return kept
 
 
 def _not_removed(adds: dict[bytes, Add], sibling: SetState) -> Iterable[tuple[bytes, Add]]:

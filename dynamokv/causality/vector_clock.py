@@ -5,6 +5,10 @@ A *dot* (actor, time) identifies one write forever. A *context* is a version vec
 actor to the time up to which all its writes to this key are known. The state of a key consists of
 the versions that no later write has replaced, and a context of all writes ever seen.
 
+Each crash and each new host brings a new actor. So that a context does not grow with them, it may
+have a *floor*: a time up to which it knows the key's writes of all actors. Entries at or below the
+floor say nothing more, and are pruned.
+
 Rules:
     - If the context of one state covers a dot, but the state lacks that version, the version was
       replaced there. ``join`` drops it; otherwise replaced values would reappear.
@@ -17,6 +21,10 @@ Rules:
       Of two expiry times of one dot, ``join`` keeps the later one.
     - An eviction turns a version into a tombstone with the same dot.
     - Versions are sorted by dot, so that equal states have equal encodings.
+    - A context is never cut by count or age, because replaced versions would return as siblings.
+      Only an owner that is known to hold all writes up to a time may raise the floor to it.
+    - The actor of a version keeps its entry, also below the floor. So the clients of releases that
+      know no floor still accept the record.
 
 Sources: Preguica, Baquero, Almeida, Fonte, Goncalves, "Dotted Version Vectors" (arXiv 1011.5808).
 """
@@ -24,13 +32,16 @@ Sources: Preguica, Baquero, Almeida, Fonte, Goncalves, "Dotted Version Vectors" 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
 from dynamokv.types import Actor
 
 Context: TypeAlias = Mapping[Actor, int]
 """Version vector: actor -> the time up to which all its writes to the key are known. Immutable."""
+
+FLOOR: Final = Actor(b"\0\0\0floor")
+"""The entry of a context that holds its floor. It counts for every actor."""
 
 
 class Dot(NamedTuple):
@@ -76,15 +87,20 @@ class KeyState(NamedTuple):
 EMPTY = KeyState((), {})
 
 
+def known_until(context: Context, actor: Actor) -> int:
+    """The time up to which a context knows the writes of this actor."""
+    return max(context.get(actor, 0), context.get(FLOOR, 0))
+
+
 def covers(context: Context, dot: Dot) -> bool:
-    return context.get(dot.actor, 0) >= dot.time
+    return context.get(dot.actor, 0) >= dot.time or context.get(FLOOR, 0) >= dot.time
 
 
 def dominates(a: Context, b: Context) -> bool:
     """Whether ``a`` covers every write that ``b`` covers."""
     # A loop, because ``all`` with a generator takes twice as long.
     for actor, time in b.items():  # noqa: SIM110
-        if a.get(actor, 0) < time:
+        if a.get(actor, 0) < time and a.get(FLOOR, 0) < time:
             return False
     return True
 
@@ -98,20 +114,35 @@ def join_contexts(a: Context, b: Context) -> Context:
     return joined
 
 
+def pruned(versions: tuple[Version, ...], context: Context) -> KeyState:
+    """The state of these sorted versions, without the entries that its floor makes redundant."""
+    floor = context.get(FLOOR)
+    if floor is None:
+        return KeyState(versions, context)
+    above = {actor: time for actor, time in context.items() if time > floor}
+    return KeyState(versions, {**dict(it.dot for it in versions), FLOOR: floor, **above})
+
+
+def raise_floor(state: KeyState, time: int) -> KeyState:
+    """The state with a floor of at least this time. The caller knows that the state reflects every
+    write of its key up to that time, and that no more of them will be made."""
+    return pruned(state.versions, join_contexts(state.context, {FLOOR: time}))
+
+
 def update(
     state: KeyState, seen: Context | None, version: Version, own: Dot | None = None
 ) -> KeyState:
     """The state after a write that replaces the versions covered by ``seen``; ``None`` replaces
     all. ``own`` is one more write to replace, without the earlier ones of its actor.
 
-    The caller creates the version's dot above every time of its actor in the state and in ``seen``.
+    The caller creates the version's dot above all that the state and ``seen`` know of its actor.
     """
     actor, time = version.dot
     if seen is None:
-        return KeyState((version,), {**state.context, actor: time})
+        return pruned((version,), {**state.context, actor: time})
     kept = [v for v in state.versions if not covers(seen, v.dot) and v.dot != own]
     context = {**join_contexts(state.context, seen), actor: time}
-    return KeyState(tuple(sorted((*kept, version))), context)
+    return pruned(tuple(sorted((*kept, version))), context)
 
 
 def join(a: KeyState, b: KeyState) -> KeyState:
@@ -130,4 +161,4 @@ def join(a: KeyState, b: KeyState) -> KeyState:
         if v.dot in by_dot or not covers(b.context, v.dot)
     ]
     kept += [v for v in b.versions if v.dot not in dots_of_a and not covers(a.context, v.dot)]
-    return KeyState(tuple(sorted(kept)), join_contexts(a.context, b.context))
+    return pruned(tuple(sorted(kept)), join_contexts(a.context, b.context))

@@ -31,7 +31,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.causality.vector_clock import Context, Dot, Version, covers, join_contexts
+from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version, covers, join_contexts
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
@@ -158,7 +158,8 @@ class LostPutLookup:
         """Whether the record knows a write that may be later than the beginning of the put."""
         token = self._token(at)
         earlier = join_contexts(self._earlier, _covered_by([token]))
-        dots = [Dot(*entry) for entry in records.context_of(record).items()]
+        # A floor is no write. If it hides the put, then the write that raised it is later still.
+        dots = [Dot(*it) for it in records.context_of(record).items() if it[0] != FLOOR]
         return any(token or self._is_recent(it.time) for it in dots if not covers(earlier, it))
 
     def _token(self, at: int) -> bytes:

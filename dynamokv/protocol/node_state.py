@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 
 from dynamokv import limits
 from dynamokv.causality.hlc import HybridClock, wall_ms_of
-from dynamokv.causality.vector_clock import Context, dominates
+from dynamokv.causality.vector_clock import Context, dominates, known_until
 from dynamokv.errors import StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
 from dynamokv.protocol import standing
@@ -189,11 +189,11 @@ class NodeState(ProcessState):
         return set(self.returned)
 
     def mint(self, *contexts: Context) -> int:
-        """A timestamp for a new dot of this node's actor, later than all of its timestamps in
-        ``contexts``."""
+        """A timestamp for a new dot of this node's actor, later than all that ``contexts``
+        know of it."""
         above = 0
         for context in contexts:
-            above = max(above, context.get(self.actor, 0))
+            above = max(above, known_until(context, self.actor))
         return self.hybrid.tick(self.clock.wall_ms(), above)
 
     def take_new_actor(self, *, regained: bool = False) -> None:
@@ -319,8 +319,10 @@ class NodeState(ProcessState):
         admitted = self.horizons.admit(key, incoming, ours)
         if isinstance(admitted, KeptOut):
             return admitted
-        if self.horizons.forgets(key, theirs.get(self.actor, 0), ours.get(self.actor, 0)):
+        if self.horizons.forgets(key, theirs.get(self.actor, 0), known_until(ours, self.actor)):
             self.take_new_actor()
+        if len(theirs) > records.SHORT_ENTRIES:
+            self.horizons.want(row_keys.partition_of(key), theirs)
         joined = records.join_checked(held, ours, admitted, theirs)
         if joined is held:
             return None

@@ -13,6 +13,8 @@ Rules:
       acknowledgement. Reissuing the put would erase a write that had seen it.
     - A call's write over a damaged record is stored, but not acknowledged: this replica cannot say
       what the write has to replace.
+    - A call's write below the floor of the key is refused, as one below the horizon is. Its
+      coordinator has lost its watermark, and the merge would take the write for a replaced one.
     - If one record is malformed, or is stamped too far in the future, the whole message is refused
       and changes nothing.
 """
@@ -21,11 +23,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from itertools import repeat
+from operator import attrgetter
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.causality.vector_clock import Context, dominates
+from dynamokv.causality.vector_clock import FLOOR, Context, dominates
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
 from dynamokv.protocol.cleared import as_listed
@@ -120,7 +123,9 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 _note_lag(state, key, theirs)
             if joined is not incoming and message.id:
                 held = joined or state.held(key)
-                if held and (context := records.beside(incoming, held)):
+                if held and message.purpose is CALL and _is_below_floor(held, incoming):
+                    kept_out.add(KeptOut.OUTDATED)
+                elif held and (context := records.beside(incoming, held)):
                     siblings[at] = context
                 elif held and _has_replaced(held, incoming, message):
                     later.append(Send(peer, Replicate(0, state.version, 0, [key], [held], REPAIR)))
@@ -161,6 +166,13 @@ def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:
     held, wall_ms = state.held(key), state.clock.wall_ms()
     if not held or not dominates(records.context_of(held), theirs):
         state.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
+
+
+def _is_below_floor(held: bytes, incoming: bytes) -> bool:
+    """Whether ``held`` lacks the newest write in ``incoming``, and its floor covers that."""
+    floor, kept = records.context_of(held).get(FLOOR, 0), records.dots_of(held)
+    newest = max(records.dots_of(incoming), key=attrgetter("time"), default=None)
+    return newest is not None and newest.time <= floor and newest not in kept
 
 
 def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:

@@ -16,7 +16,7 @@ Rules:
 from __future__ import annotations
 
 from dynamokv.causality.hlc import time_at
-from dynamokv.causality.vector_clock import Context, KeyState, Version, covers
+from dynamokv.causality.vector_clock import Context, KeyState, Version, covers, pruned
 from dynamokv.wire import record as records
 
 
@@ -39,7 +39,7 @@ def admit(incoming: bytes, ours: Context, horizon: int) -> bytes:
     left = tuple(v for v in versions if v.dot.time >= horizon or covers(ours, v.dot))
     if not left and max(context.values()) < horizon:
         return records.ABSENT
-    return records.encode(KeyState(left, context))
+    return records.encode(pruned(left, context))
 
 
 def part_below(record: bytes | None, time: int) -> bytes:

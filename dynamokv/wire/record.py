@@ -5,7 +5,7 @@ Layout, big-endian::
     version u8 = 1 | zero u8 | versions u16 | actors u16
 
     actors x     actor 8 bytes | time u64
-                 (the context, sorted by actor)
+                 (the context, sorted by actor; its floor is the entry of ``FLOOR``)
 
     versions x   actor 8 bytes | time u64 | flags u8 | expires_ms u64 | length u32
                  (sorted by dot)
@@ -14,7 +14,10 @@ Layout, big-endian::
 
 Rules:
     - Each state has exactly one encoding: sorted, without duplicates, every dot covered by the
-      context. Anything else is refused, so a record from a peer can be trusted like a local one.
+      entry of its actor. Anything else is refused, so a record from a peer can be trusted like a
+      local one.
+    - Entries below the floor are accepted, because an earlier release does not prune them. The next
+      merge does.
     - The digest covers everything except the values, because a dot never gets another value.
       So it costs the same for any value size, and equal states have equal digests.
     - The numbers never change their meaning: a change of the format gets a new version number.
@@ -30,7 +33,16 @@ from struct import Struct
 from xxhash import xxh3_64_intdigest
 
 from dynamokv import limits
-from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version, dominates, join
+from dynamokv.causality.vector_clock import (
+    Context,
+    Dot,
+    KeyState,
+    Version,
+    dominates,
+    join,
+    known_until,
+    update,
+)
 from dynamokv.types import ACTOR_BYTES, Actor
 
 RECORD_VERSION = 1
@@ -67,9 +79,17 @@ _LASTING = bytes(9)
 _CONTEXT = slice(_HEAD.size, _HEAD.size + _ENTRY.size)
 """The only context entry of a plain record."""
 
+SHORT_ENTRIES = 6
+"""A context with more entries is *long*, and its next write tries to raise its floor. This many
+leave room for a floor and five owners, so that a ring without crashes needs no floors."""
+
+ENTRY_COUNT, SHORT = slice(4, 6), SHORT_ENTRIES.to_bytes(2)
+"""``record[ENTRY_COUNT] > SHORT`` tells a long context. Every write asks, so it is no function."""
+
 _FEW_START = bytes((RECORD_VERSION, 0)) + _SINGLE
-_ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(256)]
-"""Such a record, by the number of its actors: its start, context, dot, flags and length."""
+_ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(SHORT_ENTRIES + 1)]
+"""Such a record with a short context, by its number of actors: its start, context, dot, flags and
+length."""
 
 _NO_LENGTH = bytes(4)
 
@@ -99,6 +119,10 @@ def encode_over(
     if not held or (held[4:6] == _ONE and held[_ACTOR] == actor):
         fields = (RECORD_VERSION, 0, 1, 1, actor, time, actor, time, flags, expires_ms, length)
         return _PLAIN.pack(*fields) + value
+    if held[2:4] != _ONE:
+        # The entries of the siblings may be below the floor, and go with them.
+        new = Version(Dot(actor, time), value, tombstone, expires_ms)
+        return encode(update(KeyState((), context_of(held)), None, new))
     context = _covering(context_bytes(held), _ENTRY.pack(actor, time))
     head = _HEAD.pack(RECORD_VERSION, 0, 1, len(context) // _ENTRY.size)
     version = _VERSION.pack(actor, time, flags, expires_ms, length)
@@ -106,10 +130,10 @@ def encode_over(
 
 
 def time_of(record: bytes, actor: Actor) -> int:
-    """The latest time of this actor in the context of a record; 0 for none."""
+    """The time up to which a record knows the writes of this actor; 0 for none."""
     if record[4:6] == _ONE:
         return int.from_bytes(record[_TIME]) if record[_ACTOR] == actor else 0
-    return context_of(record).get(actor, 0)
+    return known_until(context_of(record), actor)
 
 
 def decode(record: bytes) -> KeyState:
@@ -182,8 +206,8 @@ def check(record: bytes) -> Context:
 
 def time_over(record: bytes, held: bytes | None, own: Actor) -> int:
     """The time of a record that is one new value over ``held``, as ``encode_over`` makes it for
-    another actor than ``own``; 0 for any other bytes. Such a record is valid, and is its own merge
-    with ``held``."""
+    another actor than ``own``; 0 for any other bytes, and for a long context. Such a record is
+    valid, and is its own merge with ``held``."""
     try:
         layout = _ONE_VALUE[record[5]]
         start, context, dot, flags, length = layout.unpack_from(record)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.causality.hlc import time_at
-from dynamokv.causality.vector_clock import Dot, KeyState, Version
+from dynamokv.causality.vector_clock import FLOOR, Dot, KeyState, Version
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.worker import LostRequest
 from dynamokv.testing.simulation.clocks import START_MS
@@ -135,6 +135,12 @@ def test_a_put_that_may_be_overwritten_is_indeterminate(put, held):
     failed = Takeover(put).shows(held).reply
     assert failed.code == FailedCode.INDETERMINATE
     assert "does not show whether" in failed.detail
+
+
+def test_a_floor_is_not_taken_for_the_put():
+    raised = record((ELSE, NOW, b"earlier"), knows={FLOOR: BEFORE})
+    worker = Takeover(UPDATE, receipt=token_after(SEEN, Dot(ELSE, NOW), b"", b""))
+    assert is_sent_again(worker.settles(raised), UPDATE)
 
 
 def test_a_put_with_a_context_trusts_no_clock():

@@ -201,7 +201,7 @@ class Ring:
             len(members) == len(self.machines)
             and all(one.ready and is_at_rest(one.state.topology) for one in members)
             and all(len(one.state.up) == len(members) for one in members)
-            and not any(hints_of(one) for one in members)
+            and not any(hints_of(one) or one.state.doubt.partitions for one in members)
             and not any(differing_owners(members))
         )
 

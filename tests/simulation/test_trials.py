@@ -7,6 +7,7 @@ from functools import cache
 import pytest
 
 from tests.simulation.collecting_trial import nothing_deleted_returns
+from tests.simulation.floor_trial import played as played_with_floors
 from tests.simulation.mutants.eviction import EVICTION
 from tests.simulation.mutants.growth import GROWTH
 from tests.simulation.mutants.hand_over import HAND_OVER
@@ -45,6 +46,14 @@ def test_most_of_what_it_can_do_is_done_by_a_few() -> None:
         *("write", "wait", "lose_frames", "delay_frames", "cut", "end_one", "return_all"),
         *("copy_a_disk", "fall_back", "forget_a_row", "replace"),
     }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
+def test_floors_leave_the_siblings_of_exact_histories(seed: int) -> None:
+    seen, wrong = played_with_floors(seed)
+    assert not wrong
+    assert seen["with a floor"]
 
 
 @pytest.mark.slow

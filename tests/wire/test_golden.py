@@ -12,6 +12,7 @@ from typing import get_args
 
 import pytest
 
+from dynamokv.causality.vector_clock import raise_floor
 from dynamokv.types import Consistency
 from dynamokv.wire import atomic, codec, frame, introductions, pages, polls, rivals, rounds
 from dynamokv.wire import messages as m
@@ -30,6 +31,14 @@ def test_the_record_is_made_and_read() -> None:
     assert records.decode(RECORD) == STATE
     assert records.join_records(None, RECORD) is RECORD
     assert records.live_values(RECORD, 0) == [b"third value", b"first"]
+
+
+def test_the_record_with_a_floor_is_made_and_read() -> None:
+    golden = (GOLDEN / "record-floor-v1.bin").read_bytes()
+    state = raise_floor(STATE, 1000)
+    assert records.encode(state) == golden
+    assert records.decode(golden) == state
+    assert records.context_bytes(golden).count(b"\0\0\0floor" + (1000).to_bytes(8)) == 1
 
 
 def test_the_digest_is_the_same_on_every_replica() -> None:

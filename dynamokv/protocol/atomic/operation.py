@@ -18,6 +18,7 @@ from dynamokv.protocol.atomic.late_attempts import LateAttempts
 from dynamokv.protocol.atomic.replica import awaits_repair, promised_for, serve_claim
 from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.cleared import emptied
+from dynamokv.protocol.coordinator.new_versions import with_floor
 from dynamokv.protocol.coordinator.quorum import QuorumOperation, Verdict, quorum_of
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
@@ -40,6 +41,7 @@ from dynamokv.wire.atomic import (
 from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import is_lease_row, partition_of
 from dynamokv.wire.messages import FailedCode, Message
+from dynamokv.wire.record import ENTRY_COUNT, SHORT
 from dynamokv.wire.registers import latest
 from dynamokv.wire.schema import is_repeated_write, is_write
 
@@ -188,6 +190,8 @@ def settle(
     written = records.encode_over(
         record, state.actor, time, change.encode(), tombstone=False, expires_ms=expires_ms
     )
+    if written[ENTRY_COUNT] > SHORT:
+        written = with_floor(state, key, written)
     return outcome, written
 
 

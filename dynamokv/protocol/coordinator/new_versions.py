@@ -10,6 +10,8 @@ Rules:
       could share a dot, and one would be lost.
     - If other replicas know writes of this actor that the local store lacks, the store has lost
       them. The actor id is then replaced, because a reused dot would erase those writes.
+    - A long context gets this node's horizon as its floor (``with_floor``). That happens only in a
+      new write, so owners with different horizons still hold equal records.
 """
 
 from __future__ import annotations
@@ -27,9 +29,12 @@ from dynamokv.causality.vector_clock import (
     covers,
     dominates,
     join_contexts,
+    known_until,
+    raise_floor,
     update,
 )
 from dynamokv.classes import NamedTuple
+from dynamokv.errors import StorageError
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import record as records
 from dynamokv.wire.context import (
@@ -42,7 +47,10 @@ from dynamokv.wire.context import (
     token_after,
     token_of,
 )
+from dynamokv.wire.features import Feature
+from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import PutError, PutRequest
+from dynamokv.wire.record import ENTRY_COUNT, SHORT
 
 _new: Final = tuple.__new__
 
@@ -76,6 +84,8 @@ def make(
     if _has_too_many_siblings(state, key_state, record):
         state.counters["sibling_cap_refused"] += 1
         return PutError.SIBLINGS
+    if record[ENTRY_COUNT] > SHORT:
+        record = with_floor(state, key, record)
     return NewVersion(record, token_after(token, version.dot, key, context_key))
 
 
@@ -107,8 +117,36 @@ def make_plain(
         record = records.encode_over(
             held, actor, time, kept, tombstone=tombstone, expires_ms=expires_ms
         )
+        if record[ENTRY_COUNT] > SHORT:
+            record = with_floor(state, key, record)
         made.append(_new(NewVersion, (record, sealed_context(record, key, context_key))))
     return made
+
+
+def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
+    """A new record with a long context, shortened as far as the horizon of its partition allows.
+
+    This node holds every write below its horizon, and no more of them are made. So a record that
+    covers this node's copy of the key knows them all, and needs no entries for them.
+    """
+    partition, made = partition_of(key), records.decode(record)
+    state.horizons.want(partition, made.context)
+    horizon = state.horizons.collected.get(partition, 0)
+    try:
+        held = state.reader.newest(key)
+    except StorageError:
+        return record
+    # An atomic key was read before its claim, during which writes may arrive and horizons rise.
+    is_current = not held or dominates(made.context, records.context_of(held))
+    if not (horizon and is_current and _all_know_floors(state)):
+        return record
+    return min(record, records.encode(raise_floor(made, horizon - 1)), key=len)
+
+
+def _all_know_floors(state: NodeState) -> bool:
+    """A member of an earlier release would keep the versions that only a floor covers."""
+    levels, others = state.features.last_levels, set(state.member_ids) - {state.node_id}
+    return all(levels.get(member, 0) >= Feature.FLOORS for member in others)
 
 
 def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -> NewVersion:
@@ -162,7 +200,7 @@ def _expires_ms(request: PutRequest, wall_ms: int) -> int:
 
 def _check_amnesia(state: NodeState, key: bytes, claimed: Context, known: Context) -> None:
     """Take a new actor id if other replicas know writes of this one that the local store lacks."""
-    if state.horizons.forgets(key, claimed.get(state.actor, 0), known.get(state.actor, 0)):
+    if state.horizons.forgets(key, claimed.get(state.actor, 0), known_until(known, state.actor)):
         state.take_new_actor()
 
 

@@ -1,5 +1,6 @@
 """Horizons: for each partition, the time below which every owner knows all writes. They decide
-which tombstones may be dropped, and which old versions are refused.
+which tombstones may be dropped, which old versions are refused, and how high the floor of a
+context may be.
 
 The *horizon* of a partition is a hybrid time; 0 means none. This node knows all writes below it
 that any owner knows, and no coordinator creates one any more. The *collected* time is at most the
@@ -86,6 +87,7 @@ class HorizonTable:
         watermark: this node creates no write below it.
         adopted: the horizons, by partition that has one.
         collected: by partition, the time below which all dead rows may be deleted.
+        wanted: by partition, a time above which a horizon would shorten a long context.
         heard: members whose watermarks this node knows.
         drawn: number of fences set so far.
         raised: number of horizons adopted so far.
@@ -96,6 +98,7 @@ class HorizonTable:
         self.watermark = 0
         self.adopted: dict[int, int] = {}
         self.collected: dict[int, int] = {}
+        self.wanted: dict[int, int] = {}
         self.heard: set[bytes] = set()
         self.drawn = self.raised = 0
         # The highest horizon so far.
@@ -200,6 +203,12 @@ class HorizonTable:
 
     # --- raising horizons -------------------------------------------------------------------------
 
+    def want(self, partition: int, context: Context) -> None:
+        """Note a long context. The horizon has to pass its entries even if nothing was deleted."""
+        collected = self.collected.get(partition, 0)
+        if times := [time for time in context.values() if time >= collected]:
+            self.wanted[partition] = min(*times, self.wanted.get(partition, times[0]))
+
     def promise(self, time: int) -> list[Row]:
         """Create no write below this time from now on. Returns rows that must be durable before the
         watermark is announced."""
@@ -258,6 +267,8 @@ class HorizonTable:
         if time <= self.collected.get(partition, 0):
             return []
         self.collected[partition] = time
+        if self.wanted.get(partition, time) < time:
+            del self.wanted[partition]
         return [_row(partition, self.adopted, self.collected)]
 
     def doubt(self, partition: int) -> None:

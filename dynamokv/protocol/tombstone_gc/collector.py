@@ -3,9 +3,11 @@ dead below the agreed horizons.
 
 Rules:
     - The first owner of a partition drives its rounds. It starts one only while all members are up
-      and the partition has something to collect. Any other round would fail.
-    - It also does while its disk refuses writes. A disk that is full of expired values may still
-      take the small rows of a round, and nothing else would ever free it.
+      and the partition has something to collect, or a long context that needs a higher floor.
+    - A partition with rows also gets a round after each move. Its new owners need a horizon to
+      raise floors, and a deploy may replace all owners before they can pass theirs on.
+    - A member also drives rounds while its disk refuses writes. A disk that is full of expired
+      values may still take the small rows of a round, and nothing else would ever free it.
     - A partition takes part in no round while it moves. Otherwise a copy could bring back what was
       deleted. Rounds end when the members change, because each member has to agree.
     - If a partition has left a plain round, and is written before the next, that one is a
@@ -56,6 +58,7 @@ class TombstoneCollector:
         self._dropped: dict[int, bytes | None] = {}
         self._barrier = ReadBarrier(reads, state.new_id)
         self._driver: RoundDriver | None = None
+        self._moving: set[int] = set()
         self._round_at = self._show_at = 0.0
 
     @property
@@ -95,6 +98,10 @@ class TombstoneCollector:
         if changed:
             self.sweeper.forget(changed)
             self.resync.on_topology_changed()
+        state, moved = self.state, self._moving
+        self._moving = set(filter(state.is_moving, changed | moved)) if state.owners else set()
+        for partition in filter(state.trees.rows, moved - self._moving):
+            state.horizons.wanted.setdefault(partition, time_at(state.clock.wall_ms()))
 
     # --- driving rounds ---------------------------------------------------------------------------
 
@@ -106,7 +113,8 @@ class TombstoneCollector:
         grace_ms = round(state.settings.tombstone_grace * 1000)
         # The id makes the time unique, even if the clock stands still.
         time = time_at(max(0, state.clock.wall_ms() - grace_ms)) + state.new_id() % time_at(1)
-        partitions = self._collectable(time)[: limits.ROUND_PARTITIONS_MAX]
+        needed = {*self._collectable(time), *self._with_long_contexts(time)}
+        partitions = sorted(needed)[: limits.ROUND_PARTITIONS_MAX]
         all_up = state.up.issuperset(state.member_ids)
         if not partitions or not all_up:
             return []
@@ -140,6 +148,12 @@ class TombstoneCollector:
             if owners[0] == state.node_id and sweeper.has_dead(partition, time):
                 found.append(partition)
         return found
+
+    def _with_long_contexts(self, time: int) -> list[int]:
+        """Partitions that this member drives, in which this horizon would shorten a context."""
+        state = self.state
+        wanted = [p for p, above in state.horizons.wanted.items() if above < time]
+        return [p for p in wanted if state.owners[p][0] == state.node_id and not state.is_moving(p)]
 
     def _after(self, effects: list[Effect]) -> list[Effect]:
         if self._driver is not None and self._driver.done:

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.causality.vector_clock import Version
+from dynamokv.causality.vector_clock import FLOOR, Version
 from dynamokv.errors import StorageError
 from dynamokv.limits import TEXT_BYTES_MAX, MiB
 from dynamokv.protocol import standing
@@ -82,7 +82,9 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
         "hinted": [*state.hints.by_target],
         "copy": {
             "state": held,
-            "vector_clock": {actor.hex(): time for actor, time in clock.items()},
+            "vector_clock": {
+                "floor" if actor == FLOOR else actor.hex(): time for actor, time in clock.items()
+            },
             "versions": versions,
             "warning": unfit.text if unfit else "",
             "read": read,

@@ -35,6 +35,7 @@ from tests.simulation.mutants.copies import COPIES
 from tests.simulation.mutants.directories import DIRECTORIES
 from tests.simulation.mutants.doubt import DOUBT
 from tests.simulation.mutants.eviction import EVICTION
+from tests.simulation.mutants.floors import FLOORS
 from tests.simulation.mutants.full_disks import FULL_DISKS
 from tests.simulation.mutants.growth import GROWTH
 from tests.simulation.mutants.hand_over import HAND_OVER
@@ -69,6 +70,7 @@ KINDS: Final = (
     CHANNELS,
     CLEARING,
     DIRECTORIES,
+    FLOORS,
     FULL_DISKS,
     DOUBT,
     EVICTION,
