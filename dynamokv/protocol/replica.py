@@ -127,7 +127,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                     kept_out.add(KeptOut.OUTDATED)
                 elif held and (context := records.beside(incoming, held)):
                     siblings[at] = context
-                elif held and _has_replaced(held, incoming, message):
+                elif held and _has_replaced(held, incoming, message) and _keeps(state, peer, key):
                     later.append(Send(peer, Replicate(0, state.version, 0, [key], [held], REPAIR)))
             if joined is None and message.id:
                 joined = state.under_way(key)
@@ -173,6 +173,12 @@ def _is_below_floor(held: bytes, incoming: bytes) -> bool:
     floor, kept = records.context_of(held).get(FLOOR, 0), records.dots_of(held)
     newest = max(records.dots_of(incoming), key=attrgetter("time"), default=None)
     return newest is not None and newest.time <= floor and newest not in kept
+
+
+def _keeps(state: NodeState, peer: bytes, key: bytes) -> bool:
+    """Whether a peer has a copy of a key. A fallback replica that delivers a hint has none, and
+    nothing would ever delete a record that it is sent."""
+    return peer in state.holders(partition_of(key))
 
 
 def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:

@@ -403,3 +403,13 @@ def test_a_usual_write_is_taken_in_as_any_other(seed: int) -> None:
             "id": random.choice((7, 7, 7, 0)),
         }
         assert outcome(replica.serve_replicate, case) == outcome(replica._join, case), case
+
+
+def test_the_sender_of_an_outdated_hint_is_not_sent_a_key_that_it_does_not_own() -> None:
+    lone = SingleNode(5)
+    name = lone.name(mine=True)
+    key, owners = lone.state.locate(name)
+    lone.hold(NEW, name)
+    for peer in lone.peers:
+        effects = lone.receive(peer, m.Replicate(7, lone.state.version, 0, [key], [OLD]))
+        assert (peer in sent(m.Replicate, effects)) == (peer in owners)
