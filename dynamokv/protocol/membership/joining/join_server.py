@@ -31,7 +31,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.effects import Connect, Effect, Origin, Report, answer
+from dynamokv.protocol.effects import Connect, Effect, Origin, Report, Send, answer
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted, voting_without
 from dynamokv.protocol.membership.health.alerts import why_undecidable, with_cure
 from dynamokv.protocol.membership.joining.address_check import AddressChecks
@@ -46,6 +46,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages import (
     LEAVING_IF_SPARE,
     ChangeRequest,
+    Identify,
     JoinAnswer,
     JoinReason,
     JoinRequest,
@@ -304,7 +305,9 @@ class JoinServer:
         if member.node_id in state.up - state.slow and waited >= limits.OLD_PLACE_SECONDS:
             why = alive if request.node_id == member.node_id else taken
             return no(origin, JoinReason.DUPLICATE, why(member.address, member.node_id))
-        return no(origin, JoinReason.BUSY, f"checking which process runs at {member.address}")
+        # The link asked the same when it came up, but that frame may be lost.
+        text = f"checking which process runs at {member.address}"
+        return [*no(origin, JoinReason.BUSY, text), Send(member.node_id, Identify(0))]
 
     def _claimed_for(self, request: JoinRequest, member: RingMember) -> float:
         """Note a request for a member's place. Returns for how many seconds it has been made."""

@@ -267,3 +267,10 @@ def test_a_recovery_gives_them_their_places(left: int) -> None:
     ring.cluster.run_until(lambda: all(process.ready for process in again))
     ring.members += again
     ring.check()
+
+
+def test_the_leader_asks_again_which_process_runs_at_a_place_that_is_claimed() -> None:
+    lone = leading()
+    effects = lone.receive(ROUTE, request(7, address=rings.member(OTHER).address))
+    assert "checking which process" in answered(effects)[1]
+    assert e.Send(OTHER_ID, m.Identify(0)) in effects
