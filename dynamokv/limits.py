@@ -50,7 +50,7 @@ CLOCK_DRIFT_MAX_MS: Final = 10_000
 hybrid clocks into the future."""
 
 CLOCK_CEILING_STEP_MS: Final = 8_000
-"""How far the durable clock ceiling is raised above the present time, when half of it is used up.
+"""How far the durable clock ceiling is raised above the present time, by the first write past it.
 It is below ``CLOCK_DRIFT_MAX_MS``, because a restarted node begins at its ceiling, and its peers
 must accept that."""
 
@@ -407,7 +407,7 @@ SEEK_SECONDS: Final = 0.1
 """Interval at which a joining process polls its seeds."""
 
 UPKEEP_SECONDS: Final = 1.0
-"""Time between two checks of a node's clock ceiling, its address and its parked requests."""
+"""Time between two checks of a node's disk, its address and its parked requests."""
 
 GOSSIP_SECONDS: Final = 5.0
 """Time between two topology messages to another member. So a member that missed an announcement,

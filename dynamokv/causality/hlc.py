@@ -8,9 +8,9 @@ orders causally related events, and makes times of different machines comparable
 Rules:
     - ``tick`` returns a time above all earlier results and all observed times. Otherwise a new
       write could look older than one that it has seen.
-    - The wall clock alone never moves the time above ``ceiling``, which the caller makes durable
-      first. So the time does not go back after a restart. While the ceiling is behind, as after a
-      long pause, only the counter rises.
+    - If the time advances while the wall clock is past ``ceiling``, the clock sets
+      ``needs_ceiling``. The caller then stores a new ceiling with the write that has the time.
+      So the time does not go back after a restart, and an unused clock costs no write.
     - A time too far ahead of the wall clock is not adopted. So one wrong clock does not advance all
       others.
 """
@@ -30,19 +30,22 @@ def wall_ms_of(time: int) -> int:
 
 
 class HybridClock:
-    __slots__ = ("ceiling", "drift_max_ms", "last")
+    __slots__ = ("ceiling", "drift_max_ms", "last", "needs_ceiling")
 
     def __init__(self, *, last: int, drift_max_ms: int) -> None:
         """Start above ``last``, the durable ceiling of the last run; 0 for a new node."""
         self.last = last
         self.ceiling = last
+        self.needs_ceiling = False
         self.drift_max_ms = drift_max_ms
 
     def tick(self, wall_ms: int, above: int = 0) -> int:
         """A new time, greater than ``above`` and than all times returned or observed before."""
         after = (self.last if self.last > above else above) + 1
         time = wall_ms << COUNTER_BITS
-        if time < after or time > self.ceiling:
+        if time > self.ceiling:
+            self.needs_ceiling = True
+        if time < after:
             time = after
         self.last = time
         return time
@@ -54,6 +57,8 @@ class HybridClock:
             return True
         if wall_ms_of(time) - wall_ms > self.drift_max_ms:
             return False
+        if wall_ms << COUNTER_BITS > self.ceiling:
+            self.needs_ceiling = True
         self.last = time
         return True
 
@@ -62,5 +67,5 @@ class HybridClock:
         self.last = max(self.last, time)
 
     def raise_ceiling(self, ceiling: int) -> None:
-        """Allow times up to ``ceiling``, which is durable now."""
+        """This ceiling is durable now."""
         self.ceiling = max(self.ceiling, ceiling)

@@ -11,7 +11,7 @@ Rules:
     - The actor id is random and not a counter, because the counter itself could be lost.
     - ``clean`` is true only after a clean shutdown. It is durably reset before the first write of
       the next run.
-    - No timestamp above the clock ceiling was ever used, so the next run starts there.
+    - The wall clock was below the clock ceiling at each stored write, so the next run starts there.
 
 Sources: riak_kv issues 679, 1094 and 1643 (actor epochs after amnesia).
 """

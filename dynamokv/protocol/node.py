@@ -307,7 +307,7 @@ class MemberNode:
         partitions = stored.partitions if stored is not None else limits.PARTITIONS_MAX
         state.horizons.load(forgot=state.store_forgot, partitions=partitions)
         state.hybrid.pass_by(state.horizons.watermark)
-        state.terms.load(state.hybrid.last, sure=state.was_clean)
+        state.terms.load(state.next_ceiling(), sure=state.was_clean)
         state.doubt.load(partitions, damaged=state.store_damaged)
         effects = state.horizons.before(self.life.start())
         self.witnesses.start()
@@ -339,9 +339,10 @@ class MemberNode:
             if effects:
                 return effects
         if self._steady and kind in self._fast and (effects := self._fast[kind](origin, message)):
-            return self._after_event(effects) if state.amnesia else effects
+            is_plain = not (state.amnesia or state.hybrid.needs_ceiling)
+            return effects if is_plain else self._after_event(effects)
         effects = self._coordinate(origin, message)
-        if self._steady and kind in REQUESTS and not state.amnesia:
+        if self._steady and kind in REQUESTS and not (state.amnesia or state.hybrid.needs_ceiling):
             return effects
         return self._after_feed_event(effects) if kind in _OF_FEEDS else self._after_event(effects)
 
@@ -357,7 +358,7 @@ class MemberNode:
             if effects:
                 return effects
         if kind in self._served and (effects := self._served[kind](peer, message)) is not None:
-            if state.amnesia or state.horizons.doubtful:
+            if state.amnesia or state.horizons.doubtful or state.hybrid.needs_ceiling:
                 return self._after_event(effects)
             return effects
         effects = self._on_received(peer, message)
@@ -384,6 +385,9 @@ class MemberNode:
         effects = state.horizons.before(effects)
         if state.amnesia:
             effects += life.identity.on_amnesia()
+        if state.hybrid.needs_ceiling:
+            state.hybrid.needs_ceiling = False
+            effects += [] if life.identity.is_written else [life.identity.write()]
         if self.pending.outdated:
             effects += self.pending.restart_outdated()
         if self.gate.parked:
@@ -543,7 +547,7 @@ class MemberNode:
         state = self.state
         state.doubt.begin(range(len(state.owners)), cause)
         state.take_new_actor(regained=True)
-        state.terms.doubt(state.hybrid.last)
+        state.terms.doubt(state.next_ceiling())
         state.copies.clear()
         state.copies.settled.forget(range(len(state.owners)))
         self.anti_entropy.schedule_doubted()

@@ -13,7 +13,7 @@ from math import inf
 from typing import Any, TypeAlias
 
 from dynamokv import limits
-from dynamokv.causality.hlc import HybridClock, wall_ms_of
+from dynamokv.causality.hlc import HybridClock, time_at, wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates, known_until
 from dynamokv.errors import StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
@@ -196,6 +196,12 @@ class NodeState(ProcessState):
             above = max(above, known_until(context, self.actor))
         return self.hybrid.tick(self.clock.wall_ms(), above)
 
+    def next_ceiling(self) -> int:
+        """A hybrid time above all that this node has used, and above the ceilings that members with
+        the same wall clock have stored so far."""
+        ahead = time_at(self.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
+        return max(ahead, self.hybrid.last, self.hybrid.ceiling)
+
     def take_new_actor(self, *, regained: bool = False) -> None:
         """Take a new actor id, because other replicas may know a write of this node that its store
         lacks. ``regained``: it has deleted the write itself, with a partition that comes back.
@@ -262,7 +268,7 @@ class NodeState(ProcessState):
         damaged = set(partitions)
         if news := [partition for partition in damaged if self.trees.cannot_read(partition)]:
             # The other owners may restore an older record than this node has accepted.
-            self.terms.doubt(self.hybrid.last)
+            self.terms.doubt(self.next_ceiling())
         if news or any(map(self.copies.settled.knows, damaged)):
             self.copies.settled.forget(damaged)
         self.idle_until = -inf  # their trees are built again

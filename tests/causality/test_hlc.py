@@ -102,14 +102,22 @@ def test_a_wall_clock_that_went_back_costs_counts_and_no_time() -> None:
 # --- the ceiling ----------------------------------------------------------------------------------
 
 
-def test_the_wall_clock_does_not_carry_it_above_the_ceiling() -> None:
+def test_a_time_past_the_ceiling_asks_for_a_new_one() -> None:
     ours = clock(ceiling=time_at(1000))
-    assert ours.tick(1000) == time_at(1000)
-    assert ours.tick(1001) == time_at(1000) + 1
-    assert ours.tick(9999) == time_at(1000) + 2
-    ours.raise_ceiling(time_at(2000))
-    assert ours.tick(1500) == time_at(1500)
-    assert ours.tick(2001) == time_at(1500) + 1
+    assert (ours.tick(1000), ours.needs_ceiling) == (time_at(1000), False)
+    assert (ours.tick(9999), ours.needs_ceiling) == (time_at(9999), True)
+
+
+@pytest.mark.parametrize(
+    ("time_ms", "wall_ms", "asks"), [(2000, 2000, True), (2000, 1000, False), (0, 2000, False)]
+)
+def test_an_observed_time_asks_if_it_is_news_and_the_wall_clock_is_past_the_ceiling(
+    time_ms: int, wall_ms: int, asks: bool
+) -> None:
+    """A peer with a fast clock must not cost an fsync with each of its writes."""
+    ours = clock(ceiling=time_at(1000))
+    assert ours.observe(time_at(time_ms), wall_ms)
+    assert ours.needs_ceiling is asks
 
 
 def test_a_ceiling_is_never_lowered() -> None:
@@ -122,7 +130,7 @@ def test_a_new_life_starts_at_the_ceiling_of_the_last() -> None:
     ours = HybridClock(last=time_at(1000), drift_max_ms=DRIFT_MS)
     assert ours.ceiling == time_at(1000)
     assert ours.tick(900) == time_at(1000) + 1
-    assert ours.tick(2000) == time_at(1000) + 2
+    assert ours.tick(2000) == time_at(2000)
 
 
 @given(st.integers(0, 2**30), st.lists(st.tuples(st.integers(-20_000, 20_000), st.booleans())))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import count
 from random import Random
 
 import pytest
 
+from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.protocol.identity import Identity, next_life
 from dynamokv.testing.disk import SimulatedDisk
@@ -16,9 +18,10 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import keys as row_keys
-from tests.protocol.cluster import disk_of, plain_cluster
+from tests.protocol.atomic import requests as atomic
+from tests.protocol.cluster import plain_cluster
 from tests.protocol.single_node import ACTOR, NOW
-from tests.testing.simulation.clusters import put
+from tests.testing.simulation.clusters import put, put_of
 
 ID = NodeId(bytes(range(16)))
 CLEAN = Identity(ID, ACTOR, True, NOW)
@@ -104,17 +107,39 @@ def test_a_new_life_starts_above_every_time_of_the_last_one(clean: bool) -> None
     assert cluster.start(machine).state.mint() > used, "although its clock went back"
 
 
-def test_the_ceiling_of_the_clock_is_raised_ahead_of_time() -> None:
+@pytest.mark.parametrize("fast_path", [True, False])
+@pytest.mark.parametrize("is_atomic", [True, False])
+def test_time_does_not_go_back_behind_the_first_write_after_a_pause(
+    is_atomic: bool, fast_path: bool
+) -> None:
+    """Each owner loses its power as soon as it has the write, and starts with a slow clock."""
     cluster = plain_cluster()
-    member = cluster.member("n1")
-    ceilings = []
-    for _ in range(20):
-        cluster.run(1.0)
-        stored = disk_of(member).rows[row_keys.IDENTITY_ROW]
-        ceilings.append(Identity.decode(stored).ceiling)
-        assert member.state.mint() < ceilings[-1]
-    assert ceilings == sorted(ceilings)
-    assert len(set(ceilings)) <= 6, "not at each look"
+    members = cluster.ring(3, fast_path=fast_path)
+    write = atomic.write if is_atomic else partial(put_of, "k", "v")
+    cluster.ask(members[0], write())
+    cluster.run(20.0)
+    before = members[0].state.hybrid.last
+    members[0].request(write())
+    cluster.run(0.05)
+    written = members[0].state.hybrid.last
+    assert wall_ms_of(written) - wall_ms_of(before) >= 20_000
+    for machine in [cluster.power_cut(member) for member in members]:
+        machine.clock.jump(-3_600_000)
+        assert cluster.start(machine).state.mint() > written
+
+
+def test_an_idle_member_that_crashes_refuses_all_earlier_terms() -> None:
+    """The terms of a member that has crashed begin at its ceiling, which is ahead of the time."""
+    cluster = plain_cluster()
+    busy, idle, _ = cluster.ring(3)
+    cluster.run(20.0)
+    for _ in range(2):
+        busy = cluster.start(cluster.kill(busy))
+        cluster.run(0.1)
+    version = busy.state.topology.versions[0]
+    term = busy.state.terms.own(0, version, busy.state.actor)
+    idle = cluster.start(cluster.power_cut(idle))
+    assert idle.state.terms.promised_in(0, version) > term
 
 
 # --- A member that lost a row reports the loss at each start until its new identity is on the disk.

@@ -4,8 +4,8 @@
 Rules:
     - Before the identity row of this run is durable, the node creates no version and asks for no
       place (``identity.py``). A member that forgets its identity could never return.
-    - No timestamp above the durable clock ceiling is used, so the identity row is rewritten before
-      the clock gets there.
+    - The first write after the wall clock has passed the clock ceiling has a new identity row
+      in its batch. No timer raises the ceiling, so an idle member writes nothing.
     - If the store has lost data, it reports that at every start until it is handled. That takes a
       durable new actor id, and the durable removal of all deletion horizons, in the same batch or
       before.
@@ -34,7 +34,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
 from dynamokv.ports import Staged
@@ -90,20 +89,18 @@ class IdentityRows:
 
     @property
     def is_due(self) -> bool:
-        """Whether the ceiling is near, the disk has refused a write, or the doubt has changed."""
-        half = time_at(self.state.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS // 2)
-        due = self.state.hybrid.ceiling < half or not self.state.writable
+        """Whether the disk has lately refused a write, or the doubt has changed."""
+        due = not self.state.writable or self.state.node_id in self.state.full
         return not self.is_written and (due or bool(self.state.doubt.rows()))
 
     def write(self, *, clean: bool = False) -> Effect:
         """Write the identity row, and the doubt with it; ``clean`` marks a clean shutdown."""
         state = self.state
         self.is_written = True
-        ceiling = time_at(state.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
         # Copies of a lone member are told apart by when they were used (``joining/profile.py``).
         # Any other member keeps a wrong wall clock out of its next run.
         used = time_at(state.clock.wall_ms()) if len(state.member_ids) == 1 else 0
-        ceiling = max(state.hybrid.last, used if clean else max(ceiling, state.hybrid.ceiling))
+        ceiling = max(state.hybrid.last, used if clean else state.next_ceiling())
         row = (row_keys.IDENTITY_ROW, Identity(state.node_id, state.actor, clean, ceiling).encode())
         rows = state.reader.stage([row, *state.doubt.rows()])
         return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)

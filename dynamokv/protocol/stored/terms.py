@@ -38,17 +38,17 @@ class NodeTerms:
         self._unknown = 0
         self._own: dict[int, bytes] = {}
 
-    def load(self, now: int, *, sure: bool) -> None:
-        """Read the promises of earlier runs. ``now``: the present hybrid time, which no counter has
+    def load(self, bound: int, *, sure: bool) -> None:
+        """Read the promises of earlier runs. ``bound``: a hybrid time that no counter has
         reached. ``sure``: the store has lost nothing since the last run."""
         if not sure:
-            self._unknown = now
+            self._unknown = bound
         rows = self._reader.scan(row_keys.TERMS, row_keys.END_OF_TERMS)
         try:
             for key, term in rows:
                 self.promised[row_keys.partition_of(key[len(row_keys.TERMS) :])] = term
         except StorageError:
-            self._unknown = now
+            self._unknown = bound
         self.stored = dict(self.promised)
 
     def promised_in(self, partition: int, version: int) -> bytes:
@@ -58,9 +58,9 @@ class NodeTerms:
             return max(promised, atomic.highest_term(version, self._unknown))
         return promised
 
-    def doubt(self, now: int) -> None:
+    def doubt(self, bound: int) -> None:
         """This node has lost something that it may have accepted."""
-        self._unknown = now
+        self._unknown = bound
 
     @property
     def has_lost_promises(self) -> bool:

@@ -296,7 +296,7 @@ def test_a_value_expires_by_the_wall_clock_whatever_its_dot_says(step_ms: int) -
     lone.put(ttl_ms=5000, ticket=2)
     (version,) = lone.held().versions
     assert version.expires_ms == clock.wall_ms() + 5000
-    assert (wall_ms_of(version.dot.time) == clock.wall_ms()) is (step_ms == 0)
+    assert (wall_ms_of(version.dot.time) == clock.wall_ms()) is (step_ms >= 0)
 
 
 def test_a_moment_to_expire_at_is_kept_as_it_is() -> None:

@@ -134,22 +134,13 @@ def test_ready_once() -> None:
 # --- the clock and the disk -----------------------------------------------------------------------
 
 
-def test_the_ceiling_is_raised_when_half_of_it_is_used() -> None:
+def test_only_the_first_write_past_the_ceiling_raises_it() -> None:
     lone = SingleNode()
-    half = CLOCK_CEILING_STEP_MS / 2000
-    assert identities(lone.after(half - 0.1)) == []
-    (identity,) = identities(lone.after(1.0))
-    assert identity.ceiling == NOW + (round((half + 0.9) * 1000) + CLOCK_CEILING_STEP_MS << 20)
-    assert identities(lone.after(UPKEEP_SECONDS)) == [], "one at a time"
-
-
-def test_no_time_above_the_durable_ceiling_comes_from_the_wall() -> None:
-    lone = SingleNode()
-    lone.wait(60.0)
-    lone.put()
-    assert lone.held().context[ACTOR] == NOW + (CLOCK_CEILING_STEP_MS << 20) + 1 or (
-        lone.held().context[ACTOR] <= NOW + (CLOCK_CEILING_STEP_MS << 20)
-    )
+    assert identities(lone.put() + lone.durable() + lone.after(60.0)) == []
+    (identity,) = identities(lone.put(ticket=2))
+    assert lone.held().context[ACTOR] == NOW + (60_000 << 20)
+    assert identity.ceiling == NOW + (60_000 + CLOCK_CEILING_STEP_MS << 20)
+    assert identities(lone.put(ticket=3)) == [], "one at a time"
 
 
 def test_a_clean_stop_is_the_last_word() -> None:

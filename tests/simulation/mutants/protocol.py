@@ -22,7 +22,7 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_codec import is_known
 from dynamokv.types import replicas_needed
-from tests.protocol import test_damaged_store, test_replica
+from tests.protocol import test_damaged_store, test_identity, test_replica
 from tests.protocol.membership import test_lifecycle
 from tests.protocol.membership.joining import test_founding, test_join_server, test_one_ring
 from tests.simulation import test_restarts
@@ -62,13 +62,26 @@ IDENTITY: Final = (
     Mutant(
         "time goes back with the wall clock",
         "a dot's time is above every time of its actor that was used before",
-        (
-            Edit(
-                HybridClock.tick,
-                "if time < after or time > self.ceiling:",
-                "if time > self.ceiling:",
+        (Edit(HybridClock.tick, "if time < after:", "if False:"),),
+    ),
+    *(
+        Mutant(
+            f"the ceiling stays behind at {who}",
+            "the first write past the clock ceiling stores a new one",
+            (Edit(method, "self.needs_ceiling = True", "pass"),),
+            trial=shown_by(
+                test_identity.test_time_does_not_go_back_behind_the_first_write_after_a_pause,
+                False,
+                True,
             ),
-        ),
+        )
+        for who, method in (("a coordinator", HybridClock.tick), ("a replica", HybridClock.observe))
+    ),
+    Mutant(
+        "lost promises are bounded by the time of the last write",
+        "a member that may have lost a promise refuses all terms so far",
+        (Edit(MemberNode.start, "state.next_ceiling()", "state.hybrid.last"),),
+        trial=shown_by(test_identity.test_an_idle_member_that_crashes_refuses_all_earlier_terms),
     ),
     Mutant(
         "a record that cannot be read is forgotten quietly",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.limits import SOURCE_SILENT_SECONDS
+from dynamokv.protocol.failure_detector.reachability import FULL_SECONDS
 from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import (
@@ -15,6 +16,7 @@ from tests.protocol.membership.changing_ring import (
     phases,
     record_of,
 )
+from tests.testing.simulation.clusters import put_of
 
 
 @pytest.mark.sampled
@@ -46,7 +48,6 @@ def test_a_member_with_a_full_disk_does_not_become_the_only_voter() -> None:
     ring = ChangingRing(3)
     full, other, leaving = in_order(ring)
     fill(ring, full)
-    ring.cluster.run_until(lambda: full.state.node_id in other.state.full)
     ring.call(leaving, Management.HAND_OVER, leaving.address)
     ring.cluster.run_until(lambda: len(record_of(other).voters) == 1)
     assert record_of(other).voters == (other.state.node_id,)
@@ -56,8 +57,10 @@ def test_the_voter_leads_again_when_its_disk_has_space() -> None:
     ring = ChangingRing(3)
     full, second, _ = in_order(ring)
     fill(ring, full)
+    full.request(put_of("k", "shows that the disk is full"))
+    ring.cluster.run(3 * FULL_SECONDS)
     everyone = [full, *ring.members]
-    ring.cluster.run_until(lambda: {m.state.leader() for m in everyone} == {second.state.node_id})
+    assert {member.state.leader() for member in everyone} == {second.state.node_id}
     fill(ring, full, "")
     ring.cluster.run_until(lambda: not any(m.state.full or m.state.slow for m in everyone), 15.0)
     assert {member.state.leader() for member in everyone} == {full.state.node_id}
