@@ -229,7 +229,7 @@ async def test_one_synced_write_makes_its_whole_batch_synced() -> None:
 async def test_the_engine_has_one_user_at_a_time() -> None:
     async with bench(Durability.INTERVAL) as b:
         for number in range(200):
-            b.write(number, synced=number % 3 == 0)
+            b.write(number, synced=number % 3 == 1)
             b.committer.commit()
             b.committer.flush_soon()
             if number % 10 == 0:
@@ -243,6 +243,8 @@ async def test_the_engine_has_one_user_at_a_time() -> None:
 @pytest.mark.asyncio
 async def test_a_flush_asked_for_while_busy_comes_afterwards() -> None:
     async with bench(Durability.INTERVAL) as b:
+        b.write(0)
+        b.committer.commit()
         b.engine.go.clear()
         b.write(1, synced=True)
         b.committer.commit()
@@ -256,8 +258,21 @@ async def test_a_flush_asked_for_while_busy_comes_afterwards() -> None:
 
 
 @pytest.mark.asyncio
+async def test_a_flush_without_an_unsynced_batch_leaves_the_disk_alone() -> None:
+    async with bench(Durability.INTERVAL) as b:
+        b.write(1)
+        b.committer.commit()
+        for _ in range(3):
+            b.committer.flush_soon()
+            await b.committer.wait_idle()
+        assert len(b.engine.flushes) == 1
+
+
+@pytest.mark.asyncio
 async def test_a_flush_that_fails_is_seen(caplog: pytest.LogCaptureFixture) -> None:
     async with bench(Durability.INTERVAL) as b:
+        b.write(1)
+        b.committer.commit()
         b.engine.fault = fails(StorageError("the disk is gone"))
         b.committer.flush_soon()
         await until_async(lambda: b.committer.failures, "the failure")
