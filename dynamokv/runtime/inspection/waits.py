@@ -20,6 +20,7 @@ from itertools import islice, takewhile
 from typing import Any, Final, TypeAlias
 from zlib import crc32
 
+from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.classes import NamedTuple
 from dynamokv.gil import HAS_GIL
 from dynamokv.protocol.coordinator.pending import FastOperation
@@ -101,19 +102,25 @@ class WaitLog:
             if span is not None:
                 span.until = now + SAMPLE_SECONDS / 2
             self._seen[key] = span
-        if self._has_worked(now - last) or any(self._seen.values()):
-            self._worked = now
+        self._note_work(now, now - last)
         is_idle = now > self._worked + IDLE_AFTER_SECONDS
         self._interval = IDLE_SAMPLE_SECONDS if is_idle else SAMPLE_SECONDS
         return self._interval
 
-    def _has_worked(self, seconds: float) -> bool:
-        """Whether this host has made a call, or its commits overflow a leaky bucket."""
-        (ticket, commits), committer = self._work, self._runtime.committer
-        self._work = self._runtime.calls.last_ticket, committer.commits if committer else 0
+    def _note_work(self, now: float, seconds: float) -> None:
+        """Work is a call of this host other than a watch's poll, a wait, or commits that overflow a
+        leaky bucket. Those of the disk count from the last write, so that collecting tombstones a
+        minute later is no work."""
+        (made, commits), committer, calls = self._work, self._runtime.committer, self._runtime.calls
+        self._work = calls.last_ticket - calls.polls_made, committer.commits if committer else 0
         level = max(0.0, self._commit_level - seconds) + self._work[1] - commits
         self._commit_level = min(level, IDLE_COMMITS)
-        return self._work[0] != ticket or level > IDLE_COMMITS
+        causes = {span.blame.cause for span in self._seen.values() if span}
+        if self._work[0] != made or causes - {"disk"}:
+            self._worked = now
+        elif causes or level > IDLE_COMMITS:
+            written = wall_ms_of(self._runtime.member.state.hybrid.last) / 1000
+            self._worked = max(self._worked, min(now, written))
 
     def blame(self, name: bytes, since: float, until: float) -> Blame | None:
         """What a request for this name waited for longest in this time, if that is known."""

@@ -69,7 +69,13 @@ def test_an_idle_member_samples_its_waits_seldom_until_it_is_called(ring, monkey
     monkeypatch.setattr(waits, "IDLE_SAMPLE_SECONDS", 0.1)
     [member] = ring(1)
     intervals = runtime_of(member).background.intervals
-    until(lambda: intervals["waits"] == 0.1, "it is idle")
+    with member.watch("other") as watch:
+        next(watch)
+        calls = runtime_of(member).calls
+        until(lambda: intervals["waits"] == 0.1, "it is idle")
+        polls, sampler = calls.polls_made, set()
+        until(lambda: sampler.add(intervals["waits"]) or calls.polls_made > polls + 1, "two polls")
+        assert sampler == {0.1}, "a watch is no work"
     until(lambda: member.put("key", 1) and intervals["waits"] == waits.SAMPLE_SECONDS, "it samples")
 
 
