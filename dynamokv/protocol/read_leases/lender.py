@@ -129,13 +129,17 @@ class Lender:
         return self._loans.end(loan) if loan is not None and loan.number <= message.number else []
 
     def upkeep(self, now: float) -> list[Effect]:
-        """Forget the loans that nobody renews, and delete the lending row once nobody reads."""
-        loans, effects = self._loans, list[Effect]()
+        """Forget the loans that nobody renews, and delete the lending row once nobody reads. That
+        waits until the disk is in use anyway: a row that is left over only makes the run after a
+        crash wait for one term."""
+        state, loans, effects = self._state, self._loans, list[Effect]()
         for loan in [
             it for it in loans.running.values() if it.until < now - GAP_TERMS * self._term
         ]:
             effects += loans.end(loan)
-        return effects if loans.running or self._state.copies.partitions else effects + self.close()
+        is_resting = state.clock.wall_ms() > wall_ms_of(state.hybrid.ceiling)
+        is_kept = loans.running or state.copies.partitions or is_resting
+        return effects if is_kept else effects + self.close()
 
     def _write_row(self) -> list[Effect]:
         reader, self._has_row = self._state.reader, True
