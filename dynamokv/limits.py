@@ -317,11 +317,7 @@ EXCHANGE_AGAIN_SECONDS: Final = 2.0
 """Pause between two exchanges of a partition, if the first repaired something or was cancelled."""
 
 EXCHANGE_ROUND_SECONDS: Final = 60.0
-"""In this time, each partition is compared once with each of its other owners: 27 frames of 40
-bytes a second, at 512 partitions and three owners."""
-
-EXCHANGE_BEAT_SECONDS: Final = 1.0
-"""Comparisons of one round that are due within this time share a frame."""
+"""In this time, each partition is compared once with each of its other owners."""
 
 EXCHANGES_PER_PEER: Final = 8
 """Concurrent exchanges with one peer. Most end with their first answer, so this is a window over
@@ -391,9 +387,6 @@ each other member at a time, beside its other work."""
 HINT_COUNT_ITEMS: Final = 256
 """Hints that are counted in one step after a start or a change, in two milliseconds."""
 
-HINT_TICK_SECONDS: Final = 1.0
-"""Time between two checks whether hints can be delivered. A peer's return starts this at once."""
-
 HINT_ANSWER_SECONDS: Final = 5.0
 """After this long without an answer, a page of hints is sent again."""
 
@@ -407,7 +400,8 @@ SEEK_SECONDS: Final = 0.1
 """Interval at which a joining process polls its seeds."""
 
 UPKEEP_SECONDS: Final = 1.0
-"""Time between two checks of a node's disk, its address and its parked requests."""
+"""Time between two runs of a member's routine jobs, such as the checks for hints to deliver, for
+trees to compare and for changes of the ring."""
 
 GOSSIP_SECONDS: Final = 5.0
 """Time between two topology messages to another member. So a member that missed an announcement,

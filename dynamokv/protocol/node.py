@@ -460,7 +460,7 @@ class MemberNode:
         effects += self.eviction.tick(now) + self.clearing.tick(now)
         if now < self._next_upkeep:
             return effects
-        self._next_upkeep = now + (limits.UPKEEP_SECONDS if self.ready else limits.SEEK_SECONDS)
+        self._next_upkeep = self.state.next_upkeep(now) if self.ready else now + limits.SEEK_SECONDS
         self.gate.expire(now)
         effects += self.read_leases.lender.upkeep(now)
         if self.ready:

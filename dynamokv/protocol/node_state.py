@@ -13,6 +13,7 @@ from math import inf
 from typing import Any, TypeAlias
 
 from dynamokv import limits
+from dynamokv.beats import next_beat
 from dynamokv.causality.hlc import HybridClock, time_at, wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates, known_until
 from dynamokv.errors import StorageError
@@ -83,6 +84,7 @@ class NodeState(ProcessState):
         watched: the rows whose changes the runtime reports, each with those who watch it.
         topology_listeners: called after each change of the topology.
         lags_ms: the wall time at which each recent write came from its coordinator, and its age.
+        beat_origin: a time at which the failure detector probes (``next_upkeep``).
     """
 
     def __init__(
@@ -114,6 +116,7 @@ class NodeState(ProcessState):
         self.unheard: set[NodeId] = set()
         self.in_grace = False
         self.stored_epoch = 0
+        self.beat_origin = 0.0
         self.late_peers: dict[NodeId, None] = {}
         self.displaced: set[NodeId] = set()
         self.returned: dict[NodeId, float] = {}
@@ -170,6 +173,11 @@ class NodeState(ProcessState):
     def has_outdated_copies(self) -> bool:
         """Whether a holder or a borrower may still read under an earlier topology."""
         return bool(self.grants.outdated or self.loans.total())
+
+    def next_upkeep(self, now: float) -> float:
+        """When the jobs that run once a second are due next. They share one tick with a probe, so
+        an idle member wakes no more often than it has to probe."""
+        return next_beat(now, limits.UPKEEP_SECONDS, self.beat_origin)
 
     def leader(self) -> NodeId | None:
         """The member that proposes changes of the topology: the first voter that answers, and

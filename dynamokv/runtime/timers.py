@@ -6,6 +6,7 @@ Rules:
       the next background job, which costs as much as a message.
     - A ``Background`` job that raises is logged, counted, and runs again at its next turn.
       ``healthy`` is False while the last run of any job has failed.
+    - Periodic jobs share their wake-ups (``beats.py``).
     - Every periodic task is registered in ``Background``, so ``stop`` ends all of them.
 """
 
@@ -14,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from dynamokv.beats import next_beat
 from dynamokv.logs import get_logger
 
 FINEST_SECONDS = 0.002
@@ -75,21 +77,25 @@ class Background:
         self.failures: dict[str, int] = {}
         self.intervals: dict[str, float] = {}
         self._failing: set[str] = set()
+        self._exact: set[str] = set()
         self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._due = 0.0  # of the job that runs
 
-    def every(self, name: str, seconds: float, job: Callable[[], None]) -> None:
-        """Run a job periodically, each time ``seconds`` after its last run ended."""
+    def every(
+        self, name: str, seconds: float, job: Callable[[], None], *, exact: bool = False
+    ) -> None:
+        """Run a job at the multiples of ``seconds``, but at least half of that after its last run.
+        ``exact``: run it each time ``seconds`` after its last run ended."""
         self.failures[name], self.intervals[name] = 0, seconds
-        self._timers[name] = self.loop.call_later(seconds, self._run, name, job)
+        if exact:
+            self._exact.add(name)
+        self._arm(name, job, 0.0)
 
     def watch_lag(self) -> None:
         """Measure ``loop_lag``. The loop belongs to the application, which may block it."""
-        due = [self.loop.time() + LAG_PROBE_SECONDS]
 
         def probe() -> None:
-            now = self.loop.time()
-            self.loop_lag = max(0.0, now - due[0])
-            due[0] = now + LAG_PROBE_SECONDS
+            self.loop_lag = max(0.0, self.loop.time() - self._due)
 
         self.every("loop_lag", LAG_PROBE_SECONDS, probe)
 
@@ -103,7 +109,13 @@ class Background:
             timer.cancel()
         self._timers.clear()
 
-    def _run(self, name: str, job: Callable[[], None]) -> None:
+    def _arm(self, name: str, job: Callable[[], None], rest: float) -> None:
+        now, seconds = self.loop.time(), self.intervals[name]
+        due = now + seconds if name in self._exact else next_beat(now + rest, seconds)
+        self._timers[name] = self.loop.call_at(due, self._run, name, job, due)
+
+    def _run(self, name: str, job: Callable[[], None], due: float) -> None:
+        self._due = due
         try:
             job()
             self._failing.discard(name)
@@ -112,4 +124,4 @@ class Background:
             self._failing.add(name)
             log.exception("background job %s failed", name)
         if name in self._timers:
-            self._timers[name] = self.loop.call_later(self.intervals[name], self._run, name, job)
+            self._arm(name, job, self.intervals[name] / 2)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -29,10 +30,10 @@ class Clock:
     def _timer_handle_cancelled(self, timer: asyncio.TimerHandle) -> None:
         self.timers.remove(timer)
 
-    def call_at(self, at: float, call: Callable[[], None]) -> Any:
+    def call_at(self, at: float, call: Callable[..., None], *arguments: Any) -> Any:
         loop: Any = self
         self.armed += 1
-        timer: Any = asyncio.TimerHandle(at, call, (), loop)
+        timer: Any = asyncio.TimerHandle(at, call, arguments, loop)
         timer._scheduled = True
         self.timers.append(timer)
         return timer
@@ -168,3 +169,14 @@ async def test_a_job_may_end_it_all() -> None:
     for _ in range(20):
         await asyncio.sleep(0)
     assert runs == [1]
+
+
+def test_jobs_share_their_wake_ups_unless_they_are_exact() -> None:
+    loop: Any = Clock()
+    background, runs = Background(loop), list[tuple[str, float]]()
+    for name, seconds in (("a", 0.5), ("b", 1.0), ("exact", 1.0)):
+        loop.now += 0.125
+        note = partial(lambda name: runs.append((name, loop.now)), name)
+        background.every(name, seconds, note, exact=name == "exact")
+    loop.run(101.6)
+    assert sorted(runs) == [("a", 100.5), ("a", 101), ("a", 101.5), ("b", 101), ("exact", 101.375)]

@@ -9,6 +9,8 @@ Rules:
       find it equal.
     - Slowly: each partition is compared with each other owner once a round. One side of a pair
       drives the round; the side alternates by partition, so that both do half of the work.
+      While this node sees no writes, the roots are almost certainly equal. The round then takes as
+      long, but goes in a few large steps of one message each.
     - Only one exchange about a partition runs at a time, so that no record is fetched twice.
     - If both sides start the same comparison, the exchange of the lower node id continues and the
       other ends. One exchange repairs both sides.
@@ -41,7 +43,7 @@ from dynamokv.merkle.messages import CompareRoot, Question
 from dynamokv.merkle.tree import Sums
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.anti_entropy.responder import ExchangeResponder
-from dynamokv.protocol.anti_entropy.root_comparison import RootComparison
+from dynamokv.protocol.anti_entropy.root_comparison import ROOTS_MAX, RootComparison
 from dynamokv.protocol.effects import Effect, ExchangeStored, LiftQuarantine
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.stored.damage import UnreadableTree
@@ -65,11 +67,12 @@ class SlowRounds:
                     partitions.setdefault(peer, []).append(partition)
         self._rounds = {peer: _Round(mine) for peer, mine in partitions.items()}
 
-    def next(self, up: Collection[NodeId], now: float) -> Iterator[tuple[NodeId, int]]:
-        """The next comparisons with members that are up."""
+    def next(self, up: Collection[NodeId], now: float, least: int) -> Iterator[tuple[NodeId, int]]:
+        """The next comparisons with members that are up. Call it once a second. With each member,
+        they wait until ``least`` of them are due, or a whole round."""
         for peer, each in self._rounds.items():
             if peer in up:
-                for partition in each.next(now):
+                for partition in each.next(now, least):
                     yield peer, partition
 
     def compared_at(self) -> float | None:
@@ -87,16 +90,17 @@ class _Round:
         self.ended: float | None = None
         self._partitions = partitions
         self._at = 0
-        self._share = 0.0
+        self._credit = 0.0  # each partition earns its turn in the seconds of a round
 
-    def next(self, now: float) -> list[int]:
-        """The next partitions, as many as the share of one tick in the whole round."""
-        self._share += (
-            len(self._partitions) * limits.EXCHANGE_BEAT_SECONDS / limits.EXCHANGE_ROUND_SECONDS
-        )
+    def next(self, now: float, least: int) -> list[int]:
+        """The next partitions, as many as the share of the time that has passed."""
+        count = len(self._partitions)
+        self._credit += count * limits.UPKEEP_SECONDS
+        if self._credit < min(least, count) * limits.EXCHANGE_ROUND_SECONDS:
+            return []
         due: list[int] = []
-        while self._share >= 1.0:
-            self._share -= 1.0
+        for _ in range(int(self._credit / limits.EXCHANGE_ROUND_SECONDS)):
+            self._credit -= limits.EXCHANGE_ROUND_SECONDS
             due.append(self._partitions[self._at])
             self._at = (self._at + 1) % len(self._partitions)
             if not self._at:
@@ -143,6 +147,7 @@ class AntiEntropyScheduler:
         self.rounds = SlowRounds(state.node_id, {})
         self._rounds_at = 0.0
         self._new_rounds = False
+        self._written_at = 0
         self._step_at = 0.0
         self._start_at = 0.0
         self._roots = RootComparison(state, self._on_equal_root, self.wake)
@@ -288,8 +293,8 @@ class AntiEntropyScheduler:
     def _run_rounds(self, now: float) -> None:
         """Continue the slow rounds. Schedule partitions in which an owner missed a write and no
         hint for it could be stored."""
-        self._rounds_at = now + limits.EXCHANGE_BEAT_SECONDS
         self.forget_caught_up()
+        self._rounds_at = self.state.next_upkeep(now)
         if self._new_rounds:
             others = {p: self.state.other_owners(p) for p in range(len(self.state.owners))}
             self.rounds, self._new_rounds = SlowRounds(self.state.node_id, others), False
@@ -300,7 +305,10 @@ class AntiEntropyScheduler:
             # A lost row may be written again and lost again, so check the quarantine each time.
             self.state.trees.unreadable.now(partition)
         self.schedule_doubted()
-        for peer, partition in self.rounds.next(self.state.up, now):
+        # Each write advances the hybrid clock.
+        before, self._written_at = self._written_at, self.state.hybrid.last
+        least = ROOTS_MAX if before == self._written_at else 1
+        for peer, partition in self.rounds.next(self.state.up, now, least):
             self._schedule(peer, partition)
         self.state.trees.compared_at = self.rounds.compared_at()
 

@@ -29,6 +29,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import TypeAlias
 
+from dynamokv.beats import next_beat
 from dynamokv.ports import Rng
 from dynamokv.protocol.failure_detector.gossip import Incarnation, updates_of
 from dynamokv.protocol.failure_detector.members import (
@@ -57,6 +58,7 @@ class FailureDetector:
     Attributes:
         member_table: the status of all members, and counters.
         health: Lifeguard's local health score of this member.
+        origin: when the first period begins. All others begin whole periods later.
     """
 
     def __init__(
@@ -70,6 +72,7 @@ class FailureDetector:
         self.settings = settings or DetectorSettings()
         self.member_table = MemberTable(me, incarnation, self.settings, counters)
         self.health = Health(self.settings.health_max)
+        self.origin = 0.0
         self._rng = rng
         # Ids start at a random number, so that a late answer to a probe from before a restart
         # matches no probe of this process.
@@ -98,14 +101,14 @@ class FailureDetector:
         self._wake(now)
         if self._period_at is None:
             # A random first period, so that members that start together do not probe together.
-            self._period_at = now + self.settings.period * self._rng.random()
+            self._period_at = self.origin = now + self.settings.period * self._rng.random()
         for id in self._asked.expired(now):
             self._unanswered(id, now)
         for id in self._relays.expired(now):
             self._nack(self._relays.pop(id))
         self.member_table.expire(now)
         if self._period_at <= now:
-            self._period_at = now + self.settings.period
+            self._period_at = next_beat(now, self.settings.period, self.origin)
             self._period(now, self._lag)
             self._lag = 0.0
         return self._settle(now)

@@ -148,7 +148,9 @@ class Reachability:
         for peer in self.detector.member_table.peers:
             if peer in state.linked:
                 out += self.detector.on_link(peer, True, now)
-        return self._route(out + self.detector.tick(now))
+        out += self.detector.tick(now)
+        state.beat_origin = self.detector.origin
+        return self._route(out)
 
     def on_disk_refused(self) -> list[Effect]:
         """This node's disk has refused a write: tell the other members."""

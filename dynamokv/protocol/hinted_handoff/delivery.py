@@ -142,7 +142,7 @@ class HintDelivery:
         state, hints = self.state, self.state.hints
         if now < self.due:
             return []
-        self.due = now + limits.HINT_TICK_SECONDS
+        self.due = state.next_upkeep(now)
         if state.topology is None:
             return []
         for id, target in list(self.under_way.items()):

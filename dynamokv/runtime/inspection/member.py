@@ -71,7 +71,7 @@ class MemberObserver(CallObserver):
             InspectTopic.WAITS: self._waited_for,
         }
         runtime.executor.handle(Observe, self._on_message)
-        runtime.background.every("waits", SAMPLE_SECONDS, self._tick)
+        runtime.background.every("waits", SAMPLE_SECONDS, self._tick, exact=True)
 
     def on_report(
         self,

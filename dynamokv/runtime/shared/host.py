@@ -20,6 +20,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from dynamokv import resources
+from dynamokv.beats import next_beat
 from dynamokv.config import NodeConfig
 from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageError
 from dynamokv.logs import get_logger
@@ -247,7 +248,8 @@ class Host:
                 log.exception("internal error at the shared member; please report it")
             self._wake.clear()
             with suppress(TimeoutError):
-                async with asyncio.timeout(pause):
+                now = asyncio.get_running_loop().time()
+                async with asyncio.timeout_at(next_beat(now + pause / 2, pause)):
                     await self._wake.wait()
 
     async def _poll(self) -> None:

@@ -112,7 +112,7 @@ def test_each_partition_is_compared_once_a_round_by_one_of_two() -> None:
     pair.run()
     before = [side.count("trees_compared") for side in (pair.one, pair.other)]
     for _ in range(round(limits.EXCHANGE_ROUND_SECONDS) + 1):
-        pair.round(limits.EXCHANGE_BEAT_SECONDS)
+        pair.round(limits.UPKEEP_SECONDS)
         pair.round()
     after = [side.count("trees_compared") for side in (pair.one, pair.other)]
     assert [now - then for now, then in zip(after, before, strict=True)] == [4, 4]
@@ -125,7 +125,7 @@ def test_the_age_of_a_round_is_that_of_the_slowest_peer() -> None:
     lone = SingleNode(2, n=2, up=[0])
     anti_entropy = lone.node.anti_entropy
     for _ in range(round(limits.EXCHANGE_ROUND_SECONDS) + 2):
-        lone.after(limits.EXCHANGE_BEAT_SECONDS)
+        lone.after(limits.UPKEEP_SECONDS)
     ended = lone.state.trees.compared_at
     assert ended is not None
     assert ended == anti_entropy.rounds.compared_at()

@@ -157,9 +157,9 @@ def test_what_was_written_again_and_is_lost_again_is_another_damage() -> None:
     [again] = lost
     damage = lone.state.trees.unreadable[3]
     lost.clear()
-    lone.after(limits.EXCHANGE_BEAT_SECONDS)
+    lone.after(limits.UPKEEP_SECONDS)
     lost.append(again)
-    lone.after(limits.EXCHANGE_BEAT_SECONDS)
+    lone.after(limits.UPKEEP_SECONDS)
     assert lone.state.trees.unreadable[3] is not damage
 
 

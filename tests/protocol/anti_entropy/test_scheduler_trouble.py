@@ -148,7 +148,7 @@ def test_poison_and_stamps_of_the_future_are_left_out() -> None:
     pair.run(3.0)
     assert not pair.equal, "there is no hurry: it may come again"
     for _ in range(70):
-        pair.round(limits.EXCHANGE_BEAT_SECONDS)
+        pair.round(limits.UPKEEP_SECONDS)
     pair.run(3.0)
     assert pair.equal
 

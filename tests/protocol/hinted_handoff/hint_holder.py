@@ -13,7 +13,7 @@ from dynamokv.wire.keys import name_of, row_key
 from tests.protocol.single_node import ELSE, NOW, SingleNode, record, sent
 
 OLD = record((ELSE, NOW - 9, b"old"))
-LATER = limits.HINT_TICK_SECONDS + 0.001
+LATER = limits.UPKEEP_SECONDS + 0.001
 
 
 class Holder(SingleNode):

@@ -159,7 +159,7 @@ def test_the_next_page_waits_for_what_background_work_may_move() -> None:
     holder.durable()
     assert holder.acknowledge(holder.comes_up()) is None
     now = holder.state.clock.monotonic()
-    assert now < holder.node.next_deadline() <= now + limits.HINT_TICK_SECONDS
+    assert now < holder.node.next_deadline() <= now + limits.UPKEEP_SECONDS
     seconds = 0
     while (page := holder.page(holder.after(LATER))) is None:
         seconds += 1

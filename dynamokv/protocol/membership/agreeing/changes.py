@@ -198,7 +198,7 @@ class Changes:
         """Propose the next record, if this node leads and something has to change."""
         if now < self.due:
             return []
-        self.due = now + limits.UPKEEP_SECONDS
+        self.due = self.state.next_upkeep(now)
         state, topology = self.state, self.state.topology
         if topology is None or not self._leads(topology, now) or self.ballots.is_busy:
             return []

@@ -207,7 +207,7 @@ class Recovery:
         """Give up what takes too long. Recover from the loss of voters in memory."""
         if now < self.due:
             return []
-        self.due = now + limits.UPKEEP_SECONDS
+        self.due = self.state.next_upkeep(now)
         return self._voted.tick(now) + self._tend(now)
 
     def _tend(self, now: float) -> list[Effect]:
