@@ -23,6 +23,7 @@ WORKLOADS: Final = {
     "stampede": "how often a cached function runs when 50 callers miss at once",
     "latency": "the rate at which p99 stays under 10 ms for reads, against Redis",
     "overload": "goodput at three times the peak throughput, and recovery",
+    "idle": "CPU time and disk writes of a ring without calls; how soon it notices a death",
     "healing": "repair of a member that was killed or lost its disk",
     "trees": "what Merkle trees cost a put",
     "storage": "the LSM engine against RocksDB",

@@ -119,6 +119,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("shared", ()),
         ("copies", (".before", ".member", ".client")),
         ("watch", ()),
+        ("idle", (".written", ".files")),
         ("limited", (".wait",)),
         ("switching", ()),
         ("clearing", (".left",)),
