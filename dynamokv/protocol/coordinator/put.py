@@ -7,7 +7,8 @@ Rules:
       seen.
     - A write that misses its level ends as ``INDETERMINATE``: some owner may hold it, and it is not
       rolled back. ``UNAVAILABLE`` means that nothing was sent. But while the owners that it lacks
-      are expected back (``retries.py``), it pauses, and restarts when enough of them are up.
+      are expected back (``retries.py``), it pauses, and restarts when enough of them are up, or
+      have fallback replicas.
     - Hinted handoff: for an unreachable owner, this node stores a hint in the same batch as the
       record. A fallback replica, if there is one, stores the record itself
       (``hinted_handoff/delivery.py``).
@@ -308,16 +309,23 @@ class PutOp(QuorumOperation):
         if now < self.deadline:
             self.turn = self.deadline
             if self.is_paused:
-                down = set(self.quorum.owners) - state.up
-                # The level falls once the releases of the new owners are known.
-                quorum = quorum_of(self._level(state, self.owner_sets), *self.owner_sets)
-                may_win = self.epoch != state.epoch or quorum.can_spare(down)
-                return self.start(state) if may_win else self._pause(state)
+                return self.start(state) if self._may_win(state) else self._pause(state)
             self.quorum.prefer_owners = False
             return self._ask_spare() + self._settle(state)
         for owner in self.quorum.owners:
             self.quorum.fail(owner, "no answer in time")
         return self._end(FailedCode.INDETERMINATE, "")
+
+    def _may_win(self, state: NodeState) -> bool:
+        """Whether another attempt could reach the level, with owners or with fallback replicas."""
+        if self.epoch != state.epoch:
+            return True
+        # The level falls once the releases of the new owners are known.
+        quorum = quorum_of(self._level(state, self.owner_sets), *self.owner_sets)
+        down = set(quorum.owners) - state.up
+        if self.sloppy and len(self.owner_sets) == 1:
+            down.difference_update(fallback_replicas(state, self.keys[0], down).values())
+        return quorum.can_spare(down)
 
     def waits_for(self, peer: bytes) -> bool:
         """Whether this replica has neither acknowledged nor failed."""

@@ -316,3 +316,17 @@ def test_a_put_of_which_nothing_is_written_is_no_sloppy_one() -> None:
     effects = lone.put(b"two", contexts=[lone.token(b"")], ticket=2)
     done = reply(effects)
     assert (done.errors, done.sloppy, done.hinted) == ([m.PutError.SIBLINGS], False, [])
+
+
+def test_owners_that_go_during_a_put_get_fallback_replicas_too() -> None:
+    """The put waited for the owners and failed, while later puts of its key succeeded."""
+    for sloppy in (False, True):
+        lone = Away(0, restart_seconds=10.0)
+        first, _ = sent(m.Replicate, lone.begin(sloppy=sloppy)).values()
+        for owner in lone.others:
+            assert no_reply(lone.durable() + lone.step(e.PeerDown(owner)))
+        hints = sent(m.Hint, lone.after(0.1))
+        assert [hint.records for hint in hints.values()] == [first.records] * 2 * sloppy
+    lone.id = request_id(lone.last)
+    lone.durable()
+    assert reply(lone.acknowledge(min(hints))).sloppy

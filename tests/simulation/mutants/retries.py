@@ -9,7 +9,12 @@ from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.retransmission import Retransmission
-from tests.protocol.coordinator import test_get_restarts, test_put_restarts, test_retransmission
+from tests.protocol.coordinator import (
+    test_fallback_replicas,
+    test_get_restarts,
+    test_put_restarts,
+    test_retransmission,
+)
 from tests.protocol.coordinator import test_retries as tests
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
@@ -84,6 +89,14 @@ RETRIES: Final = (
         "a coordinator gets a write once",
         (Edit(retransmission._may_repeat, "not is_write(message)", "True"),),
         trial=shown_by(test_retransmission.test_a_forwarded_write_is_not_sent_again),
+    ),
+    Mutant(
+        "a paused put asks no fallback replica",
+        "a sloppy put outlives owners that go while it is under way",
+        (Edit(PutOp._may_win, "if self.sloppy and", "if False and"),),
+        trial=shown_by(
+            test_fallback_replicas.test_owners_that_go_during_a_put_get_fallback_replicas_too
+        ),
     ),
     Mutant(
         "an owner that leaves coordinates puts",
