@@ -22,12 +22,23 @@ LINK = THERE.encode()
 TICK = SEEK_SECONDS + 0.001
 
 
+class Seeking(Bench):
+    """A process without a ring. Unless it expects a number of members, another process asks it for
+    a place before each tick, as a seed does that runs."""
+
+    def after(self, seconds: float) -> list[Effect]:
+        self.wait(seconds)
+        if self.node.life.seeker and not self.state.settings.expect_members:
+            self.receive(b"\0seed", request(3))
+        return self.step(e.Tick())
+
+
 def seeking(number: int = 0, *, founder: bool = True, **settings: Any) -> Bench:
     """A process without a ring, whose identity is durable; the other seed is member 1, and founds
     where this one does not."""
     me = rings.member(number)
     seeds = (HERE, THERE) if founder else (THERE,)
-    bench = Bench(me.node_id, None, **{"address": me.address, "seeds": seeds, **settings})
+    bench = Seeking(me.node_id, None, **{"address": me.address, "seeds": seeds, **settings})
     bench.step(e.Tick())
     bench.durable()
     return bench

@@ -9,6 +9,7 @@ from dynamokv.protocol.membership.joining import seeds, verdicts
 from dynamokv.protocol.membership.joining.meetings import Meetings
 from dynamokv.protocol.membership.joining.profile import Profile
 from dynamokv.protocol.membership.joining.seeker import Seeker
+from tests.protocol.membership.joining import test_founding as founding
 from tests.protocol.membership.joining import test_meetings as meetings
 from tests.protocol.membership.joining import test_no_second_ring as starts
 from tests.protocol.membership.joining import test_rivals as rivals
@@ -34,6 +35,14 @@ def _never(verdict: str, instead: str, rule: str, trial: Trial = _IN_THE_MODEL) 
 
 
 GROWTH: Final = (
+    Mutant(
+        "a founder begins alone beside other seeds",
+        "the first write at QUORUM has two copies",
+        (Edit(Seeker.expected, "min(2,", "min(1,"),),
+        trial=shown_by(
+            founding.test_the_first_write_has_two_copies_if_the_seeds_name_other_processes
+        ),
+    ),
     Mutant(
         "a host that has left founds a ring",
         _ONE_RING,

@@ -116,8 +116,8 @@ def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
             "processes, or the members of an existing ring call"
         )
     return (
-        f"This process founds the ring when expect_members={seeker.expected} processes are "
-        f"running, and it has found {have}: start the others with the same seeds"
+        f"This process founds the ring when {seeker.expected} processes are running, and it has "
+        f"found {have}: start the others with the same seeds, or lower expect_members"
     )
 
 

@@ -9,6 +9,9 @@ Rules:
       knows a ring: each has said so, or was silent for a grace period. The first members are those
       that still ask for a place then. If the lists name one seed differently, two seeds may want to
       found.
+    - If the seeds name other processes, a ring begins with two members, unless ``expect_members``
+      says otherwise. Alone, the founder would acknowledge writes at ``QUORUM`` with one copy until
+      the next had joined. One other process runs anyway, because most seeds have answered.
     - A name server may list processes that have ended. So if one name stands for several processes,
       and the first of them are silent, the next one founds. It needs answers of more than half.
     - Name servers may tell two processes different lists, in which each is the first. The later
@@ -98,8 +101,6 @@ class Seeker:
         said: by seed, its last answer.
         refusing: seeds whose last answer was that the settings differ.
         decider: the address of the member that decides about this process's place, if known.
-        expected: number of members with which it founds a ring.
-        explicit: the application has set that number.
         grace_ends: from then on it need not wait for silent seeds.
         changed_at: when it last learned something new of who the seeds are, or met a rival.
         candidates: processes that ask the founder for a place, and when they last did.
@@ -113,7 +114,7 @@ class Seeker:
 
     def __init__(self, state: NodeState, ballots: Ballots, *, is_member: bool = False) -> None:
         settings, now = state.settings, state.clock.monotonic()
-        self.election = FounderElection(state, ballots)
+        self._state, self.election = state, FounderElection(state, ballots)
         self.own = {settings.address}
         self.founder = seeds.founding_addresses(state)[0] in self.own
         self.seeds = dict.fromkeys(seeds.addresses(state))
@@ -121,8 +122,6 @@ class Seeker:
         self.said: dict[bytes, str] = {}
         self.refusing: set[bytes] = set()
         self.decider = ""
-        self.expected = settings.expect_members or 1
-        self.explicit = settings.expect_members is not None
         self.grace_ends = now + limits.FOUND_GRACE_SECONDS
         self.changed_at = now
         self.candidates: dict[NodeId, tuple[RingMember, float]] = {}
@@ -134,6 +133,12 @@ class Seeker:
         self._told_at = inf
         self._name_lists_members = False
         self.also_ask(state, settings.former_ring)
+
+    @property
+    def expected(self) -> int:
+        """The number of members with which it founds a ring."""
+        others, settings = {*seeds.addresses(self._state).values()} - self.own, self._state.settings
+        return settings.expect_members or min(2, settings.n, 1 + len(others))
 
     def connect(self) -> list[Effect]:
         """Connect to the seeds. Their connections are named by address until a topology names the
@@ -179,7 +184,8 @@ class Seeker:
             return False
         if not self.silent:
             return True
-        return now >= self.grace_ends and (self.explicit or self._most_answer())
+        is_enough = self._state.settings.expect_members is not None or self._most_answer()
+        return is_enough and now >= self.grace_ends
 
     def _ring_is_gone(self, state: NodeState, now: float) -> bool:
         """Whether the hosts of the ring that this process was told of have all been thrown away."""

@@ -32,7 +32,8 @@ def test_a_founder_that_expects_more_than_there_are() -> None:
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet"))
     said = bench.node.why_not_ready()
     assert f"{THERE} (no ring here yet)" in said
-    assert "expect_members=3 processes are running, and it has found 1" in said
+    assert "3 processes are running, and it has found 1" in said
+    assert "expect_members" in said
     bench.wait(FOUND_GRACE_SECONDS)
     alone = Bench(rings.node_id(0), None, address=HERE, expect_members=2)
     alone.durable()
@@ -43,6 +44,7 @@ def test_a_founder_that_has_all_it_needs_asks_for_nothing() -> None:
     bench = seeking()
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet"))
     bench.wait(FOUND_GRACE_SECONDS)
+    bench.receive(ROUTE, request())
     assert "founds the ring in some seconds" in bench.node.why_not_ready()
 
 

@@ -37,7 +37,7 @@ from tests.protocol.joining import (
     request,
     seeking,
 )
-from tests.protocol.single_node import sent
+from tests.protocol.single_node import put_request, sent
 from tests.support.data_loss import restart_without_data
 from tests.testing.simulation.clusters import put
 
@@ -183,9 +183,7 @@ def test_a_minority_founds_nothing_and_says_what_is_missing():
     alone = cluster.member("n2", **MOST)
     cluster.run(60.0)
     assert alone.state.topology is None
-    assert (
-        "expect_members=2 processes are running, and it has found 1" in alone.core.why_not_ready()
-    )
+    assert "2 processes are running, and it has found 1" in alone.core.why_not_ready()
 
 
 @pytest.mark.sampled
@@ -337,3 +335,42 @@ def test_one_ring_is_founded_whatever_is_cut_or_restarted(seed):
     run(40.0)
     assert len(founded) == 1
     assert_one_ring(cluster.running.values(), len(names))
+
+
+# --- the second copy ------------------------------------------------------------------------------
+
+
+def first_copies(seeds: tuple[str, ...], running: int, **settings: Any) -> int:
+    """The owners that acknowledge a put which is made as soon as the founder is ready."""
+    cluster = plain_cluster()
+    founder, *others = (
+        cluster.member(f"n{number + 1}", seeds=seeds, **settings) for number in range(running)
+    )
+    for member in (founder, *others) if seeds == ("all:1",) else ():
+        member.feed(e.SeedResolved("all:1", ("n1:1", "n2:1", "n3:1")))
+    cluster.run_until(lambda: founder.ready)
+    return len(cluster.ask(founder, put_request()).replicas)
+
+
+def test_the_first_write_has_two_copies_if_the_seeds_name_other_processes() -> None:
+    """Directly after two of three seeds had started, a put at ``QUORUM`` had a single copy."""
+    assert first_copies(("n1:1", "n2:1", "n3:1"), running=2) == 2
+    assert first_copies(("n1:1", "n2:1"), running=2) == 2
+    assert first_copies(("all:1",), running=2) == 2
+
+
+def test_a_founder_begins_alone_if_no_second_copy_is_meant() -> None:
+    assert first_copies(("n1:1",), running=1) == 1
+    assert first_copies(("n1:1", "n2:1", "n3:1"), running=1, expect_members=1) == 1
+    founder = seeking(n=1)
+    founder.receive(LINK, NOTHING)
+    founder.wait(TICK)
+    assert decided(founder.step(e.Tick()))
+
+
+def test_a_founder_waits_for_a_seed_that_has_answered_and_stopped() -> None:
+    founder = seeking()
+    founder.receive(LINK, NOTHING)
+    founder.wait(60.0)
+    assert not decided(founder.step(e.Tick()))
+    assert "2 processes are running, and it has found 1" in founder.node.why_not_ready()

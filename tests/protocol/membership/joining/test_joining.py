@@ -79,8 +79,7 @@ def test_silent_seeds_are_waited_for_and_no_longer() -> None:
 def test_unless_nobody_said_how_many_there_are() -> None:
     """Then they may be its ring, which it has forgotten: more than half have to know of none."""
     others = tuple(rings.member(number).address for number in range(1, 5))
-    bench = Bench(rings.node_id(0), None, address=HERE, seeds=(HERE, *others))
-    bench.durable()
+    bench = seeking(seeds=(HERE, *others))
     no_ring = m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet")
     for seed in others[:2]:
         assert decided(bench.after(60.0)) is None
