@@ -9,8 +9,9 @@ Rules:
     - It serves on afterwards, as a client if it has left (``forwarding``). A join that still waits
       returns, because a server shuts down only after its start-up.
     - A newcomer beside others leaves, even without ``leave_on_exit``. Together they may be a
-      majority, which a scale-out that is called off would take away. A single one keeps its place,
-      and resumes its copy at the next start.
+      majority, which a scale-out that is called off would take away. That holds also if the others
+      have finished their joins meanwhile. A single one keeps its place, and resumes its copy at the
+      next start.
     - A member whose host does not stop after all returns to the ring.
 """
 
@@ -91,13 +92,14 @@ class MemberStop:
         )
         self._task: asyncio.Task[None] | None = None
         self._call: asyncio.Task[bool] | None = None
-        self._has_acted = self._is_closing = False
+        self._has_acted = self._is_closing = self._has_company = False
         self._polled_at, self._weighed_at = time.monotonic(), -math.inf
         self._mark = config.data_dir and config.data_dir.resolve() / CALLED_OFF
         self._was_called_off = self._mark is not None and owner_of(self._mark) is not None
         if self._was_called_off:
             # As under that setting, it takes its departure back, or joins as a new member.
             member.state.settings = member.state.settings._replace(leave_on_exit=True)
+        member.member.state.topology_listeners.append(self._note_company)
         member.after_failed_start = self._after_failed_start
         member.background.every("stop", POLL_SECONDS, self._poll)
         signals.delay_for(self)
@@ -218,10 +220,13 @@ class MemberStop:
         return hand_over.is_needed(member, for_good=self._leaves())
 
     def _leaves(self) -> bool:
+        return self._for_good or (self._has_company and not self._member.startup.over)
+
+    def _note_company(self, _: frozenset[int]) -> None:
+        """Remember that others have joined or left during this member's first join."""
         member, record = self._member, self._member.state.topology
-        if self._for_good or record is None or not self._was_new or member.startup.over:
-            return self._for_good
-        return is_joining_beside_others(record, member.node_id)
+        if record is not None and self._was_new and not member.startup.over:
+            self._has_company |= is_joining_beside_others(record, member.node_id)
 
     def _is_handing_over(self) -> bool:
         """Also at the request of another process."""

@@ -13,6 +13,7 @@ import pytest
 import dynamokv
 from dynamokv.api.background import BackgroundAsyncNode
 from dynamokv.protocol.membership.agreeing.changes import Changes
+from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from tests.support.half_joins import HALF_WAY, await_alone, await_owners, join_half_way, owners
 from tests.support.small_rings import small_environment
 from tests.waiting import until_async
@@ -106,6 +107,37 @@ def test_several_newcomers_with_disks_leave_and_can_join_again(first, new, monke
     assert serves_all(first)
     with dynamokv.join(**new("one")) as again:
         assert again.get("key 1", timeout=30) == "kept"
+
+
+def test_a_newcomer_leaves_whose_fellow_has_just_finished(first, new, monkeypatch):
+    """It kept its place as a single newcomer. When the other stopped too, the partitions that all
+    three owned had no majority."""
+    slow = set()
+
+    def check(copies, partition, *more, check=PartitionCopies._check_done):
+        """The first newcomer finishes once there is a second, which stands still half-way."""
+        members, me = copies.state.member_ids, copies.state.node_id
+        slow.update(members[2:])
+        return (
+            bool(slow)
+            and (me not in slow or partition % 2 == 0)
+            and check(copies, partition, *more)
+        )
+
+    async def scale_out_and_in():
+        one = asyncio.create_task(dynamokv.join_async(**new("one")))
+        await until_async(lambda: len(first.status()["members"]) == 2, "one has a place", 60)
+        two = asyncio.create_task(dynamokv.join_async(**new("two")))
+        finished = await one
+        await until_async(lambda: len(owners(first)) == 3, "each owns partitions", 60)
+        two.cancel()
+        await finished.close()
+        await asyncio.wait([two])
+
+    monkeypatch.setattr(PartitionCopies, "_check_done", check)
+    asyncio.run(scale_out_and_in())
+    assert slow.isdisjoint(owners(first))
+    assert serves_all(first)
 
 
 def test_a_join_that_times_out_leaves(first, new, monkeypatch):

@@ -52,7 +52,7 @@ def test_it_founds_as_the_least_seed_does() -> None:
     bench.receive(LINK, m.JoinAnswer(0, JoinReason.NO_RING, "no ring here yet"))
     topology = decided(bench.after(TICK))
     assert topology is not None
-    assert [member.address for member in topology.members][0] == HERE
+    assert topology.members[0].address == HERE
 
 
 def test_a_seed_that_does_not_found_is_only_asked_no_more() -> None:
