@@ -1,5 +1,8 @@
 """A lost write: a worker has sent a put, and its member was lost before it answered.
 
+The same goes for a put that the member has forwarded, if its coordinator has stopped in order. One
+that crashed may be away for long, so its put fails at once.
+
 A put has no id that a member could recognise. Applied twice, it would undo the writes that were
 made in between. So the worker looks the put up in the records of its keys.
 
@@ -32,6 +35,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version, covers, join_contexts
+from dynamokv.protocol.coordinator.forward import STOPPED
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
@@ -40,6 +44,11 @@ from dynamokv.wire.context import DOT_BYTES, READ_TOKEN, SEAL_BYTES, own_dot, to
 from dynamokv.wire.keys import BARRIER_BUCKET, name_of, partition_of
 
 _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedCode.INDETERMINATE)
+
+
+def is_lost_put(request: Any, answer: m.Failed) -> bool:
+    """Whether a member's answer says that the coordinator of this put has stopped."""
+    return answer.detail == STOPPED and type(request) is m.PutRequest
 
 
 class Next(Enum):

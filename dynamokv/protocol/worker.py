@@ -34,7 +34,7 @@ from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
 from dynamokv.protocol.feeds.page_forward import understood
 from dynamokv.protocol.feeds.relay import PollRelay
-from dynamokv.protocol.lost_write import LostPutLookup, Next
+from dynamokv.protocol.lost_write import LostPutLookup, Next, is_lost_put
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
@@ -274,6 +274,9 @@ class WorkerNode:
         if type(message) is m.PutDone:
             self.note_receipt(message)
             message = _with(message, call.shown) if call.shown else message
+        elif type(message) is m.Failed and is_lost_put(call.request, message):
+            call.lost = call.is_uncertain = True
+            return self._pause(call)
         elif type(message) is m.Failed and message.code == m.FailedCode.REGROUP:
             # The caller groups the names again, for which it needs the new topology.
             call.regroup = message

@@ -15,8 +15,10 @@ from dynamokv.wire import record as records
 from dynamokv.wire.context import token_after, token_of
 from dynamokv.wire.keys import BARRIER_BUCKET, partition_of
 from dynamokv.wire.messages import FailedCode
+from tests.protocol.cluster import plain_cluster
 from tests.protocol.single_node import ACTOR, ELSE, of, put_request, record, reply
 from tests.protocol.test_worker import RING, A, B, Worker, sent
+from tests.simulation.local_socket import LocalSocket
 
 SEAL = bytes(8)
 REPLICA = b"x" * 16
@@ -246,3 +248,28 @@ def test_a_batch_over_large_records_is_read_in_parts():
     assert worker.asked.names == [B]
     worker.shows(WRITTEN).passes_barrier().shows(OLD).shows(WRITTEN)
     assert (worker.asked.names, worker.asked.values) == ([A], [b"other"])
+
+
+def test_a_put_outlives_a_coordinator_that_stops():
+    """Three hosts replaced their workers at once, and a put on a fourth was indeterminate."""
+    cluster = plain_cluster()
+    members = cluster.ring(4)
+    by_id = {it.state.node_id: it for it in members}
+    owners = [by_id[it] for it in members[0].state.locate(A)[1]]
+    (host,) = (it for it in members if it not in owners)
+    LocalSocket(cluster.local, host)
+    worker = cluster.worker("worker", host.machine)
+    cluster.run(1.0)
+    ticket = worker.request(PUT._replace(sloppy=False, budget_ms=10_000))
+    cluster.run_until(lambda: any(it.core.pending.operations for it in owners))
+    *others, first = sorted(owners, key=lambda it: len(it.core.pending.operations))
+    machines = [*map(cluster.kill, others)]
+    first.do(lambda: first.executor.perform(first.core.handover.begin()))
+    cluster.run(0.1)
+    machines.append(cluster.stop(first))
+    cluster.run(1.0)
+    assert ticket not in worker.replies
+    for machine in machines[1:]:
+        cluster.start(machine)
+    cluster.run(4.0)
+    assert type(worker.replies[ticket]) is m.PutDone

@@ -131,7 +131,7 @@ def test_a_newcomer_leaves_whose_fellow_has_just_finished(first, new, monkeypatc
         finished = await one
         await until_async(lambda: len(owners(first)) == 3, "each owns partitions", 60)
         two.cancel()
-        await finished.close()
+        await finished.aclose()
         await asyncio.wait([two])
 
     monkeypatch.setattr(PartitionCopies, "_check_done", check)

@@ -79,6 +79,12 @@ PUT_LAG_SECONDS: Final = 0.002
 """A put stays with the first owner up to this lag. Concurrent puts at one coordinator replace each
 other, but at two they become siblings, so a small gain is not worth the change."""
 
+STOPPED: Final = "the member has stopped before it answered"
+"""Why a member that closed in order has not answered. Its put may have waited for other owners,
+and a worker looks it up (``lost_write.py``)."""
+
+_LOST: Final = "the connection to the coordinator was lost before it answered"
+
 _OVERLAPPING: Final = (int(Consistency.QUORUM), int(Consistency.ALL))
 _ATOMIC: Final = having(Trait.ATOMIC)
 _FOR_ANY_MEMBER: Final = having(Trait.FOR_ANY_MEMBER)
@@ -190,14 +196,9 @@ class ForwardOp:
         self.has_lost_attempt |= not untouched
         if not untouched and type(self.request) is PutRequest:
             self.failures.append(f"{peer.hex()[:8]} ({reason})")
-            return self._end(
-                FailedCode.INDETERMINATE,
-                "the connection to the coordinator was lost before it answered",
-            )
+            return self._end(FailedCode.INDETERMINATE, STOPPED if reason == STOPPED else _LOST)
         if not untouched and type(self.request) is AtomicBatch:
-            return self._end(
-                FailedCode.REPEAT, "the connection to the coordinator was lost before it answered"
-            )
+            return self._end(FailedCode.REPEAT, _LOST)
         if not untouched and type(self.request) is AtomicRequest:
             # By its token, the next coordinator recognises it if it was applied.
             self.request = self.request._replace(again=True)

@@ -23,7 +23,7 @@ from math import inf
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from dynamokv import limits
-from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.coordinator.forward import STOPPED, ForwardOp
 from dynamokv.protocol.coordinator.retries import FailedCall, Retries, is_recent, with_advice
 from dynamokv.protocol.effects import Coordinated, Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
@@ -327,12 +327,12 @@ class PendingRequests(Generic[State]):
         """Fail everything that this peer was asked."""
         self.state.load.credit.forget(peer)
         self.state.load.answer_times.forget(peer)
-        self.state.stopping.pop(NodeId(peer), None)
+        why = STOPPED if self.state.stopping.pop(NodeId(peer), None) else "connection lost"
         effects: list[Effect] = []
         for operation in self._all():
             if operation.waits_for(peer):
                 refused = operation.id in self.outdated
-                effects += self.fail(operation.id, peer, "connection lost", untouched=refused)
+                effects += self.fail(operation.id, peer, why, untouched=refused)
         return effects
 
     def give_up_reads(self) -> list[Effect]:

@@ -25,6 +25,7 @@ from dynamokv import limits
 from dynamokv.errors import ClosedError
 from dynamokv.interrupts import ignoring
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.lost_write import is_lost_put
 from dynamokv.protocol.worker import LostRequest, WorkerNode
 from dynamokv.runtime.calls.pending import UNDER_WAY
 from dynamokv.runtime.direct import DirectRuntime, Unfinished
@@ -100,6 +101,8 @@ class DirectWorker(DirectRuntime):
             return _refused(request, started)
         if type(reply) is m.PutDone:
             self.core.note_receipt(reply)
+        elif type(reply) is m.Failed and is_lost_put(request, reply):
+            return _unanswered(request, started, began_ms)
         if getattr(reply, "epoch", 0) > self.state.epoch:
             with ignoring(RuntimeError):  # the loop is closed
                 self.loop.call_soon_threadsafe(self._ask_topology)
@@ -179,6 +182,9 @@ class DirectWorker(DirectRuntime):
             return
         if type(reply) is m.PutDone:
             self.core.note_receipt(reply)
+        elif type(reply) is m.Failed and is_lost_put(call[0], reply):
+            self._give_lost(_unanswered(*call), future)
+            return
         future.set_result(reply)
         if getattr(reply, "epoch", 0) > self.state.epoch:
             self._ask_topology()

@@ -13,6 +13,8 @@ from contextlib import contextmanager
 import pytest
 
 import dynamokv
+from dynamokv.protocol.coordinator.forward import STOPPED
+from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.runtime.shared import direct_server, pool, unix_stream
 from dynamokv.wire import messages as m
 from tests.api.shared_workers import sharing
@@ -375,3 +377,14 @@ def test_a_message_is_received_however_it_is_cut():
         assert receiver.receive() is None
         one.send(data[cut:])
         assert receiver.receive() == message
+
+
+def test_a_put_whose_coordinator_has_stopped_is_looked_up(kv, monkeypatch):
+    def stopped(put):
+        monkeypatch.undo()
+        return m.Failed.because(put.origin.id, m.FailedCode.INDETERMINATE, STOPPED)
+
+    value = os.urandom(8)
+    monkeypatch.setattr(PutOp, "_receipt", stopped)
+    assert passes_the_core(kv, lambda: kv.put("looked up", value))
+    assert kv.get("looked up") == value

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from dynamokv.protocol import lost_write
 from dynamokv.protocol.coordinator import forward, retransmission, retries
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.retransmission import Retransmission
+from tests.protocol import test_lost_write
 from tests.protocol.coordinator import (
     test_fallback_replicas,
     test_get_restarts,
@@ -97,6 +99,12 @@ RETRIES: Final = (
         trial=shown_by(
             test_fallback_replicas.test_owners_that_go_during_a_put_get_fallback_replicas_too
         ),
+    ),
+    Mutant(
+        "a put is lost with a coordinator that stops",
+        "a worker looks up a put whose coordinator has stopped in order",
+        (Edit(lost_write.is_lost_put, "answer.detail == STOPPED", "False"),),
+        trial=shown_by(test_lost_write.test_a_put_outlives_a_coordinator_that_stops),
     ),
     Mutant(
         "an owner that leaves coordinates puts",

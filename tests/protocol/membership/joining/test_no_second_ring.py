@@ -98,9 +98,9 @@ def test_a_ring_that_the_name_lists_no_more_is_given_up(is_disposable):
 def test_a_silent_ring_is_waited_for_until_empty_hosts_have_its_addresses():
     host = seeking(leave_on_exit=True)
     host.receive(LINK, BUSY)
-    assert not decided(host.after(10 * GONE_SECONDS))
+    assert not decided(host.after(10 * GONE_SECONDS) + host.after(0.2))
     host.receive(LINK, NO_RING)
-    assert decided(host.after(0.5))
+    assert decided(host.after(0.2) + host.after(0.2))
 
 
 def test_a_ring_is_founded_beside_a_silent_seed_within_a_short_timeout():
