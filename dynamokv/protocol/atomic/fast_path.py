@@ -160,8 +160,8 @@ class AtomicFastPath:
         operation.yes = [state.node_id]
         id = self._pending.enter(operation, (first,), operation.size)
         message = _new(AtomicRequest, (id, state.version, *request[2:]))
-        operation.sent = effects = [_new(Send, (first, message))]
-        return effects
+        operation.sent = [_new(Send, (first, message))]
+        return operation.sent
 
     def _write(self, operation: FastProposal, others: tuple[NodeId, ...]) -> list[Effect] | None:
         state, [key], request = self._state, operation.keys, operation.request
@@ -205,5 +205,5 @@ class AtomicFastPath:
         operation.atomic, operation.yes = self._atomic, [state.node_id]
         operation.turn = min(operation.deadline, operation.began + state.load.hedging.delay)
         self._pending.enter(operation, asked, message_bytes(operation.claim))
-        operation.sent = effects = [_new(Send, (owner, operation.claim)) for owner in asked]
-        return effects
+        operation.sent = [_new(Send, (owner, operation.claim)) for owner in asked]
+        return operation.sent

@@ -191,8 +191,8 @@ class FastPath:
         load.hedging.budget.earn()
         id = self.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
         fields = (id, state.version, request.budget_ms, keys, [*map(records.digest, found)], m.CALL)
-        get.sent = effects = [_new(e.Send, (peer, _new(m.Fetch, fields)))]
-        return effects
+        get.sent = [_new(e.Send, (peer, _new(m.Fetch, fields)))]
+        return get.sent
 
     def put(self, origin: Origin, request: m.PutRequest) -> list[Effect] | None:
         """Write locally, and at the other owners; ``None`` if the request does not qualify."""

@@ -107,6 +107,7 @@ class FastOperation(Coordinated):
     awaits: ClassVar[type[Any]]
     asked: Sequence[NodeId]
     yes: list[NodeId]
+    sent: list[Effect]
 
     def __init__(
         self,
