@@ -182,10 +182,8 @@ class Seeker:
         """Whether enough seeds know of no ring, so that this one may found it."""
         if now < self.hearsay_ends:
             return False
-        if not self.silent:
-            return True
         is_enough = self._state.settings.expect_members is not None or self._most_answer()
-        return is_enough and now >= self.grace_ends
+        return not self.silent or (is_enough and now >= self.grace_ends)
 
     def _ring_is_gone(self, state: NodeState, now: float) -> bool:
         """Whether the hosts of the ring that this process was told of have all been thrown away."""
@@ -213,19 +211,14 @@ class Seeker:
         for link in gone:
             del self.seeds[link]
             self.silent.discard(link)
-        new = {
-            link: address
-            for link, address in found.items()
-            if link not in self.seeds and address not in self.own
-        }
+        new = [link for link, at in found.items() if link not in self.seeds and at not in self.own]
         self.seeds.update(dict.fromkeys(new))
         self.silent.update(new)
         self.changed_at = state.clock.monotonic()
         if new:
             self.grace_ends = self.changed_at + limits.FOUND_GRACE_SECONDS
         self.founder = seeds.founding_addresses(state)[0] in self.own
-        connects = [Connect(link, address) for link, address in new.items()]
-        return [*map(Disconnect, gone), *connects]
+        return [*map(Disconnect, gone), *(Connect(link, found[link]) for link in new)]
 
     def ask(self, state: NodeState, seed: bytes) -> list[Effect]:
         """The request to a seed: for the topology, or for a place in the ring."""

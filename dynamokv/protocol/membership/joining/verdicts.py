@@ -10,6 +10,9 @@ serve. Both sides read the same table with the same two introductions, and so ag
 Rules:
     - The cluster name says which site a process belongs to. Nothing else makes it a stranger.
     - Within one ring the higher epoch wins, also if its record no longer names the other member.
+      So a copy of an only member wins if it has admitted others while the original was out of
+      reach. No fact tells that from a ring that was restored from an image on purpose, whose lost
+      host returns: both sides have acknowledged writes. The original's store is kept.
     - A process gives way for good only to a rival that serves, or if it has nothing to lose. So two
       processes whose facts are a moment old never both give way.
     - If two rings that are not provisional both hold writes, an operator has to choose. The weaker
