@@ -5,7 +5,7 @@ Knows: processes, a terminal, files. Must not know: what a run does.
 Rules:
     - A seed is played in one process from beginning to end, so its outcome depends on nothing else.
     - Processes are spawned, not forked: they begin as a new interpreter does.
-    - A seed that takes too long in real time fails, and the campaign goes on.
+    - A seed that takes too much CPU time fails, and the campaign goes on.
     - A failing seed is told with what plays it again, made small, and its trace is written down.
 """
 
@@ -62,7 +62,7 @@ class Campaign:
     Attributes:
         jobs: processes.
         folder: for the traces of what failed.
-        limit_seconds: of real time, for one seed.
+        limit_seconds: of CPU time, for one seed.
         both_paths: one seed in so many is played on both paths (``Plan.both_paths``).
         atomic: only users of atomic keys (``Plan.for_atomic_keys``).
         leases: short runs of read leases (``draw_for_leases``).

@@ -1,7 +1,7 @@
-"""A limit in real time for what should be over soon: a core that turns in a circle never ends, and
+"""A limit in CPU time for what should be over soon: a core that turns in a circle never ends, and
 the virtual time, in which all other bounds are, does not go on while it does.
 
-Knows: this process, and its alarm clock. Where there is none (not POSIX, or not the main thread),
+Knows: this process, and its timer. Where there is none (not POSIX, or not the main thread),
 there is no limit.
 """
 
@@ -54,12 +54,12 @@ def limited(seconds: float) -> Iterator[None]:
         return
 
     def late(number: int, frame: FrameType | None) -> None:
-        raise TooLongError(f"not over after {seconds:g} s of real time, in {_where(frame)}")
+        raise TooLongError(f"not over after {seconds:g} s of CPU time, in {_where(frame)}")
 
-    before = signal.signal(signal.SIGALRM, late)
-    signal.setitimer(signal.ITIMER_REAL, seconds)
+    before = signal.signal(signal.SIGPROF, late)
+    signal.setitimer(signal.ITIMER_PROF, seconds)
     try:
         yield
     finally:
-        signal.setitimer(signal.ITIMER_REAL, 0.0)
-        signal.signal(signal.SIGALRM, before)
+        signal.setitimer(signal.ITIMER_PROF, 0.0)
+        signal.signal(signal.SIGPROF, before)

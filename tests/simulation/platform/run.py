@@ -23,7 +23,7 @@ from tests.simulation.platform.visitors import Visitors
 MANIFEST = replace(read_manifest(), min_ready=5.0)
 """A rolling update is hastier than the example's, whose pauses would take most of a run's time."""
 
-REAL_SECONDS_MAX = 600.0
+CPU_SECONDS_MAX = 600.0
 
 
 @dataclass
@@ -66,8 +66,8 @@ def play(plan: Plan) -> Result:
 
 
 def play_seed(seed: int) -> Result:
-    """``play``, with a limit in real time."""
-    with limited(REAL_SECONDS_MAX):
+    """``play``, with a limit in CPU time."""
+    with limited(CPU_SECONDS_MAX):
         return play(draw(seed))
 
 
