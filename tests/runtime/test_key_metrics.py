@@ -69,9 +69,8 @@ def test_latencies_are_what_the_caller_has_waited(caller, kind):
 def test_a_member_counts_the_wait_for_a_lease_in_the_write_of_a_client():
     with Ring(3, read_lease=0.5) as ring:
         client = ring.client()
-        first, _, last = client.explain("key")["owners"]
-        [holder] = [it for it in ring if it.address == last["address"]]
-        [coordinator] = [it for it in ring if it.address == first["address"]]
+        client.put("key", 0)
+        holder, _, coordinator = sorted(ring, key=lambda it: it.metrics()[WRITE])
         while not holder.status()["read_leases"]["held_from"]:
             holder.get("key")
             ring.advance(0.05)
