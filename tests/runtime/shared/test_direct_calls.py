@@ -88,7 +88,7 @@ def unanswered(host):
     """The member carries out requests, and answers none. Yields the replies that it withholds."""
     server, replies = runtime_of(host).host.workers, []
     answer = server._answer
-    server._answer = lambda _, reply: answer(replies.append, reply)
+    server._answer = lambda request, began, _, reply: answer(request, began, replies.append, reply)
     try:
         yield replies
     finally:
