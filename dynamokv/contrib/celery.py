@@ -71,6 +71,14 @@ _KEYS_AT_ONCE: Final = 256
 class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has no annotations
     """Stores the results of Celery's tasks in a ring: ``result_backend = "dynamokv://host:7401"``.
 
+    ``get(timeout=...)`` also holds during an outage, but gives each read at least one second. Even
+    without ``result_backend_always_retry``, a waiting ``get()`` survives an outage of up to 20
+    seconds. Only ``result_backend_max_retries`` bounds the retries of ``state`` and ``ready()``.
+
+    A chord's header that is a generator is unrolled before its first task is sent. A chord expires
+    ``result_expires`` after its latest part. If another part ends within a day after that, the body
+    fails with ``ChordError``, where with Redis it stays pending.
+
     Args:
         app: the Celery application. ``result_backend_transport_options["dynamokv"]`` may hold
             further settings of ``dynamokv.from_url``, such as ``secret``.

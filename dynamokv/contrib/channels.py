@@ -50,6 +50,9 @@ class DynamoChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ha
     """A ``BACKEND`` for ``CHANNEL_LAYERS``. It delivers each message at most once, and stores none.
     Any thread and event loop may use it. The arguments are the keys of ``CONFIG``.
 
+    The groups of named channels are stored in the set bucket ``channels:groups``, so they also
+    apply to a ``runworker`` that starts later.
+
     Args:
         cache: the alias in ``CACHES`` of the ``DynamoCache`` whose ring the layer uses.
         prefix: separates sites or layers that share a ring.

@@ -7,4 +7,7 @@ The platform knows the probes, grace period and disruption budget of the Kuberne
 lets a scale-in end before it stops all hosts. It also has accidents: cloned and outdated disks,
 hosts that return after ``recover``, cancelled scale-outs, empty hosts during a reboot, failing DNS,
 strangers at known addresses, and open streams at SIGTERM.
+
+An empty host that starts while all others are down is checked once they have been back for 8
+seconds.
 """

@@ -69,6 +69,14 @@ class CachedFunction(Protocol[P, R_co, D_co]):
       needs ``contextvars.copy_context().run``, or it waits forever.
     - If it calls another cached function, it waits at most six times ``lock_ttl`` for that result,
       in case the two wait for each other.
+
+    A key does not hold the following, so a result that depends on one needs ``name=`` or ``key=``:
+
+    - the attributes, decorators and object defaults of classes and functions at the top of a
+      module;
+    - an object such as a connection in a decorator, or in a factory's class whose methods do not
+      use it;
+    - arguments that a decorator below adds, which ``key=`` and ``invalidate`` do not take either.
     """
 
     __name__: str

@@ -27,6 +27,9 @@ class Message(Generic[V]):
         value: what was published.
         channel: its channel, as it was passed to ``subscribe`` or ``add``.
         missed: True if messages before this one may have been lost.
+
+    ``missed`` marks a loss. A gap between two messages of one publisher is marked on the message
+    right after it, at the latest. Other marks can take a few seconds.
     """
 
     value: V
