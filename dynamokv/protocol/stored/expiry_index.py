@@ -19,10 +19,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import groupby
 from math import inf
+from struct import Struct
 from typing import Final
 
 from dynamokv.classes import NamedTuple
-from dynamokv.limits import MiB
+from dynamokv.limits import KiB, MiB
 from dynamokv.ports import Range
 from dynamokv.wire.keys import END_OF_DATA, bucket_prefix, partition_range
 
@@ -38,12 +39,21 @@ ENTRY_BYTES: Final = 130
 KEPT_SHARE: Final = 3 / 4
 """A full list is cut to this share of its room, so that it is not sorted for each new row."""
 
+STORED_BYTES: Final = 8 * KiB
+"""A list is cut to this size when it is stored, to leave the room of a shutdown to the trees."""
+
 SPANS_MAX: Final = 8
 """Buckets of a partition that get a span of their own. Any others share one."""
 
 _SHARED: Final = b""
 _SCANNED: Final = b"scanned"
 """Names of spans that belong to no bucket. No row key begins like the second."""
+
+_HORIZON_MAX: Final = (1 << 64) - 1
+"""No horizon gets this far, but an expiry time may."""
+
+_ENTRY: Final = Struct(">QHH")
+"""Of a stored span: its horizon, and the lengths of its two keys. A listed row has no second."""
 
 
 class KeySpan(NamedTuple):
@@ -155,3 +165,32 @@ class ExpiryIndex:
         span = self._spans.pop(_SCANNED)
         if following is not None:
             self._spans[_SCANNED] = span._replace(first=following)
+
+    # --- clean shutdown and restart ---------------------------------------------------------------
+
+    def encode(self) -> bytes:
+        """Cut the list to ``STORED_BYTES``, and return the index as bytes."""
+        self.cut_to(STORED_BYTES)
+        listed = [KeySpan(at, key, b"") for key, at in self.listed.items()]
+        return b"".join(
+            _ENTRY.pack(min(at, _HORIZON_MAX), len(first), len(end)) + first + end
+            for at, first, end in sorted([*listed, *self._spans.values()])
+        )
+
+    def load(self, data: bytes) -> None:
+        """Add what ``encode`` has returned.
+
+        Raises:
+            ValueError: the bytes end inside an entry.
+        """
+        offset = 0
+        while offset + _ENTRY.size <= len(data):
+            at, first_bytes, end_bytes = _ENTRY.unpack_from(data, offset)
+            middle = offset + _ENTRY.size + first_bytes
+            first, offset = data[middle - first_bytes : middle], middle + end_bytes
+            if end_bytes:
+                self.cover(KeySpan(at, first, data[middle:offset]))
+            else:
+                self.add(first, at)
+        if offset != len(data):
+            raise ValueError("the stored expiry index ends inside an entry")

@@ -12,8 +12,8 @@ Rules:
       after a clean stop without loss, so a stale tree is never loaded.
     - One batch writes the trees and the mark of a clean shutdown. If a record changes while that
       mark stands, the same batch deletes the stored trees, because they are stale.
-    - Each tree has an expiry index (``expiry_index.py``), which follows the same changes and is
-      built by the same scan.
+    - Each tree has an expiry index (``expiry_index.py``), which follows the same changes, and
+      is built and stored with it (``docs/formats/trees.md``).
     - The seed comes from the topology and its secret: shared by all owners, unknown to others.
 """
 
@@ -214,9 +214,12 @@ def _is_passing(record: bytes | None) -> bool:
     return record is not None and records.is_passing(record)
 
 
-KEPT_VERSION: Final = 1
+KEPT_VERSION: Final = 2
 _KEPT: Final = Struct(">B8sQQ")
 """Header of a stored tree: version, actor, rows, rows that are tombstones or expire."""
+
+_LENGTH_BYTES: Final = 4
+"""Of the length of the expiry index, which follows the header from version 2 on."""
 
 
 class TreeBuild:
@@ -458,7 +461,9 @@ class MerkleTrees:
         rows: dict[bytes, bytes | None] = dict.fromkeys(self._in_store or ())
         size_bytes = 0
         for partition, tree in sorted(self.by_partition.items(), key=lambda item: -item[1].rows):
-            data = _KEPT.pack(KEPT_VERSION, actor, tree.rows, tree.passing) + tree.encode()
+            head = _KEPT.pack(KEPT_VERSION, actor, tree.rows, tree.passing)
+            index = tree.expiry_index().encode()
+            data = b"".join((head, len(index).to_bytes(_LENGTH_BYTES), index, tree.encode()))
             size_bytes += len(data)
             if self.late or size_bytes > limits.TREES_KEPT_BYTES:
                 break
@@ -501,12 +506,16 @@ class MerkleTrees:
         if len(data) < _KEPT.size:
             return None
         version, whose, rows, passing = _KEPT.unpack_from(data)
-        if version != KEPT_VERSION or whose != actor:
+        if version not in (1, KEPT_VERSION) or whose != actor:
             return None
-        index = ExpiryIndex()
-        if passing:
-            index.cover(UNKNOWN_ROWS)
+        index, rest = ExpiryIndex(), data[_KEPT.size :]
         try:
-            return PartitionTree(decode(data[_KEPT.size :], self.seed), rows, passing, index)
+            if version == KEPT_VERSION:
+                end = _LENGTH_BYTES + int.from_bytes(rest[:_LENGTH_BYTES])
+                index.load(rest[_LENGTH_BYTES:end])
+                rest = rest[end:]
+            elif passing:
+                index.cover(UNKNOWN_ROWS)
+            return PartitionTree(decode(rest, self.seed), rows, passing, index)
         except ValueError:
             return None

@@ -377,7 +377,7 @@ def test_what_is_kept_is_bounded_and_the_trees_of_most_rows_come_first(
 ) -> None:
     store, trees = filled()
     write(store, *((row_key(2, b"\0more %d" % n), record((ELSE, NOW, b"v"))) for n in range(40)))
-    one = len(trees.by_partition[2].encode())
+    one = len(dict(trees.keep(ME))[tree_row(2)])
     monkeypatch.setattr(limits, "TREES_KEPT_BYTES", one + 100)
     assert [key for key, _ in trees.keep(ME)] == [tree_row(2)]
 

@@ -60,8 +60,8 @@ TREES: Final = (
         (
             Edit(
                 MerkleTrees._decode,
-                "version != KEPT_VERSION or whose != actor",
-                "version != KEPT_VERSION",
+                " or whose != actor",
+                "",
             ),
         ),
     ),
