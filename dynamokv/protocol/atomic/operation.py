@@ -133,7 +133,12 @@ ALL_OWNERS_SECONDS: Final = 0.05
 
 def first_up(state: NodeState, name: bytes) -> NodeId | None:
     """The owner that coordinates the requests for an atomic key. A full disk comes last."""
-    owners = state.owners[partition_of(state.locate(name)[0])]
+    return first_up_in(state, partition_of(state.locate(name)[0]))
+
+
+def first_up_in(state: NodeState, partition: int) -> NodeId | None:
+    """``first_up`` for all keys of a partition."""
+    owners = state.owners[partition]
     if state.full:
         owners = tuple(sorted(owners, key=state.full.__contains__))
     return next(filter(state.up.__contains__, owners), None)

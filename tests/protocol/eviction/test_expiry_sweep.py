@@ -3,6 +3,9 @@
 import pytest
 
 from dynamokv import limits
+from dynamokv.errors import CorruptionError
+from dynamokv.protocol.eviction.removal import Remover
+from dynamokv.protocol.stored import trees
 from tests.protocol.eviction.caching import Cache
 
 GRACE = 15.0
@@ -37,3 +40,46 @@ def test_the_sweep_gives_way_to_other_work():
         rate.turn, rate.pause = lambda *_: False, lambda _: 1.0
     cache.run(2 * limits.COLLECT_SECONDS)
     assert len(cache.kept(range(6))) == 6
+
+
+def away(monkeypatch, room):
+    """A ring without one member, whose expiry indexes have this room, and some expiring values."""
+    monkeypatch.setattr(trees, "MEMBER_BYTES", room)
+    monkeypatch.setattr(limits, "COLLECT_STEP_ROWS", 2)
+    cache = Cache(is_atomic=False, bounds=(None,) * 3, tombstone_grace=1.0, partitions=1)
+    cache.fill(range(6), evict=False, ttl_ms=1000)
+    cache.put("lasting")
+    owners = cache.first.state.owners[0]
+    cache.members.sort(key=lambda member: owners.index(member.state.node_id))
+    cache.first = cache.members[0]
+    cache.cluster.kill(cache.members[2])
+    return cache
+
+
+def test_values_that_the_index_has_no_room_for_are_freed_too(monkeypatch):
+    cache = away(monkeypatch, room=0)
+    cache.run(limits.COLLECT_SECONDS + 2)
+    assert cache.kept([*range(6), "lasting"]) == ["lasting"]
+
+
+def test_a_removal_that_fails_is_repeated_by_the_next_sweep(monkeypatch):
+    cache = away(monkeypatch, room=10_000)
+    with monkeypatch.context() as patch:
+        patch.setattr(Remover, "_free", lambda *_: [])
+        cache.run(limits.COLLECT_SECONDS + 2)
+    assert len(cache.kept(range(6))) == 6
+    cache.run(limits.COLLECT_SECONDS + 2)
+    assert cache.kept(range(6)) == []
+
+
+def test_a_partition_that_cannot_be_read_is_left_to_repair(monkeypatch):
+    def damaged(key):
+        raise CorruptionError("block 7 is damaged")
+
+    cache = away(monkeypatch, room=10_000)
+    reader, newest = cache.first.state.reader, cache.first.state.reader.newest
+    reader.newest = lambda key: damaged(key) if key == cache.row(3) else newest(key)
+    cache.cluster.run_until(lambda: cache.count("damaged_reads"), limits.COLLECT_SECONDS + 2)
+    reader.newest = newest
+    cache.run(2 * limits.COLLECT_SECONDS)
+    assert cache.kept(range(6)) == []

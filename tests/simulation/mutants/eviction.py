@@ -160,7 +160,7 @@ EVICTION: Final = (
     Mutant(
         "the sweep frees what has not expired",
         "a value is freed only after its expiry and the grace period",
-        (Edit(ExpirySweep._scan, "it.has_expired(before_ms)", "True"),),
+        (Edit(ExpirySweep.upkeep, "- round(state.settings.tombstone_grace * 1000)", "+ 10**9"),),
         trial=shown_by(
             test_expiry_sweep.test_expired_values_are_freed_after_the_grace_period, False
         ),
