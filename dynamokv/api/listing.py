@@ -16,6 +16,7 @@ from functools import partial
 from itertools import compress
 from typing import Any, Final
 
+from dynamokv import limits
 from dynamokv.api import batches
 from dynamokv.api.calls import Call, Key, Scope, is_shown, writing
 from dynamokv.api.read_ahead import ReadAhead
@@ -27,6 +28,9 @@ from dynamokv.wire.clears import CLEARED_MS
 
 COUNTED: Final = 4096
 """Keys from which the number of all keys is estimated. Its standard error is then 1.6 %."""
+
+FULL_PAGE_ROWS: Final = 8 * limits.SCAN_PAGE_ITEMS
+"""What a full page from one copy counts as, however few rows it shows."""
 
 WILDCARD: Final = "*"
 """What users of Redis put into the argument of ``keys``. Here it is an ordinary character."""
@@ -50,7 +54,7 @@ class Pages:
         over: there are no more pages.
         start: where the next page begins; empty for the first one.
         partitions: the number of partitions of the ring.
-        rows: how many the pages have had so far, also those of deleted keys.
+        rows: about how many the members have read so far, also those of deleted keys.
 
     Raises:
         InvalidKey, KeyTooLarge: one of the arguments is no valid key.
@@ -89,7 +93,9 @@ class Pages:
             self._ahead = ReadAhead([(self.start, self.partitions)], self._request)
         _, page = yield from self._ahead.next_page()
         self.start, self.over = page.following, self._ahead.over
-        self.rows += len(page.keys)
+        # A page that ends inside a partition is full, perhaps of dead rows that it leaves out.
+        is_full = row_keys.is_data_row(page.following)
+        self.rows += max(len(page.keys), is_full * FULL_PAGE_ROWS)
         keys, first = page.keys, row_keys.ROW_PREFIX_BYTES + skipped
         if not records.are_lasting(page.records):
             keys = list(compress(keys, map(self._is_listed, page.records)))

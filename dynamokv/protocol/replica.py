@@ -56,12 +56,15 @@ from dynamokv.wire.messages import (
     Scanned,
     Siblings,
 )
-from dynamokv.wire.record import time_over
+from dynamokv.wire.record import is_passing, last_expiry_ms, time_over
 
 _new: Final = tuple.__new__
 _STORAGE: Final = RefusedReason.STORAGE
 
 DISK_REFUSED = "the disk refused the write"
+
+SKIPPED_PER_ROW: Final = 4
+"""To leave out this many dead rows of a listing takes about as long as to send one row."""
 
 
 def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
@@ -220,7 +223,7 @@ def read_rows(state: NodeState, message: Scan) -> Scanned:
         StorageError: a partition cannot be read.
     """
     held = (it for it in message.partitions if state.node_id in state.holders(it))
-    return read_partitions(state, message, held, 1, records.without_values)
+    return read_partitions(state, message, held, 1, records.without_values)[0]
 
 
 def read_partitions(
@@ -229,22 +232,29 @@ def read_partitions(
     partitions: Iterable[int],
     pages: int,
     shown: Callable[[bytes], bytes],
-) -> Scanned:
+    dead_ms: int | None = None,
+) -> tuple[Scanned, int]:
     """``read_rows`` of only these partitions, for as many rows as ``pages`` of its answers have.
-    ``shown`` returns the part of a record that is sent."""
+    ``shown`` returns the part of a record that is sent. With ``dead_ms``, rows are left out that
+    have no value, or only values that had expired at that time. Also returns their number."""
     left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
     keys, found = list[bytes](), list[bytes]()
+    skipped = 0
     for partition in partitions:
         if left <= 0 or room < 0:
-            return Scanned(message.id, partition_range(partition)[0], keys, found)
+            return Scanned(message.id, partition_range(partition)[0], keys, found), skipped
         left -= limits.TREE_BEGIN_ROWS
         first, end = prefix_range(partition, message.prefix)
         try:
             for key, record in state.reader.scan_visible(max(first, message.start), end):
-                if keys and (left <= 0 or room < 0):
-                    return Scanned(message.id, key, keys, found)
-                left -= 1
+                if (left <= 0 or room < 0) and (keys or skipped):
+                    return Scanned(message.id, key, keys, found), skipped
                 room -= len(record)
+                if dead_ms is not None and is_passing(record) and last_expiry_ms(record) <= dead_ms:
+                    skipped += 1
+                    left -= not skipped % SKIPPED_PER_ROW
+                    continue
+                left -= 1
                 keys.append(key)
                 found.append(
                     shown(as_listed(state.clears, key, record) if state.clears else record)
@@ -252,4 +262,4 @@ def read_partitions(
         except StorageError:
             state.damaged_read([partition])
             raise
-    return Scanned(message.id, partition_range(message.until)[0], keys, found)
+    return Scanned(message.id, partition_range(message.until)[0], keys, found), skipped

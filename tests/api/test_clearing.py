@@ -44,6 +44,17 @@ def test_only_a_large_cache_gets_a_mark_if_it_can(ring, monkeypatch, count, room
     assert (cache.clear(), other.clear()) == (0, 5)
 
 
+def test_a_cache_of_many_deleted_keys_gets_a_mark_before_all_are_read(ring, monkeypatch):
+    """The pages of a listing leave these keys out."""
+    monkeypatch.setattr(clearing, "SMALL_ROWS", 100)
+    monkeypatch.setattr(limits, "SCAN_PAGE_BYTES", 100)
+    cache = filled(ring, 20)
+    cache.clear()
+    ring.advance(2)
+    cache.clear_cache()
+    assert marks(ring) == 1
+
+
 def test_a_watcher_sees_its_key_go(ring):
     cache = filled(ring, 4)
     with cache.watch("key 1") as watch:

@@ -39,7 +39,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.ownership import NO_OWNERS
 from dynamokv.protocol.process_state import NotAsked
-from dynamokv.protocol.replica import read_rows, serve_scan
+from dynamokv.protocol.replica import SKIPPED_PER_ROW, read_rows, serve_scan
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.keys import partition_of, partition_range
@@ -275,13 +275,13 @@ class Scans:
             return self._ask(page, state.clock.monotonic())
         has_values = page.content == Content.RECORDS
         try:
-            own = agreed_pages.read(state, scan, has_values=has_values)
+            own, skipped = agreed_pages.read(state, scan, page.content)
         except StorageError:
             self._retry(page, state.node_id)
             return []
         found = agreed_pages.fingerprints_of(state, scan, own) if page.content else []
         # One owner has read the rows instead of two.
-        cost = _cost_of(len(own.keys) + len(scan.partitions)) // 2
+        cost = _cost_of(len(own.keys) + skipped // SKIPPED_PER_ROW + len(scan.partitions)) // 2
         return self._reply(page, own, found, cost + has_values * sum(map(len, own.records)))
 
     def _reply(self, page: _Page, rows: Scanned, found: list[bytes], cost: int) -> list[Effect]:

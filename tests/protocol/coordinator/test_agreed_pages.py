@@ -7,14 +7,20 @@ import pytest
 from dynamokv import limits
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.coordinator import agreed_pages
+from dynamokv.protocol.coordinator.agreed_pages import EXPIRED_MS
 from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS
+from dynamokv.protocol.replica import SKIPPED_PER_ROW
+from dynamokv.types import Actor
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import name_of, partition_of, partition_range
+from dynamokv.wire.keys import name_of, partition_of, partition_range, row_key
 from dynamokv.wire.pages import UNKNOWN, Content
 from tests.protocol.coordinator.test_scan import FIRST, NAMES, NEW, OLD, answered, ask, bare
 from tests.protocol.single_node import CLIENT, SingleNode, no_reply, only, reply, sent
 from tests.ring.records import ids, joint_with, owned_by, ring_record, with_all_voters
+from tests.support.records import record, tombstone, value
 
+X, Y = Actor(b"actor xx"), Actor(b"actor yy")
 END = partition_range(8)[0]
 FIVE = with_all_voters(ring_record(5, partitions=8))
 
@@ -165,3 +171,25 @@ def test_a_listing_does_not_wait_for_the_debt_of_a_backup():
     assert no_reply(read(lone, Content.RECORDS))
     listed = reply(lone.after(ATTEMPT_SECONDS))
     assert (type(listed), listed.keys) == (m.Scanned, keys)
+
+
+def test_a_listing_leaves_out_deleted_and_expired_keys():
+    """The caller got and decoded each of them, so a few keys took as long as all before."""
+    lone = SingleNode()
+    time, wall_ms = lone.state.hybrid.last + 1, lone.state.clock.wall_ms()
+    dead = [tombstone(X, time), value(X, time, expires_ms=wall_ms - EXPIRED_MS)]
+    live = [value(X, time), value(X, time, expires_ms=wall_ms - EXPIRED_MS + 500)]
+    rows = [*map(record, dead), *map(record, live), record(tombstone(X, time), value(Y, time))]
+    keys = [write(lone, [name_of(b"", b"%d" % at)], row)[0] for at, row in enumerate(rows)]
+    lone.durable()
+    assert reply(agree(lone, ask(lone))).keys == sorted(keys[len(dead) :])
+    assert reply(agree(lone, read(lone, Content.HEADS))).keys == sorted(keys)
+
+
+def test_a_page_of_dead_rows_is_longer_and_still_ends(monkeypatch):
+    monkeypatch.setattr(agreed_pages, "PAGES_AT_ONCE", 1)
+    lone, rows = SingleNode(), 2 * limits.SCAN_PAGE_ITEMS - limits.TREE_BEGIN_ROWS
+    keys = [row_key(0, name_of(b"", b"%05d" % it)) for it in range(SKIPPED_PER_ROW * rows + 9)]
+    lone.store.write(e.Write(lone.store.stage([(key, record(tombstone(X, 1))) for key in keys])))
+    lone.durable()
+    assert reply(agree(lone, ask(lone))) == m.Scanned(1, keys[-9], [], [])
