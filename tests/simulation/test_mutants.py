@@ -14,6 +14,7 @@ from tests.simulation.campaign.plan import draw, draw_for_leases
 from tests.simulation.campaign.run import play
 from tests.simulation.mutants import run
 from tests.simulation.mutants.__main__ import main
+from tests.simulation.mutants.collecting import INDEX
 from tests.simulation.mutants.directories import DIRECTORIES
 from tests.simulation.mutants.eviction import EVICTION, bounded_run
 from tests.simulation.mutants.full_disks import FULL_DISKS
@@ -134,6 +135,12 @@ def test_quick_ones_are_found(name: str) -> None:
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", [mutant.name for mutant in RING if mutant.trial])
 def test_a_rule_of_the_ring_is_missed_by_its_test(name: str) -> None:
+    rule, _, fails_anyway = try_seed(name, 0)
+    assert (rule, fails_anyway) == ("trial", False)
+
+
+@pytest.mark.parametrize("name", [mutant.name for mutant in INDEX])
+def test_a_rule_of_the_expiry_index_is_missed_by_its_test(name: str) -> None:
     rule, _, fails_anyway = try_seed(name, 0)
     assert (rule, fails_anyway) == ("trial", False)
 

@@ -77,6 +77,7 @@ class Swept(Seat):
         self.begin(horizon)
         while self.sweeper.due < NEVER:
             steps.append(self.step())
+            assert len(steps) < 20, "the sweep does not end"
         return steps
 
     @property

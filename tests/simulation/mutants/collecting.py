@@ -8,6 +8,7 @@ from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.stored.expiry_index import ExpiryIndex
 from dynamokv.protocol.stored.horizons import HorizonTable
 from dynamokv.protocol.stored.trees import PartitionTree
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
@@ -21,7 +22,13 @@ from dynamokv.wire import horizon_rules
 from tests.protocol.coordinator import test_pending
 from tests.protocol.range_transfer import test_copies
 from tests.protocol.tombstone_gc import test_busy_round as busy
-from tests.protocol.tombstone_gc import test_horizons, test_read_barrier, test_resync
+from tests.protocol.tombstone_gc import (
+    test_expiry_index,
+    test_horizons,
+    test_read_barrier,
+    test_resync,
+    test_sweeper,
+)
 from tests.simulation.collecting_trial import nothing_deleted_returns
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 from tests.simulation.reads_across_rounds import no_deleted_value_is_read
@@ -327,4 +334,47 @@ BUSY_ROUNDS: Final = (
     ),
 )
 
-COLLECTING: Final = (*ROUNDS, *LOSSES, *BUSY_ROUNDS)
+INDEX: Final = (
+    Mutant(
+        "each sweep scans all spans",
+        "collecting reads about as much as it collects",
+        (Edit(ExpiryIndex.to_scan, "it.at <= horizon", "True"),),
+        trial=shown_by(
+            test_sweeper.test_a_sweep_reads_only_the_rows_that_it_deletes, test_sweeper.NEXT_YEAR
+        ),
+    ),
+    Mutant(
+        "a full index forgets rows",
+        "each row that can be collected is listed, or lies in a span",
+        (Edit(ExpiryIndex.cover, "min(at, span.at)", "max(at, span.at)"),),
+        trial=shown_by(test_sweeper.test_each_sweep_leaves_exactly_the_rows_that_are_not_dead, 0),
+    ),
+    Mutant(
+        "a listed row is deleted unread",
+        "what is deleted is decided from the row itself",
+        (Edit(TombstoneSweeper._is_dead, "at is not None and at <= horizon", "True"),),
+        trial=shown_by(test_sweeper.test_a_write_in_progress_is_not_deleted, 10, False),
+    ),
+    Mutant(
+        "a scan deletes a row that is being written",
+        "a write in progress is not lost to the collection of the row before it",
+        (Edit(TombstoneSweeper._dead_in_page, " and key not in staged", ""),),
+        trial=shown_by(test_sweeper.test_a_write_in_progress_is_not_deleted, 0, False),
+    ),
+    Mutant(
+        "a scan forgets the rows that a full disk kept",
+        "a later sweep tries again",
+        (Edit(TombstoneSweeper.on_refused, "index.cover(KeySpan(0, *refused))", "pass"),),
+        trial=shown_by(test_sweeper.test_what_a_full_disk_keeps_is_deleted_later, 0),
+    ),
+    Mutant(
+        "streamed rows are not indexed",
+        "rows that the store has taken in unseen are scanned",
+        (Edit(PartitionTree.take_block, "if summary.passing:", "if False:"),),
+        trial=shown_by(
+            test_expiry_index.test_streamed_rows_are_scanned_only_if_some_can_be_collected, 1
+        ),
+    ),
+)
+
+COLLECTING: Final = (*ROUNDS, *LOSSES, *BUSY_ROUNDS, *INDEX)
