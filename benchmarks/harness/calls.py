@@ -71,12 +71,13 @@ async def put_all(
     store: AsyncNode | DistributedKVStore | AsyncBucket,
     items: Iterable[tuple[str, bytes]],
     batch: int = 1000,
+    ttl: float | None = None,
 ) -> None:
     """Write the items in batches, to prepare a measurement. An overloaded ring is asked again."""
     remaining = iter(items)
     while part := dict(itertools.islice(remaining, batch)):
         for _ in range(PUT_ATTEMPTS):
-            receipt = await store.batch_put(part, timeout=60)
+            receipt = await store.batch_put(part, ttl=ttl, timeout=60)
             if not any(isinstance(error, Overloaded) for error in receipt.errors.values()):
                 break
             part = {key: value for key, value in part.items() if key in receipt.errors}

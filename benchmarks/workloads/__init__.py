@@ -12,6 +12,7 @@ WORKLOADS: Final = {
     "timeline": "one atomic write from a worker: each step, and against a replicated Redis",
     "eviction": "a full Django cache: hit ratio, space and the time of a set, against Redis",
     "clearing": "Django's cache.clear() of 100,000 entries, against the time to write them",
+    "collecting": "a trickle of expiries beside ten times the data; a listing among dead keys",
     "switching": "what threads that compute lose to a lowered switch interval",
     "many": "100,000 keys, three writers, 10,000 concurrent calls",
     "encrypted": "an encrypted ring against a plain ring",

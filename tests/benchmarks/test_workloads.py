@@ -123,6 +123,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("limited", (".wait",)),
         ("switching", ()),
         ("clearing", (".left",)),
+        ("collecting", (".wrong", ".read", ".cpu")),
         ("bulk", (".wrong", "cpu")),
         ("many", (".failed",)),
         ("trees", (".cost",)),
