@@ -170,3 +170,11 @@ def test_only_names_in_the_atomic_bucket_of_locks_are_leases():
 def test_a_name_splits_into_its_bucket_and_key():
     assert keys.split_name(keys.name_of(b"", b"ada")) == (b"", b"ada")
     assert keys.split_name(keys.atomic_name(b"carts", b"ada")) == (b"carts", b"ada")
+
+
+@given(PARTITIONS, BUCKETS, KEYS)
+def test_the_rows_of_a_bucket_share_a_prefix(partition: int, bucket: bytes, key: bytes) -> None:
+    for name in (name_of, keys.atomic_name):
+        prefix = row_key(partition, name(bucket, b""))
+        assert keys.bucket_prefix(prefix + key) == prefix
+    assert keys.bucket_prefix(b"\0\1") == b"\0\1"
