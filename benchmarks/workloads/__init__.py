@@ -25,6 +25,7 @@ WORKLOADS: Final = {
     "latency": "the rate at which p99 stays under 10 ms for reads, against Redis",
     "overload": "goodput at three times the peak throughput, and recovery",
     "idle": "CPU time and disk writes of a ring without calls; how soon it notices a death",
+    "spike": "the latency of new calls during and after a spike of twice the peak throughput",
     "healing": "repair of a member that was killed or lost its disk",
     "trees": "what Merkle trees cost a put",
     "storage": "the LSM engine against RocksDB",

@@ -129,6 +129,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("trees", (".cost",)),
         ("storage", (".working",)),
         ("overload", (".during", ".after", ".over_before", ".refused", ".growth")),
+        ("spike", (".quick", ".recovery", ".failed")),
     ],
 )
 def test_a_quick_run_reports_positive_figures(quick, name, may_be_zero):
