@@ -116,7 +116,7 @@ class CommonConfig(ByFields):
     """Maximum number of requests in flight.
 
     Above the limit, this process's own calls queue, and a member refuses the requests of others
-    with ``Overloaded``."""
+    with ``Overloaded``. Requests at ``ONE`` may exceed this limit and the next by an eighth."""
 
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
     """Maximum total bytes of the keys, values and replies in flight.

@@ -195,6 +195,8 @@ class PendingRequests(Generic[State]):
             # Reads that only wait to repair give way to new requests.
             self._shed(now)
             refusal = admission.refusal(size, reads=reads)
+        if refusal and admission.fits_reserve(request, size):
+            refusal = None
         if operation.origin.peer and state.load.queue_delay.is_behind(now) and _sheds_load(state):
             refusal = BEHIND
         if refusal:

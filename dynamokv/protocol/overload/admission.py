@@ -16,6 +16,8 @@ Rules:
       later.
     - If nothing else is in flight, a request is admitted whatever its size. Otherwise it could
       never run.
+    - A request at ``ONE`` may exceed the limits by an eighth. It needs no other owner, and must not
+      be refused because requests that wait for absent ones have taken all places.
 """
 
 from __future__ import annotations
@@ -25,6 +27,10 @@ from typing import Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
+from dynamokv.types import Consistency
+
+RESERVE_PARTS: Final = 8
+"""The limits, divided by this, are the reserve for requests at ``ONE``."""
 
 
 class Refusal(NamedTuple):
@@ -76,6 +82,14 @@ class Admission:
             text = f"requests in flight hold {self.bytes:,} of at most {self._bytes_max:,} bytes"
             return Refusal("overloaded_bytes", text)
         return None
+
+    def fits_reserve(self, request: object, size: int) -> bool:
+        """Whether a request that the limits refuse is admitted all the same."""
+        return (
+            getattr(request, "level", None) == Consistency.ONE
+            and self.requests < self._requests_max + self._requests_max // RESERVE_PARTS
+            and self.bytes + size <= self._bytes_max + self._bytes_max // RESERVE_PARTS
+        )
 
     def enter(self, id: int, now: float, size: int, *, reads: bool) -> None:
         reserved = size + int(self._typical_answers) if reads else size

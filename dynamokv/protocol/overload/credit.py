@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterable
+from math import inf
 from typing import TypeAlias
 
 from dynamokv import limits
@@ -33,12 +34,16 @@ class _PeerWindow:
 
     The dicts are ordered ones. The first entry of a plain dict is slow to find, because the search
     passes the gaps of all removed entries.
+
+    Attributes:
+        answered: when the message was sent that it has answered last.
     """
 
-    __slots__ = ("bytes", "fetches", "next_probe", "probe_after", "questions")
+    __slots__ = ("answered", "bytes", "fetches", "next_probe", "probe_after", "questions")
 
     def __init__(self) -> None:
         self.bytes = 0
+        self.answered = -inf
         self.questions: OrderedDict[int, Question] = OrderedDict()
         self.fetches: OrderedDict[int, float] = OrderedDict()
         self.probe_after = limits.CREDIT_PROBE_SECONDS
@@ -103,6 +108,7 @@ class Credit:
             return None
         size, asked, _ = question
         window.bytes -= size
+        window.answered = asked
         while window.questions:
             first = next(iter(window.questions))
             _, before, deadline = window.questions[first]
@@ -142,13 +148,16 @@ class Credit:
         """Whether the answer to a forwarded request is overdue, and may still come.
 
         Much later the answer counts as lost, and only another request shows whether the peer
-        answers.
+        answers. A peer that has answered a later request is not silent: the earlier one waits there
+        for other owners.
         """
         window = self._windows.get(peer)
-        for _, asked, deadline in window.questions.values() if window is not None else ():
+        if window is None:
+            return False
+        for _, asked, deadline in window.questions.values():
             if asked + limits.FORWARD_LATE_SECONDS >= now:
                 return False  # and those after it were asked later
-            if now < deadline + limits.ANSWER_LOST_SECONDS:
+            if asked >= window.answered and now < deadline + limits.ANSWER_LOST_SECONDS:
                 return True
         return False
 

@@ -43,6 +43,22 @@ def test_values_under_way_are_bounded_in_bytes_before_any_work() -> None:
     assert no_reply(lone.put(LARGE, ticket=4))
 
 
+def test_requests_that_wait_for_other_owners_leave_room_for_those_at_one() -> None:
+    lone = SingleNode(in_flight_max=8)
+    for ticket in range(1, 9):
+        assert no_reply(lone.put(ticket=ticket))
+    assert failed(lone.put(ticket=9)) == FailedCode.OVERLOADED
+    assert no_reply(lone.put(ticket=10, level=Consistency.ONE))
+    assert failed(lone.put(ticket=11, level=Consistency.ONE)) == FailedCode.OVERLOADED
+
+
+def test_the_reserve_for_requests_at_one_is_bounded_in_bytes() -> None:
+    lone = SingleNode(in_flight_bytes_max=1 * MiB)
+    assert no_reply(lone.put(bytes(1 * MiB)))
+    assert no_reply(lone.put(ticket=2, level=Consistency.ONE))
+    assert failed(lone.put(LARGE, ticket=3, level=Consistency.ONE)) == FailedCode.OVERLOADED
+
+
 def test_what_is_passed_on_counts_as_well() -> None:
     lone = SingleNode(5, in_flight_bytes_max=1 * MiB)
     name = lone.name(mine=False)

@@ -183,6 +183,17 @@ def test_who_owes_anything_for_long_is_silent_until_the_answer_is_lost() -> None
     assert not credit.is_silent(PEER, lost + 2 * late)
 
 
+def test_who_has_answered_a_later_request_is_not_silent() -> None:
+    """A client took the only owner that answered for silent, because its calls at QUORUM waited
+    there, and sent its calls at ONE to the others."""
+    credit = Credit(9, MiB)
+    ask(credit, 1, 1.0, seconds=10.0)
+    ask(credit, 2, 2.0)
+    assert credit.is_silent(PEER, 2.1)
+    credit.give_back(PEER, 2, 2.1)
+    assert not credit.is_silent(PEER, 2.1)
+
+
 # --- requests -------------------------------------------------------------------------------------
 
 
