@@ -31,6 +31,10 @@ WRITE_TOKEN = b"\x02"
 SEAL_BYTES = 8
 DOT_BYTES = ACTOR_BYTES + 8
 
+NOTHING_SEEN = READ_TOKEN + bytes(SEAL_BYTES)
+"""The token of a put that a later one has replaced before it was sent. Its context is empty, so it
+replaces nothing, and is valid for every key without a checksum."""
+
 _HEAD_BYTES = len(READ_TOKEN) + SEAL_BYTES
 
 _RINGS_MAX = 16
@@ -84,7 +88,7 @@ def open_token(token: bytes, row_key: bytes, context_key: bytes) -> Context:
         raise ValueError(
             "invalid context: pass the unchanged .context that read() or put() returned"
         )
-    if seal_of(body, row_key, context_key, kind) != seal:
+    if seal_of(body, row_key, context_key, kind) != seal and token != NOTHING_SEEN:
         raise ValueError(
             "the context belongs to another key or ring, or is damaged: read() this key, and "
             "pass its .context"

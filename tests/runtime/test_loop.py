@@ -79,10 +79,10 @@ async def test_requests_under_way_are_told_of_the_close() -> None:
 async def test_calls_that_wait_for_their_turn_are_told_of_the_close() -> None:
     runtime = await open_node(NodeConfig(), 20.0)
     futures = [submit(runtime, put_request(b"%d" % number)) for number in range(500)]
-    assert len(runtime.calls.queue) == 500 - limits.CALLS_AT_ONCE
+    assert len(runtime.calls.queue) == 500 - limits.CALLS_AT_ONCE * 3 // 2
     closing = asyncio.ensure_future(runtime.close())
     outcomes = await asyncio.gather(*futures, return_exceptions=True)
-    assert {type(outcome) for outcome in outcomes[limits.CALLS_AT_ONCE :]} == {ClosedError}
+    assert {type(outcome) for outcome in outcomes[2 * limits.CALLS_AT_ONCE :]} == {ClosedError}
     await closing
     assert len(runtime.calls.queue) == 0
 
@@ -91,7 +91,7 @@ async def test_calls_that_wait_for_their_turn_are_told_of_the_close() -> None:
 async def test_calls_go_on_when_those_before_them_are_given_up() -> None:
     runtime = await open_node(NodeConfig(), 20.0)
     given_up: list[asyncio.Future[m.Message]] = [
-        runtime.loop.create_future() for _ in range(limits.CALLS_AT_ONCE + 1)
+        runtime.loop.create_future() for _ in range(2 * limits.CALLS_AT_ONCE)
     ]
     tickets = [runtime.calls.submit(put_request(), future) for future in given_up]
     last = submit(runtime, put_request())
@@ -111,12 +111,14 @@ async def test_a_call_that_waits_is_refused_in_time_though_nothing_else_happens(
     runtime = await open_node(NodeConfig(), 20.0)
     begun: list[int] = []
     monkeypatch.setattr(runtime.executor, "request", lambda ticket, _: begun.append(ticket))
-    submit(runtime, put_request())
+    monkeypatch.setattr(runtime.calls._batcher, "_begin", runtime.executor.request)
+    for _ in range(2):  # the window, and the lane's own call
+        submit(runtime, put_request())
     async with asyncio.timeout(20.0):
         reply = await submit(runtime, put_request(budget_ms=50))
     assert isinstance(reply, m.Failed)
     assert reply.code == m.FailedCode.OVERLOADED
-    assert begun == [1]
+    assert begun == [1, 2]
     await runtime.close()
 
 

@@ -93,9 +93,9 @@ def test_calls_that_wait_are_given_up_as_others(ring: Ring) -> None:
     async def application() -> None:
         kv = ring[0].asynchronous
         ring.partition(["n1"])
-        calls = [asyncio.ensure_future(kv.get("key", timeout=0.5)) for _ in range(300)]
+        calls = [asyncio.ensure_future(kv.get("key", timeout=0.5)) for _ in range(400)]
         await asyncio.sleep(0)
-        assert kv.metrics()["calls_waiting"] == 300 - limits.CALLS_AT_ONCE
+        assert kv.metrics()["calls_waiting"] == 400 - limits.CALLS_AT_ONCE * 3 // 2
         for call in calls[:150]:
             call.cancel()
         began = ring.seconds

@@ -10,6 +10,7 @@ from dynamokv.causality.vector_clock import Dot, KeyState
 from dynamokv.types import Actor
 from dynamokv.wire import record as records
 from dynamokv.wire.context import (
+    NOTHING_SEEN,
     READ_TOKEN,
     SEAL_BYTES,
     WRITE_TOKEN,
@@ -75,6 +76,12 @@ def test_nothing_seen_is_a_context_too() -> None:
     nothing = token_of(records.ABSENT, seal_of(b"", KEY, RING))
     assert open_token(nothing, KEY, RING) == {}
     assert open_token(token_after(nothing, Dot(A, 1), KEY, RING), KEY, RING) == {}
+
+
+def test_the_token_of_a_replaced_put_covers_nothing_and_cannot_be_extended() -> None:
+    assert (open_token(NOTHING_SEEN, KEY, RING), own_dot(NOTHING_SEEN)) == ({}, None)
+    with REFUSED:
+        open_token(NOTHING_SEEN + ENTRIES, KEY, RING)
 
 
 def test_a_receipt_is_not_taken_for_a_read() -> None:

@@ -14,6 +14,9 @@ Rules:
       Otherwise concurrent callers, whose next keys have different first owners, would fall apart
       into ever smaller batches. Forwarded puts collect too, but only behind a large batch of their
       kind, so that a light load does not wait.
+    - Calls also collect while ``REQUESTS_MAX`` requests of their kind are unanswered (Nagle's
+      algorithm). Otherwise calls that arrive one by one would fill the members' queues with single
+      requests, at a fraction of the rate that batches reach.
     - An unreadable key fails only its own call. The other keys of its batch are requested again.
       So does a write that a full member refuses.
     - A batch is limited in keys and in bytes, so that no call waits long for the rest of its batch.
@@ -47,6 +50,10 @@ WAIT_SECONDS: Final = 0.02
 LARGE_CALLS: Final = 4
 """Forwarded puts wait for a batch before them that has this many calls."""
 
+REQUESTS_MAX: Final = 4
+"""Unanswered requests of one kind: enough to keep their owners busy. With a distant owner, a call
+waits for a quarter of a round trip at most."""
+
 SMOOTHING: Final = 8
 """The average size of a read is taken over about this many batches."""
 
@@ -60,11 +67,12 @@ _NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
 
 class _Batch:
     """Calls that share one request: their tickets and their own requests. It waits while another
-    batch of its ``lane`` is under way; without one, it never waits."""
+    batch of its ``lane`` is under way, or too many requests of its ``kind``."""
 
-    __slots__ = ("bytes", "calls", "deadline", "lane", "names")
+    __slots__ = ("bytes", "calls", "deadline", "kind", "lane", "names")
 
-    def __init__(self) -> None:
+    def __init__(self, kind: object) -> None:
+        self.kind = kind
         self.calls: list[tuple[int, Any]] = []
         self.names: list[bytes] = []
         self.bytes = 0.0
@@ -79,6 +87,9 @@ class Batcher:
         begin: starts a request under a ticket.
         answer: delivers the reply of each call that was in a batch.
         flush_within: calls ``flush`` after this many seconds.
+
+    Attributes:
+        kind_of: by ticket, the kind of each unanswered request that was sent from here.
     """
 
     def __init__(
@@ -100,6 +111,9 @@ class Batcher:
         # Requests for atomic keys that wait, and the lanes that have a batch under way.
         self._atomic: dict[Any, _Batch] = {}
         self._busy: set[object] = set()
+        self.kind_of: dict[int, object] = {}
+        # How many of them each kind has.
+        self._unanswered: dict[object, int] = {}
         # Tickets of batches are negative, those of calls positive.
         self._last_ticket = -1
 
@@ -134,10 +148,9 @@ class Batcher:
             self._send(batch)
             batch, begun = None, True
         if batch is None:
-            batch = self._open[batch_key] = _Batch()
+            batch = self._open[batch_key] = _Batch(batch_key)
             if writes and not (self._state.owns_all or self._state.owns(name)):
                 batch.lane = batch_key
-                batch.deadline = self._state.clock.monotonic() + WAIT_SECONDS
         batch.calls.append((ticket, request))
         batch.bytes += size
         if len(batch.calls) < CALLS_MAX:
@@ -152,9 +165,8 @@ class Batcher:
         batch_key = owner, owners, request.budget_ms
         batch = self._atomic.get(batch_key)
         if batch is None:
-            batch = self._atomic[batch_key] = _Batch()
+            batch = self._atomic[batch_key] = _Batch(batch_key)
             batch.lane = owner
-            batch.deadline = state.clock.monotonic() + WAIT_SECONDS
         batch.calls.append((ticket, request))
         batch.bytes += len(request.content)
         if len(batch.calls) < CALLS_MAX and batch.bytes < BYTES_MAX:
@@ -163,12 +175,16 @@ class Batcher:
         return True
 
     def _must_wait(self, batch: _Batch) -> bool:
-        return batch.lane in self._busy and self._state.clock.monotonic() < batch.deadline
+        if batch.lane not in self._busy and self._unanswered.get(batch.kind, 0) < REQUESTS_MAX:
+            return False
+        now = self._state.clock.monotonic()
+        batch.deadline = batch.deadline or now + WAIT_SECONDS
+        return now < batch.deadline
 
     def _flush_atomic(self) -> None:
         batches, self._atomic = self._atomic, {}
         for batch_key, batch in batches.items():
-            if self._busy and self._must_wait(batch):
+            if self._must_wait(batch):
                 self._atomic[batch_key] = batch
             else:
                 self._send(batch)
@@ -185,9 +201,10 @@ class Batcher:
         if self._open:
             batches, self._open = self._open, {}
             for batch_key, batch in batches.items():
-                if self._busy and not every_put and self._must_wait(batch):
+                if self.kind_of and not every_put and self._must_wait(batch):
                     self._open[batch_key] = batch
-                    self._written.update([put.names[0] for _, put in batch.calls])
+                    puts = [it for _, it in batch.calls if type(it) is m.PutRequest]
+                    self._written.update([put.names[0] for put in puts])
                 else:
                     self._send(batch)
         if self._atomic:
@@ -195,8 +212,18 @@ class Batcher:
         if self._open or self._atomic:
             self._flush_within(WAIT_SECONDS)
 
+    def request_ended(self, ticket: int) -> bool:
+        """A request is answered or dropped. Returns whether calls may have waited for that."""
+        kind = self.kind_of.pop(ticket, None)
+        if kind is None:
+            return False
+        if left := self._unanswered.pop(kind) - 1:
+            self._unanswered[kind] = left
+        return kind in self._open or kind in self._atomic
+
     def forget(self, ticket: int) -> None:
         """Drop a cancelled call. A request that was already started continues."""
+        self.request_ended(ticket)
         for batch in [*self._open.values(), *self._atomic.values()]:
             batch.calls = [call for call in batch.calls if call[0] != ticket]
 
@@ -211,6 +238,7 @@ class Batcher:
         batch = self._under_way.pop(ticket, None)
         if batch is None:
             return False
+        self.request_ended(ticket)
         if batch.lane is not None:
             self._busy.discard(batch.lane)
         if type(reply) is m.GetDone:
@@ -232,9 +260,12 @@ class Batcher:
 
     def _send(self, batch: _Batch) -> None:
         calls = batch.calls
-        if len(calls) <= 1:
-            for call in calls:
-                self._begin(*call)
+        if not calls:
+            return
+        self._unanswered[batch.kind] = self._unanswered.get(batch.kind, 0) + 1
+        if len(calls) == 1:
+            self.kind_of[calls[0][0]] = batch.kind
+            self._begin(*calls[0])
             return
         request = calls[0][1]
         names = [call.names[0] for _, call in calls]
@@ -251,6 +282,7 @@ class Batcher:
         batch.deadline = self._state.clock.monotonic() + request.budget_ms / 1000
         self._last_ticket -= 1
         self._under_way[self._last_ticket] = batch
+        self.kind_of[self._last_ticket] = batch.kind
         self._begin(self._last_ticket, joined)
 
     def _reads(self, batch: _Batch, reply: m.GetDone) -> None:

@@ -1,23 +1,29 @@
 """Client-side concurrency limit: a bounded queue for the calls of this process.
 
-A limited number of calls is in flight, and the others wait for their turn. More concurrent calls do
-not make a ring faster: each call takes longer, until members refuse some and others time out half
-done. With half of ``CALLS_AT_ONCE`` a call costs more, because fewer calls share a frame. With
-twice as many it costs no less. A call in this queue has not been sent, so it can be cancelled
-without any effect.
+A limited number of calls is in flight, the *window*, and the others wait for their turn. More
+concurrent calls do not make a ring faster: each call takes longer, until members refuse some and
+others time out half done. With half of ``CALLS_AT_ONCE`` a call costs more, because fewer calls
+share a frame. With twice as many it costs no less. So in a spike the queue stands here, where a
+call has not been sent, and can be deferred, refused or cancelled without any effect.
 
 Rules:
-    - First in, first out. Large calls, of which few fit, have a queue of their own, because small
-      calls would otherwise wait behind a batch. Writes of one key wait in one queue, so that they
-      stay in order.
-    - If no other call of this process is in flight, the next call starts, whatever its size.
+    - First in, first out, but in a spike new calls overtake the deferred ones (``queue_order``).
+      Those get the turns that are left, so gathered calls all succeed. A full queue refuses its
+      oldest call.
+    - Calls that need the same of the same owners share a *lane*, and each lane may have a few calls
+      in flight beyond the window (a bulkhead). Otherwise calls that wait for absent owners would
+      fill the window, and hold up all others. Large calls have lanes of their own, and so have
+      the renewals of locks.
+    - No call overtakes a write of its key, except a read that needs fewer owners. A new call
+      lends its turn to the write that it waits for (priority inheritance).
+    - A put without a context replaces such a put of its key that still waits, and both get its
+      answer (write coalescing). Otherwise a spike would leave every key with a backlog of writes,
+      which no new call may overtake.
     - Only this process's own calls count. Load from clients and other members slows them down, but
       never blocks them here. Admission control refuses what exceeds the node's total limit.
     - Waiting counts towards the call's ``timeout``. If a call cannot finish in time any more, it is
-      refused at its turn, because it would delay a call that can. Otherwise, under lasting
-      overload, every call would start too late and none would finish.
-    - The duration of a call is estimated by Little's law: the time in which as many calls have
-      finished as are in flight.
+      refused at its turn, because it would delay a call that can. Its duration is estimated by
+      Little's law: the time in which as many calls have finished as are in flight.
     - After a call has finished, the queue continues once the present event is handled, because the
       work that follows from that answer comes first.
 """
@@ -25,16 +31,22 @@ Rules:
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Collection
-from heapq import heappop, heappush
-from typing import Any, Final
+from collections.abc import Callable, Collection, Sequence
+from heapq import heapify, heappop, heappush
+from itertools import count
+from math import inf
+from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
+from dynamokv.protocol.coordinator.batch import common_owners, first_owner
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.process_state import ProcessState
+from dynamokv.runtime.calls.queue_order import DEFER_SECONDS, TARGET_SECONDS, QueueOrder
+from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire import messages as m
+from dynamokv.wire.context import NOTHING_SEEN
 from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.schema import is_of_lease_holder, is_write
 
 LARGE_BYTES: Final = limits.CALLS_AT_ONCE_BYTES // limits.CALLS_AT_ONCE
 """Weight of a large call. If no call weighs more, ``CALLS_AT_ONCE`` of them fit into the byte
@@ -47,17 +59,60 @@ SHARE_LEFT: Final = 1 / 2
 """A call that has this share of its time left is always started: the estimated duration may be
 outdated."""
 
-_IN_ORDER: Final = (m.PutRequest, m.Publish)
-"""Calls that keep their order for each name."""
+_Call: TypeAlias = tuple[Any, int, float]
+"""A request, its weight, and when its caller's ``timeout`` ends."""
+
+_Turn: TypeAlias = tuple[int, float, "_Place"]
+"""The number of an arrival, its time, and the place that it is for. A place may have several."""
 
 
-class Waiting(NamedTuple):
-    """A queued call. ``until``: when its caller's ``timeout`` ends, in the clock's monotonic
-    seconds."""
+class _Lane:
+    """The calls that need the same of the same owners.
 
-    request: Any
-    weight: int
-    until: float
+    Attributes:
+        needed: how many owners have to answer.
+        turns: heaps of the new, late and deferred turns of places that wait for no write.
+        places, in_flight: how many of its places wait, and how many of its calls have started.
+    """
+
+    __slots__ = ("in_flight", "is_large", "needed", "places", "turns")
+
+    def __init__(self, needed: int, *, is_large: bool) -> None:
+        self.needed, self.is_large = needed, is_large
+        self.turns: tuple[list[_Turn], ...] = ([], [], [])
+        self.places = self.in_flight = 0
+
+    def next_turn(self, now: float, *, new_first: bool) -> tuple[int, int, _Place] | None:
+        """The rank of its next turn, its number, and its place. The lowest rank goes first."""
+        new, late, deferred = self.turns
+        while new and new[0][1] < now - TARGET_SECONDS:
+            heappush(late, heappop(new))
+        while late and late[0][1] < now - DEFER_SECONDS:
+            heappush(deferred, heappop(late))
+        for rank, turns in enumerate(self.turns if new_first else reversed(self.turns)):
+            while turns and not turns[0][2].calls:
+                heappop(turns)
+            if turns:
+                return rank if new_first else 0, turns[0][0], turns[0][2]
+        return None
+
+
+class _Place:
+    """A place in the queue.
+
+    Attributes:
+        calls: by ticket; none once it has left the queue. The last one replaces the others.
+        written: the names that it writes.
+        ahead, behind: how many places must leave before it, and the places that wait for it.
+    """
+
+    __slots__ = ("ahead", "behind", "calls", "lane", "number", "since", "written")
+
+    def __init__(self, lane: _Lane, number: int, since: float, written: Sequence[bytes]) -> None:
+        self.lane, self.number, self.since, self.written = lane, number, since, written
+        self.calls: dict[int, _Call] = {}
+        self.ahead = 0
+        self.behind: list[_Place] | None = None
 
 
 class CallQueue:
@@ -67,13 +122,13 @@ class CallQueue:
         state: the clock, the admission control and the counters of this process.
         calls: tickets of all unanswered calls, the queued ones among them.
         begin: starts a call.
-        refuse: answers a call that will not be started.
+        answer: answers a call that will not be started.
         soon: schedules ``admit`` for when the present event is handled.
         within: schedules ``admit`` within this many seconds.
 
     Attributes:
         room: calls that may be in flight before the next one has to enter the queue. It is 0 while
-            calls are queued, so that no later call overtakes them.
+            the queue is in use, and has to know of every call that begins or ends.
         bytes: total weight of the queued calls.
     """
 
@@ -82,147 +137,303 @@ class CallQueue:
         state: ProcessState,
         calls: Collection[int],
         begin: Callable[[int, Any], None],
-        refuse: Callable[[int, m.Message], None],
+        answer: Callable[[int, m.Message], None],
         soon: Callable[[], object],
         within: Callable[[float], object],
     ) -> None:
-        self._at_once = min(limits.CALLS_AT_ONCE, state.settings.in_flight_max)
-        self.room = self._at_once
-        self.bytes = 0
+        # Half of what admission control allows is left for the lanes' own calls.
+        self._at_once = min(limits.CALLS_AT_ONCE, max(1, state.settings.in_flight_max // 2))
         self._state = state
         self._calls = calls
         self._begin = begin
-        self._refuse = refuse
+        self._answer = answer
         self._soon = soon
         self._within = within
-        self._large: OrderedDict[int, Waiting] = OrderedDict()
-        self._small: OrderedDict[int, Waiting] = OrderedDict()
-        # Keys with queued writes: their queue, and the number of writes.
-        self._written: dict[bytes, tuple[OrderedDict[int, Waiting], int]] = {}
-        self._deadlines: list[tuple[float, int]] = []
-        self._scheduled = False
-        self._begun: dict[int, int] = {}
-        self._ended = 0
-        self._counted_from = 0.0
+        self._numbers = count()
         self._call_seconds = 0.0
+        self._scheduled = False
+        self.clear()
+
+    def clear(self) -> None:
+        """Drop all calls, without answers. There are none, or the process closes."""
+        self.room, self.bytes = self._at_once, 0
+        self._lanes: dict[object, _Lane] = {}
+        # By ticket, the oldest first: the place of each call, and the calls that share it.
+        self._waiting: OrderedDict[int, _Place | dict[int, _Call]] = OrderedDict()
+        self._last_write: dict[bytes, _Place] = {}
+        self._deadlines: list[tuple[float, int]] = []
+        # By ticket, of the calls that have started from here: the lane, and the replaced puts.
+        self._started: dict[int, tuple[_Lane, dict[int, _Call]]] = {}
+        # The same for the large ones: the weight, and when they have started.
+        self._large: dict[int, tuple[int, float]] = {}
+        self._ended = self._just_answered = 0
+        self._counted_from = 0.0
+        self._order = QueueOrder(0.0)
 
     def __len__(self) -> int:
-        return len(self._large) + len(self._small)
+        return len(self._waiting)
 
     def add(self, ticket: int, request: Any) -> None:
         """Start a call, or queue it until its turn."""
         now, budget = self._state.clock.monotonic(), request.budget_ms / 1000
-        call = Waiting(request, _weight_of(request), now + budget)
-        lane = self._lane_for(call)
-        waiting = len(self)
-        if not lane and self._may_start(call, len(self._calls) - waiting - 1):
-            self._start(ticket, call, request)
+        if self.room:
+            self.room, self._counted_from, self._order = 0, now, QueueOrder(now)
+        self._order.arrived += 1
+        names = (request.name,) if type(request) is m.Touch else getattr(request, "names", ())
+        weight = message_bytes(request)
+        if len(names) > 1:
+            weight += len(names) * limits.BACKGROUND_ROW_BYTES  # the processing cost of its keys
+        writes = is_write(request)
+        lane = self._lane_for(request, names, writes=writes, is_large=weight > LARGE_BYTES)
+        ahead = self._writes_before(names, lane.needed, writes=writes)
+        under_way = len(self._calls) - len(self._waiting) - 1
+        if not (ahead or lane.places) and self._may_start(lane, request, weight, under_way, now):
+            self._start(ticket, lane, request, weight, {}, now)
             return
-        full = self.bytes + call.weight > limits.CALLS_WAITING_BYTES
-        if waiting >= limits.CALLS_WAITING_MAX or (waiting and full):
-            text = f"{waiting:,} calls wait for their turn in this process, in {self.bytes:,} bytes"
-            self._give_up(ticket, Refusal("overloaded_calls", text))
-            return
-        if not waiting:
-            self.room = self._ended = 0
-            self._counted_from = now
-        lane[ticket] = call
-        self.bytes += call.weight
-        if type(request) in _IN_ORDER:
-            for name in request.names:
-                _, count = self._written.get(name, (lane, 0))
-                self._written[name] = (lane, count + 1)
-        heappush(self._deadlines, (call.until, ticket))
-        self._within(budget)
+        if ahead and ahead[0].lane is lane and _replaces(request, ahead[0]):
+            place = ahead[0]
+        else:
+            place = self._new_place(lane, ahead, names if writes else (), now)
+        for first in ahead:
+            if not first.ahead:
+                heappush(first.lane.turns[0], (next(self._numbers), now, first))
+        place.calls[ticket] = request, weight, now + budget
+        self._waiting[ticket] = place
+        self.bytes += weight
+        heappush(self._deadlines, (now + budget, ticket))
+        if len(self._waiting) == 1 or budget < TARGET_SECONDS:
+            self._within(min(budget, TARGET_SECONDS))
+        while len(self._waiting) > limits.CALLS_WAITING_MAX or (
+            self.bytes > limits.CALLS_WAITING_BYTES and len(self._waiting) > 1
+        ):
+            text = (
+                f"{len(self):,} calls wait for their turn in this process, in {self.bytes:,} bytes"
+            )
+            self._refuse(next(iter(self._waiting)), Refusal("overloaded_calls", text))
 
     def remove(self, ticket: int) -> bool:
-        """Drop a cancelled call. Returns False if it was started already."""
-        call = self._large.pop(ticket, None) or self._small.pop(ticket, None)
-        if call is None:
+        """Drop a call that waits. Returns False if it was started already."""
+        found = self._waiting.pop(ticket, None)
+        if found is None:
             return False
-        self._left(call)
+        calls = found.calls if isinstance(found, _Place) else found
+        self.bytes -= calls.pop(ticket)[1]
+        if isinstance(found, _Place) and not calls and not found.ahead:
+            self._leave(found)
         return True
 
-    def call_ended(self) -> None:
-        """A call in flight has finished while others are queued."""
+    def call_ended(self, ticket: int, reply: Any = None) -> None:
+        """A call in flight has got this reply, or was cancelled, while the queue is in use."""
         self._ended += 1
+        self._just_answered += 1
         if not self._scheduled:
             self._scheduled = True
             self._soon()
+        if ticket not in self._started:
+            return
+        lane, replaced = self._started.pop(ticket)
+        lane.in_flight -= 1
+        self._large.pop(ticket, None)
+        if replaced and type(reply) is m.PutDone:
+            # With the context of the later put, these callers could replace a value unseen.
+            reply = reply._replace(contexts=[NOTHING_SEEN])
+        for other in [*replaced]:
+            if reply is None:
+                text = "the put was not sent: a later put of its key replaced it, and was cancelled"
+                self._refuse(other, Refusal("overloaded_waiting", text))
+            elif self.remove(other):
+                self._just_answered += 1
+                self._answer(other, reply)
 
     def admit(self) -> None:
         """Refuse the calls whose time is over, and start as many others as the limits allow."""
         self._scheduled = False
         now, deadlines = self._state.clock.monotonic(), self._deadlines
-        if self._ended >= len(self._calls) - len(self):
+        if self._ended and self._ended >= len(self._calls) - len(self):
             self._call_seconds = now - self._counted_from
             self._ended, self._counted_from = 0, now
-        while deadlines and deadlines[0][0] <= now:
-            ticket = heappop(deadlines)[1]
-            if self.remove(ticket):
+        while deadlines and (deadlines[0][0] <= now or deadlines[0][1] not in self._waiting):
+            if (ticket := heappop(deadlines)[1]) in self._waiting:
                 self._too_late(ticket)
-        for lane in (self._large, self._small):
-            while lane and self._may_start(next(iter(lane.values())), len(self._calls) - len(self)):
-                ticket, call = lane.popitem(last=False)
-                self._left(call)
-                left, budget = call.until - now, call.request.budget_ms / 1000
-                if left < min(self._call_seconds, budget * SHARE_LEFT):
-                    self._too_late(ticket)
-                    continue
-                self._start(ticket, call, call.request._replace(budget_ms=_coarse_ms(left)))
-        if deadlines:
-            self._within(deadlines[0][0] - now)
+        self._choose_order(now)
+        while self._waiting and self._start_turns(now):
+            pass  # the writes that have started may have freed calls of other lanes
+        if self._waiting:
+            # Time alone may give a lane its turn: see ``_may_start``.
+            self._within(min(TARGET_SECONDS, deadlines[0][0] - now))
+        elif not self._large and len(self._calls) < self._at_once:
+            self.clear()
 
-    def clear(self) -> None:
-        """Drop all calls when the process closes. Their callers have their errors already."""
-        for ticket in [*self._large, *self._small]:
-            self.remove(ticket)
+    # --- the order --------------------------------------------------------------------------------
 
-    def _may_start(self, call: Waiting, under_way: int) -> bool:
+    def _choose_order(self, now: float) -> None:
+        order = self._order
+        if now >= order.due:
+            waited = budget = 0.0
+            if self._waiting:
+                ticket, found = next(iter(self._waiting.items()))
+                request, _, until = (found.calls if isinstance(found, _Place) else found)[ticket]
+                budget = request.budget_ms / 1000
+                waited = now - (until - budget)
+            order.end_interval(now, stands=waited > TARGET_SECONDS, starves=waited > budget / 2)
+        # Only now, because their callers have had no chance yet to make their next calls.
+        order.answered += self._just_answered
+        self._just_answered = 0
+
+    def _start_turns(self, now: float) -> bool:
+        """Start calls in the order of their turns, over all lanes. Returns whether one has left."""
+        waiting, new_first = len(self), self._order.new_first
+        for need in [need for need, it in self._lanes.items() if not (it.places or it.in_flight)]:
+            del self._lanes[need]
+        found = (lane.next_turn(now, new_first=new_first) for lane in self._lanes.values())
+        heads = [turn for turn in found if turn]
+        heapify(heads)
+        while heads:
+            place = heappop(heads)[2]
+            if place.calls and not self._start_place(place, now):
+                continue
+            if turn := place.lane.next_turn(now, new_first=new_first):
+                heappush(heads, turn)
+        return len(self) < waiting
+
+    def _start_place(self, place: _Place, now: float) -> bool:
+        """Start or refuse the last call of a place. Returns False if it has to wait."""
+        ticket, (request, weight, until) = next(reversed(place.calls.items()))
+        under_way = len(self._calls) - len(self._waiting)
+        if not self._may_start(place.lane, request, weight, under_way, now):
+            return False
+        if until - now < min(self._call_seconds, request.budget_ms / 1000 * SHARE_LEFT):
+            self._too_late(ticket)
+            return True
+        replaced, place.calls = place.calls, {}
+        del replaced[ticket], self._waiting[ticket]
+        self.bytes -= weight
+        for other in replaced:
+            self._waiting[other] = replaced
+        self._leave(place)
+        request = request._replace(budget_ms=_coarse_ms(until - now))
+        self._start(ticket, place.lane, request, weight, replaced, now)
+        return True
+
+    # --- the window and the lanes -----------------------------------------------------------------
+
+    def _lane_for(
+        self, request: Any, names: Sequence[bytes], *, writes: bool, is_large: bool
+    ) -> _Lane:
+        state, kind, owners = self._state, type(request), None
+        if names and state.topology is not None:
+            owners = common_owners(state, names[0], writes=writes)
+            if kind is m.AtomicRequest or kind is m.AtomicBatch:
+                owners = first_owner(state, names[0]), owners
+        level = getattr(request, "level", Consistency.QUORUM)
+        is_sloppy = kind is m.PutRequest and request.sloppy
+        holds_lock = kind is m.AtomicRequest and is_of_lease_holder(request)
+        need = kind, writes, level, is_sloppy, owners, is_large, holds_lock
+        lane = self._lanes.get(need)
+        if lane is None:
+            n = state.settings.n if state.topology is None else state.topology.n
+            lane = self._lanes[need] = _Lane(replicas_needed(level, n), is_large=is_large)
+        return lane
+
+    def _may_start(
+        self, lane: _Lane, request: Any, weight: int, under_way: int, now: float
+    ) -> bool:
         """Whether starting this call now stays within the limits."""
-        if not 0 < under_way < self._at_once:
-            return not under_way
-        if call.weight > LARGE_BYTES:
-            begun = self._begun = {id: it for id, it in self._begun.items() if id in self._calls}
-            if sum(begun.values()) + call.weight > limits.CALLS_AT_ONCE_BYTES:
+        if not under_way:
+            return True
+        if under_way >= self._at_once:
+            own = max(1, self._at_once // 2 // len(self._lanes))
+            if lane.in_flight >= own or under_way >= self._state.settings.in_flight_max:
+                return False
+        if lane.is_large and self._large:
+            # A lane's first call does not wait for calls that are late: their owners may be absent.
+            since = -inf if lane.in_flight else now - limits.FORWARD_LATE_SECONDS
+            held = sum(size for size, began in self._large.values() if began > since)
+            if held and held + weight > limits.CALLS_AT_ONCE_BYTES:
                 return False
         # Only admission control can estimate the size of the answers to reads.
-        admission, reads = self._state.load.admission, type(call.request) is m.GetRequest
-        return admission.can_give_way or not admission.refusal(call.weight, reads=reads)
+        admission, reads = self._state.load.admission, type(request) is m.GetRequest
+        if not admission.refusal(weight, reads=reads):
+            return True
+        return admission.can_give_way or admission.fits_reserve(request, weight)
 
-    def _start(self, ticket: int, call: Waiting, request: Any) -> None:
-        if call.weight > LARGE_BYTES:
-            self._begun[ticket] = call.weight
+    def _start(
+        self,
+        ticket: int,
+        lane: _Lane,
+        request: Any,
+        weight: int,
+        replaced: dict[int, _Call],
+        now: float,
+    ) -> None:
+        lane.in_flight += 1
+        self._started[ticket] = lane, replaced
+        if lane.is_large:
+            self._large[ticket] = weight, now
         self._begin(ticket, request)
 
-    def _lane_for(self, call: Waiting) -> OrderedDict[int, Waiting]:
-        if self._written and type(call.request) in _IN_ORDER:
-            for name in call.request.names:
-                if name in self._written:
-                    return self._written[name][0]
-        return self._large if call.weight > LARGE_BYTES else self._small
+    # --- the order of the calls of one key --------------------------------------------------------
 
-    def _left(self, call: Waiting) -> None:
-        self.bytes -= call.weight
-        if type(call.request) in _IN_ORDER:
-            for name in call.request.names:
-                lane, count = self._written.pop(name)
-                if count > 1:
-                    self._written[name] = (lane, count - 1)
-        if not self._large and not self._small:
-            self.room = self._at_once
-            self._deadlines.clear()
+    def _writes_before(self, names: Sequence[bytes], needed: int, *, writes: bool) -> list[_Place]:
+        """The queued writes that this call may not overtake: the last one of each of its keys."""
+        last = self._last_write
+        if last.keys().isdisjoint(names):
+            return []
+        found = dict.fromkeys([last[name] for name in names if name in last])
+        return [it for it in found if writes or it.lane.needed <= needed]
+
+    def _new_place(
+        self, lane: _Lane, ahead: list[_Place], written: Sequence[bytes], now: float
+    ) -> _Place:
+        place = _Place(lane, next(self._numbers), now, written)
+        lane.places += 1
+        for name in written:
+            self._last_write[name] = place
+        for first in ahead:
+            place.ahead += 1
+            first.behind = first.behind or []
+            first.behind.append(place)
+        if not ahead:
+            heappush(lane.turns[0], (place.number, now, place))
+        return place
+
+    def _leave(self, first: _Place) -> None:
+        """Remove a place that waits for no other, and give those behind it their turns. One whose
+        calls were dropped has stayed until now, to keep the order of the others."""
+        leaving = [first]
+        for place in leaving:
+            place.lane.places -= 1
+            for name in place.written:
+                if self._last_write.get(name) is place:
+                    del self._last_write[name]
+            for other in place.behind or ():
+                other.ahead -= 1
+                if not other.ahead and other.calls:
+                    heappush(other.lane.turns[0], (other.number, other.since, other))
+                elif not other.ahead:
+                    leaving.append(other)
+            place.behind = None
+
+    # --- refusals ---------------------------------------------------------------------------------
 
     def _too_late(self, ticket: int) -> None:
         text = (
-            f"the call was not sent: its time was over before its turn, and {len(self):,} other "
-            "calls still wait"
+            f"the call was not sent: its time was over before its turn, and {len(self) - 1:,} "
+            "other calls still wait"
         )
-        self._give_up(ticket, Refusal("overloaded_waiting", text))
+        self._refuse(ticket, Refusal("overloaded_waiting", text))
 
-    def _give_up(self, ticket: int, refusal: Refusal) -> None:
-        code, text = self._state.overloaded(refusal)
-        self._refuse(ticket, m.Failed.because(ticket, code, text))
+    def _refuse(self, ticket: int, refusal: Refusal) -> None:
+        if self.remove(ticket):
+            self._answer(ticket, m.Failed.because(ticket, *self._state.overloaded(refusal)))
+
+
+def _replaces(request: Any, place: _Place) -> bool:
+    """Whether a request leaves no trace of the one that waits in this place of its lane."""
+    return bool(place.calls) and all(
+        type(put) is m.PutRequest and len(put.names) == 1 and not put.contexts
+        for put in (request, next(iter(place.calls.values()))[0])
+    )
 
 
 def _coarse_ms(seconds: float) -> int:
@@ -231,11 +442,3 @@ def _coarse_ms(seconds: float) -> int:
     exact = max(1, int(seconds * 1000))
     step = max(0, exact.bit_length() - 5)
     return exact >> step << step
-
-
-def _weight_of(request: Any) -> int:
-    """The size of a request, and the processing cost of its keys when there are many."""
-    weight = message_bytes(request)
-    if type(request) is m.StatusRequest or len(request.names) == 1:
-        return weight
-    return weight + len(request.names) * limits.BACKGROUND_ROW_BYTES

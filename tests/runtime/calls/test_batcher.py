@@ -77,6 +77,25 @@ def test_reads_of_one_round_are_one_request() -> None:
     }
 
 
+@pytest.mark.parametrize("end", ["answer", "cancellation", "time"])
+def test_calls_that_come_one_by_one_collect_behind_unanswered_requests(end: str) -> None:
+    calls, most = Calls(), batching.REQUESTS_MAX
+    for ticket in range(1, most + 4):
+        calls.get(ticket, f"k{ticket}")
+        calls.batcher.flush()
+    calls.get(99, "of another kind", level=Consistency.ONE)
+    calls.batcher.flush()
+    assert [ticket for ticket, _ in calls.begun] == [*range(1, most + 1), 99]
+    if end == "answer":
+        assert calls.batcher.request_ended(1)
+    elif end == "cancellation":
+        calls.batcher.forget(1)
+    else:
+        calls.lone.after(1.1 * batching.WAIT_SECONDS)
+    calls.batcher.flush()
+    assert len(calls.begun[-1][1].names) == 3
+
+
 def test_contexts_come_back_to_who_asked() -> None:
     calls = Calls()
     calls.get(1, "a", sealed=True)
@@ -353,6 +372,7 @@ def serve(calls: Calls, rows: dict[bytes, bytes]) -> None:
         else:
             reply = got([rows.get(one, b"") for one in request.names])
         if not calls.batcher.reply(ticket, reply):
+            calls.batcher.request_ended(ticket)
             calls.answer(ticket, reply)
 
 

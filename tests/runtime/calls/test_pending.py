@@ -63,7 +63,7 @@ def test_refused_calls_say_nothing_about_how_long_calls_take(
     monkeypatch.setattr(limits, "CALLS_AT_ONCE", 1)
     monkeypatch.setattr(limits, "CALLS_WAITING_MAX", 1)
     calls, waiter = calls_of(Noted()), Waiter()
-    for _ in range(4):
+    for _ in range(5):
         calls.submit(put_request(), cast(Any, waiter))
     assert [type(reply) for reply in waiter.replies] == [m.Failed] * 2
     assert calls.queue._ended == 0

@@ -6,8 +6,12 @@ They cost work, memory and time, and no history shows that. So each brings a sce
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, Final
+from unittest.mock import patch
 
+from dynamokv import limits
 from dynamokv.protocol.coordinator import pending, read_repair
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.get import GetOp
@@ -18,10 +22,33 @@ from dynamokv.protocol.overload.credit import Credit
 from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.protocol.overload.retry_budget import RetryBudget
+from dynamokv.runtime.calls.batcher import Batcher
+from dynamokv.runtime.calls.call_queue import CallQueue
+from dynamokv.runtime.calls.queue_order import QueueOrder
+from dynamokv.wire.context import NOTHING_SEEN
 from tests.protocol.coordinator import test_fast_path, test_get
-from tests.protocol.overload import test_answer_times, test_hedging, test_queue_delay
+from tests.protocol.overload import (
+    test_admission,
+    test_answer_times,
+    test_credit,
+    test_hedging,
+    test_queue_delay,
+)
+from tests.runtime.calls import test_batcher, test_call_queue
 from tests.simulation import overload_trials
-from tests.simulation.mutants.patch import Edit, Mutant, shown_by
+from tests.simulation.mutants.patch import Edit, Mutant, Trial, shown_by
+
+
+def with_few_at_once(test: Callable[..., None], *arguments: Any) -> Trial:
+    """``shown_by`` for a test of the call queue, with the window that its fixture sets."""
+
+    @wraps(test)
+    def patched() -> None:
+        with patch.object(limits, "CALLS_AT_ONCE", test_call_queue.AT_ONCE):
+            test(*arguments)
+
+    return shown_by(patched)
+
 
 LOAD: Final = (
     Mutant(
@@ -173,5 +200,78 @@ LOAD: Final = (
             ),
         ),
         trial=overload_trials.repair_under_pressure,
+    ),
+    Mutant(
+        "new calls never go first",
+        "a spike leaves new calls quick",
+        (Edit(QueueOrder.end_interval, "self.new_first = True", "pass"),),
+        trial=with_few_at_once(
+            test_call_queue.test_new_calls_overtake_gathered_ones_which_stay_in_order
+        ),
+    ),
+    Mutant(
+        "new calls go first in a closed loop",
+        "no caller starves while others go round",
+        (Edit(QueueOrder.end_interval, "starves and", "False and"),),
+        trial=with_few_at_once(
+            test_call_queue.test_none_of_many_callers_starves_while_the_others_go_round, False
+        ),
+    ),
+    Mutant(
+        "a write overtakes a queued write of its key",
+        "writes of one key keep their order",
+        (Edit(CallQueue._writes_before, "last.keys().isdisjoint(names)", "True"),),
+        trial=with_few_at_once(
+            test_call_queue.test_no_call_overtakes_a_write_of_its_key_and_none_is_left, 0
+        ),
+    ),
+    Mutant(
+        "a new call lends no turn",
+        "a deferred write does not defer the new calls of its key",
+        (Edit(CallQueue.add, "if not first.ahead:", "if False:"),),
+        trial=with_few_at_once(
+            test_call_queue.test_a_new_call_takes_along_the_deferred_write_that_it_waits_for
+        ),
+    ),
+    Mutant(
+        "a replaced put gets the context of the later one",
+        "a context covers only what its caller has seen",
+        (Edit(CallQueue.call_ended, "type(reply) is m.PutDone", "False"),),
+        trial=with_few_at_once(
+            test_call_queue.test_a_replaced_put_gets_the_answer_of_the_later_one_without_its_context,
+            test_call_queue.DONE,
+            test_call_queue.DONE._replace(contexts=[NOTHING_SEEN]),
+        ),
+    ),
+    Mutant(
+        "a lane has no calls of its own",
+        "calls that wait for absent owners hold up no others",
+        (Edit(CallQueue._may_start, "lane.in_flight >= own", "True"),),
+        trial=with_few_at_once(
+            test_call_queue.test_a_lane_has_calls_of_its_own_beside_a_full_window
+        ),
+    ),
+    Mutant(
+        "requests at ONE have no reserve",
+        "requests that wait for absent owners cannot take all places",
+        (Edit(pending.PendingRequests.start, "admission.fits_reserve(request, size)", "False"),),
+        trial=shown_by(
+            test_admission.test_requests_that_wait_for_other_owners_leave_room_for_those_at_one
+        ),
+    ),
+    Mutant(
+        "an owner that waits for others counts as silent",
+        "calls at ONE go to the owner that answers",
+        (Edit(Credit.is_silent, "asked >= window.answered", "True"),),
+        trial=shown_by(test_credit.test_who_has_answered_a_later_request_is_not_silent),
+    ),
+    Mutant(
+        "single requests pile up at the owners",
+        "calls collect behind unanswered requests of their kind",
+        (Edit(Batcher._must_wait, "< REQUESTS_MAX", ">= 0"),),
+        trial=shown_by(
+            test_batcher.test_calls_that_come_one_by_one_collect_behind_unanswered_requests,
+            "answer",
+        ),
     ),
 )

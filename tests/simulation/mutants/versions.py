@@ -86,8 +86,8 @@ VERSIONS: Final = (
         (
             Edit(
                 tokens.open_token,
-                "if seal_of(body, row_key, context_key, kind) != seal:",
-                "if len(seal) != SEAL_BYTES:",
+                "seal_of(body, row_key, context_key, kind) != seal",
+                "len(seal) != SEAL_BYTES",
             ),
         ),
     ),
