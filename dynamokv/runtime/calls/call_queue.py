@@ -59,6 +59,8 @@ SHARE_LEFT: Final = 1 / 2
 """A call that has this share of its time left is always started: the estimated duration may be
 outdated."""
 
+_new: Final = tuple.__new__
+
 _Call: TypeAlias = tuple[Any, int, float]
 """A request, its weight, and when its caller's ``timeout`` ends."""
 
@@ -311,7 +313,8 @@ class CallQueue:
         for other in replaced:
             self._waiting[other] = replaced
         self._leave(place)
-        request = request._replace(budget_ms=_coarse_ms(until - now))
+        # The budget is the third field of every request.
+        request = _new(type(request), (*request[:2], _coarse_ms(until - now), *request[3:]))
         self._start(ticket, place.lane, request, weight, replaced, now)
         return True
 

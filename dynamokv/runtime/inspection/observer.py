@@ -38,6 +38,7 @@ class CallObserver:
 
     def __init__(self) -> None:
         self.local_copies: Callable[[], object] = lambda: None
+        self._process = f"{os.uname().nodename}/{os.getpid()}"
         self._unreported: deque[SlowCall] = deque(maxlen=SLOW_CALLS_MAX)
         self._local_reads, self._taps = KeySample(), Taps()
 
@@ -47,10 +48,10 @@ class CallObserver:
             return
         duration_ms = round((time.monotonic() - began) * 1000)
         call = SlowCall(
-            process=f"{os.uname().nodename}/{os.getpid()}",
+            process=self._process,
             action=_action_of(requests[0]),
             name=names_of(requests[0])[0],
-            keys=sum(len(names_of(it)) for it in requests),
+            keys=sum(map(len, map(names_of, requests))),
             since_ms=max(0, time.time_ns() // 1_000_000 - duration_ms),
             duration_ms=duration_ms,
             cpu_ms=max(0, round(cpu_seconds * 1000)) if HAS_GIL else 0,
