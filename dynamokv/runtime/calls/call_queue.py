@@ -68,7 +68,7 @@ _Turn: TypeAlias = tuple[int, float, "_Place"]
 """The number of an arrival, its time, and the place that it is for. A place may have several."""
 
 
-class _Lane:
+class _CallLane:
     """The calls that need the same of the same owners.
 
     Attributes:
@@ -110,7 +110,9 @@ class _Place:
 
     __slots__ = ("ahead", "behind", "calls", "lane", "number", "since", "written")
 
-    def __init__(self, lane: _Lane, number: int, since: float, written: Sequence[bytes]) -> None:
+    def __init__(
+        self, lane: _CallLane, number: int, since: float, written: Sequence[bytes]
+    ) -> None:
         self.lane, self.number, self.since, self.written = lane, number, since, written
         self.calls: dict[int, _Call] = {}
         self.ahead = 0
@@ -159,13 +161,13 @@ class CallQueue:
     def clear(self) -> None:
         """Drop all calls, without answers. There are none, or the process closes."""
         self.room, self.bytes = self._at_once, 0
-        self._lanes: dict[object, _Lane] = {}
+        self._lanes: dict[object, _CallLane] = {}
         # By ticket, the oldest first: the place of each call, and the calls that share it.
         self._waiting: OrderedDict[int, _Place | dict[int, _Call]] = OrderedDict()
         self._last_write: dict[bytes, _Place] = {}
         self._deadlines: list[tuple[float, int]] = []
         # By ticket, of the calls that have started from here: the lane, and the replaced puts.
-        self._started: dict[int, tuple[_Lane, dict[int, _Call]]] = {}
+        self._started: dict[int, tuple[_CallLane, dict[int, _Call]]] = {}
         # The same for the large ones: the weight, and when they have started.
         self._large: dict[int, tuple[int, float]] = {}
         self._ended = self._just_answered = 0
@@ -322,7 +324,7 @@ class CallQueue:
 
     def _lane_for(
         self, request: Any, names: Sequence[bytes], *, writes: bool, is_large: bool
-    ) -> _Lane:
+    ) -> _CallLane:
         state, kind, owners = self._state, type(request), None
         if names and state.topology is not None:
             owners = common_owners(state, names[0], writes=writes)
@@ -335,11 +337,11 @@ class CallQueue:
         lane = self._lanes.get(need)
         if lane is None:
             n = state.settings.n if state.topology is None else state.topology.n
-            lane = self._lanes[need] = _Lane(replicas_needed(level, n), is_large=is_large)
+            lane = self._lanes[need] = _CallLane(replicas_needed(level, n), is_large=is_large)
         return lane
 
     def _may_start(
-        self, lane: _Lane, request: Any, weight: int, under_way: int, now: float
+        self, lane: _CallLane, request: Any, weight: int, under_way: int, now: float
     ) -> bool:
         """Whether starting this call now stays within the limits."""
         if not under_way:
@@ -363,7 +365,7 @@ class CallQueue:
     def _start(
         self,
         ticket: int,
-        lane: _Lane,
+        lane: _CallLane,
         request: Any,
         weight: int,
         replaced: dict[int, _Call],
@@ -386,7 +388,7 @@ class CallQueue:
         return [it for it in found if writes or it.lane.needed <= needed]
 
     def _new_place(
-        self, lane: _Lane, ahead: list[_Place], written: Sequence[bytes], now: float
+        self, lane: _CallLane, ahead: list[_Place], written: Sequence[bytes], now: float
     ) -> _Place:
         place = _Place(lane, next(self._numbers), now, written)
         lane.places += 1
