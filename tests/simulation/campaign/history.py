@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from dynamokv.causality.vector_clock import covers
+from dynamokv.causality.vector_clock import FLOOR, covers
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire import record as records
@@ -204,6 +204,8 @@ class History:
         new = [v for v in state.versions if not covers(here, v.dot) and not covers(told, v.dot)]
         entitled = history.known(here) | (history.known_by(token) if token else shown)
         saw = history.known_by(token) if token else entitled
+        if FLOOR in state.context:
+            history.raise_floor(state.context[FLOOR], entitled)
         claimed = history.known(state.context)
         if first is not None:
             # Made again beside a concurrent write that had replaced the first one, it keeps that.

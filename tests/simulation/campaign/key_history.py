@@ -3,6 +3,8 @@
 Rules:
     - The writes of a key are numbered, and sets of them are bits of an integer. Each actor's writes
       are in the order of their times, so what a context covers is a few look-ups.
+    - A floor is not believed. It stands for the writes below it that its coordinator and its client
+      knew when it was raised, as the entries that it replaces would.
     - Memory grows with the writes of a run, not with its time.
 """
 
@@ -14,7 +16,7 @@ from math import inf
 from operator import or_
 from typing import NamedTuple
 
-from dynamokv.causality.vector_clock import Context, Dot, Version
+from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire import evictable
 from dynamokv.wire import record as records
@@ -114,6 +116,7 @@ class KeyHistory:
         self.marked = self.removed = self.evicted = self.evicted_everywhere = 0
         self.evicted_at: list[tuple[int, int]] = []
         self._lines: dict[Actor, _Line] = {}
+        self._floors: dict[int, int] = {}
         self._given: dict[bytes, int] = {}
         self._seen: dict[bytes, Seen] = {}
 
@@ -124,7 +127,7 @@ class KeyHistory:
 
     def known(self, context: Context) -> int:
         """The writes that a context covers."""
-        bits = 0
+        bits = self._below_floor(context)
         for actor, time in context.items():
             line = self._lines.get(actor)
             if line is not None:
@@ -132,6 +135,16 @@ class KeyHistory:
                 if at:
                     bits |= line.known[at - 1]
         return bits
+
+    def raise_floor(self, floor: int, known: int) -> None:
+        """A write has this floor, and its makers knew these writes."""
+        below = sum(it.bit for it in self.minted if it.version.dot.time <= floor)
+        self._floors[floor] = self._floors.get(floor, 0) | known & below
+        self._seen.clear()
+
+    def _below_floor(self, context: Context) -> int:
+        floor = context.get(FLOOR, 0)
+        return reduce(or_, [bits for at, bits in self._floors.items() if at <= floor], 0)
 
     def told_by(self, token: bytes) -> Context:
         """What a token has seen, without the write that it stands for."""
@@ -169,7 +182,8 @@ class KeyHistory:
 
     def _look(self, record: bytes) -> Seen:
         versions, context = records.decode(record)
-        known = replaced = present = removed = 0
+        known, present, removed = self._below_floor(context), 0, 0
+        replaced = reduce(or_, [it.saw for it in self.minted if it.bit & known], 0) if known else 0
         for actor, time in context.items():
             line = self._lines.get(actor)
             if line is not None:

@@ -55,7 +55,7 @@ VERSIONS: Final = (
     Mutant(
         "covers is one too narrow",
         "a context covers the time that it names",
-        (Edit(vector_clock.covers, ">= dot.time", "> dot.time"),),
+        (Edit(vector_clock.covers, ">= dot.time or", "> dot.time or"),),
     ),
     Mutant(
         "a receipt covers the siblings",
