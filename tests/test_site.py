@@ -20,6 +20,7 @@ import pytest
 
 import dynamokv
 from dynamokv import contrib
+from tests.recipe.sites import RECIPE
 from tests.test_docs import NAMES, anchors
 
 pytestmark = pytest.mark.site
@@ -111,8 +112,8 @@ def test_the_reference_has_every_setting(settings: type) -> None:
     assert not names - described()
 
 
-def test_the_adapters_that_the_readme_names_exist() -> None:
-    named = set(re.findall(r"dynamokv\.contrib\.\w+\.\w+", (ROOT / "README.md").read_text("utf-8")))
+def test_the_adapters_that_the_recipes_name_exist() -> None:
+    named = set(re.findall(r"dynamokv\.contrib\.\w+\.\w+", "".join(RECIPE.values())))
     assert len(named) >= 3
     assert not named - described()
 
