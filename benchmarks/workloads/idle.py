@@ -151,6 +151,6 @@ async def _await_state(store: stores.Store, address: str, states: tuple[str, ...
     async with asyncio.timeout(PATIENCE_SECONDS):
         while True:
             members = store.handle.status()["members"]
-            if any(it["address"] == address and it["state"] in states for it in members):
+            if any(it["address"] == address and it["state"] in states for it in members.values()):
                 return time.monotonic()
             await asyncio.sleep(POLL_SECONDS)
