@@ -123,6 +123,8 @@ class PartitionTree:
 
     def _apply_pending(self) -> Tree:
         before, after = self._before, self.after
+        if not after:
+            return self._tree
         self._before, self.after = {}, {}
         if self.written is not None:
             self.written.update(after)

@@ -137,8 +137,9 @@ class TombstoneCollector:
         still has such rows below its present horizon is swept first."""
         state, sweeper = self.state, self.sweeper
         found = []
+        latest = max([time, *state.horizons.collected.values()])
         for partition, owners in enumerate(state.owners):
-            if state.node_id not in owners:
+            if state.node_id not in owners or not sweeper.has_dead(partition, latest):
                 continue
             if state.is_moving(partition):
                 continue
