@@ -15,13 +15,17 @@ import os
 import random
 import signal
 import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from benchmarks.harness import calls, machine, stores
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
+from dynamokv import Overloaded
 
 DAY_SECONDS: Final = 86_400
 POLL_SECONDS: Final = 0.01
@@ -137,13 +141,23 @@ async def _die(ring: Cluster, results: Results) -> None:
 async def _write(store: stores.Store, keys: int) -> None:
     for bucket in (store.handle, store.handle.atomic()):
         for number, key in enumerate(calls.names(keys)):
-            await bucket.put(key, calls.VALUE, ttl=DAY_SECONDS if number % 2 else None)
+            ttl = DAY_SECONDS if number % 2 else None
+            await _admitted(partial(bucket.put, key, calls.VALUE, ttl=ttl))
 
 
 async def _read(store: stores.Store, keys: int) -> None:
     for call in ("get", "atomic.get"):
         for key in calls.names(keys):
-            calls.check(await store.calls[call](key))
+            calls.check(await _admitted(partial(store.calls[call], key)))
+
+
+async def _admitted(call: Callable[[], Awaitable[Any]]) -> Any:
+    """Repeat a call that is refused because other programs keep the machine busy."""
+    async with asyncio.timeout(PATIENCE_SECONDS):
+        while True:
+            with suppress(Overloaded):
+                return await call()
+            await asyncio.sleep(POLL_SECONDS)
 
 
 async def _await_state(store: stores.Store, address: str, states: tuple[str, ...]) -> float:
