@@ -158,9 +158,11 @@ def test_a_member_far_from_its_bound_notes_nothing_until_it_is_half_full(monkeyp
     cache.fill(range(FITTING // 3))
     cache.run(2.0)
     assert cache.first.state.note_reads is None
-    cache.fill(range(FITTING))
+    cache.fill(range(FITTING * 2 // 3))
     cache.run(2.0)
     assert cache.first.state.note_reads is not None
+    cache.fill(range(FITTING))
+    cache.run(2.0)
     assert cache.share() < evictor.START
 
 

@@ -113,6 +113,8 @@ def test_nothing_is_deleted_before_the_topology_is_on_the_disk() -> None:
     former = moving_ring().owners[PARTITION][2]
     copying = Copying(moving_ring(joint=True), node_id=former, store=with_leftovers())
     copying.settle()
+    now = copying.state.clock.monotonic()
+    copying.after(copying.state.next_upkeep(now) - now)  # the next one stores the topology again
     copying.learn(after_the_move())
     copying.durable(failing="DiskFull")
     for _ in range(20):

@@ -108,7 +108,7 @@ def test_a_ring_with_writes_that_may_not_rejoin_serves_nothing_while_its_rival_i
     cluster.stop(old)
     cluster.run(LAPSE_SECONDS - 2)
     assert ready(*new) == [False, False], "its worker may only be replaced"
-    cluster.run(4.0)
+    cluster.run(4.0 + LAPSE_SECONDS)  # a fellow's last relay counts for that long again
     assert values(cluster, new[1], "session") == ["bob"]
 
 
