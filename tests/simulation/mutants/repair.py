@@ -6,12 +6,13 @@ from typing import Final
 
 from dynamokv.merkle import exchange as merkle_exchange
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
-from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler, SlowRounds
+from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler, SlowRounds, _Round
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.stored.damage import DamagedPartitions
 from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
 from dynamokv.runtime.commit_queue import CommitQueue
 from tests.protocol.anti_entropy import test_quarantine_repair, test_scheduler_damage
+from tests.simulation import test_idle
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 
 TREES: Final = (
@@ -91,6 +92,12 @@ EXCHANGES: Final = (
             Edit(AntiEntropyScheduler.schedule, "self._schedule(peer, partition)", "pass"),
             Edit(SlowRounds.next, "if peer in up:", "if False:"),
         ),
+    ),
+    Mutant(
+        "an idle round waits for more partitions than it has",
+        "an idle ring still compares each partition once in a round",
+        (Edit(_Round.next, "min(least, count)", "least"),),
+        trial=shown_by(test_idle.test_an_idle_ring_finds_a_difference_within_a_round),
     ),
     Mutant(
         "what differs is found and not pushed",
