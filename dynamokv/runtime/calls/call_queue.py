@@ -105,17 +105,18 @@ class _Place:
     Attributes:
         calls: by ticket; none once it has left the queue. The last one replaces the others.
         written: the names that it writes.
+        is_blind: its calls are puts of one key without a context.
         ahead, behind: how many places must leave before it, and the places that wait for it.
     """
 
-    __slots__ = ("ahead", "behind", "calls", "lane", "number", "since", "written")
+    __slots__ = ("ahead", "behind", "calls", "is_blind", "lane", "number", "since", "written")
 
     def __init__(
         self, lane: _CallLane, number: int, since: float, written: Sequence[bytes]
     ) -> None:
         self.lane, self.number, self.since, self.written = lane, number, since, written
         self.calls: dict[int, _Call] = {}
-        self.ahead = 0
+        self.ahead, self.is_blind = 0, False
         self.behind: list[_Place] | None = None
 
 
@@ -194,10 +195,12 @@ class CallQueue:
         if not (ahead or lane.places) and self._may_start(lane, request, weight, under_way, now):
             self._start(ticket, lane, request, weight, {}, now)
             return
-        if ahead and ahead[0].lane is lane and _replaces(request, ahead[0]):
+        is_blind = type(request) is m.PutRequest and len(names) == 1 and not request.contexts
+        if is_blind and ahead and ahead[0].is_blind and ahead[0].lane is lane:
             place = ahead[0]
         else:
             place = self._new_place(lane, ahead, names if writes else (), now)
+            place.is_blind = is_blind
         for first in ahead:
             if not first.ahead:
                 heappush(first.lane.turns[0], (next(self._numbers), now, first))
@@ -384,6 +387,9 @@ class CallQueue:
         last = self._last_write
         if last.keys().isdisjoint(names):
             return []
+        if len(names) == 1:  # the usual case, at a third of the cost
+            first = last[names[0]]
+            return [first] if writes or first.lane.needed <= needed else []
         found = dict.fromkeys([last[name] for name in names if name in last])
         return [it for it in found if writes or it.lane.needed <= needed]
 
@@ -431,14 +437,6 @@ class CallQueue:
     def _refuse(self, ticket: int, refusal: Refusal) -> None:
         if self.remove(ticket):
             self._answer(ticket, m.Failed.because(ticket, *self._state.overloaded(refusal)))
-
-
-def _replaces(request: Any, place: _Place) -> bool:
-    """Whether a request leaves no trace of the one that waits in this place of its lane."""
-    return bool(place.calls) and all(
-        type(put) is m.PutRequest and len(put.names) == 1 and not put.contexts
-        for put in (request, next(iter(place.calls.values()))[0])
-    )
 
 
 def _coarse_ms(seconds: float) -> int:
