@@ -51,14 +51,7 @@ def import_from(
 ) -> Restored:
     """Load the keys and values of a file into the ring. An import is safe to repeat.
 
-    If the file has a key several times, its last entry counts, and a second run needs
-    ``overwrite``. An entry over 8 MiB (4 MiB in CBOR) is invalid. While the ring refuses writes,
-    the import retries for two minutes. Running an interrupted import again also completes large
-    sets.
-
-    In CSV, ambiguous cells are refused, such as unquoted leading spaces, the ``ttl`` ``86.400`` or
-    the key ``4.00638E+12``. Spaces around cells are dropped if the first row has one at each
-    delimiter.
+    If the file has a key several times, its last entry counts.
 
     Args:
         store: a member or client of the ring.

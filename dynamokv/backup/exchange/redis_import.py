@@ -70,13 +70,6 @@ def import_redis(
     but not copied. For the keys of Django and other libraries, use ``import_for``. Needs
     ``pip install 'dynamokv[redis]'``.
 
-    Oversized keys and values are counted and skipped too, without an error. An import is not a
-    snapshot. Stop the writes first, or repeat it with ``overwrite``, which does not copy deletes.
-
-    It reads one database of one server. For a cluster, import each primary. For a dump, start a
-    server on a copy. The Redis user needs ``SCAN``, ``TYPE``, ``STRLEN``, ``GET`` and ``PTTL``, and
-    ``DBSIZE`` to show the time left.
-
     Args:
         store: a member or client of the ring.
         url: ``redis://HOST:PORT/DB``, ``rediss://HOST:PORT/DB`` or ``unix:///PATH?db=DB``. The

@@ -110,16 +110,6 @@ def import_for(
     Nothing is unpickled. Keys of others, and those that the adapter cannot read, are counted and
     logged, but not copied. Needs ``pip install 'dynamokv[redis]'``.
 
-    - Django's prefixes are found by their sessions and pickled values. Pass ``key_prefix`` for one
-      that has only integers or JSON. With a ``KEY_FUNCTION``, pass the cache's bucket as
-      ``bucket``, in both directions.
-    - Pickles are copied as bytes. Flask-Session's MessagePack and JSON are decoded by its
-      dependency msgspec.
-    - django-redis's wrappers are removed: compression by zlib, gzip, lzma or zstd, and the tuple of
-      its ``HerdClient``, whose entries keep their extra ``CACHE_HERD_TIMEOUT``. If your own
-      serializer compresses, it must also read plain values. With a ``ShardClient``, import each
-      server.
-
     Args:
         store: a member or client of the ring.
         url: of the Redis server, as for ``import_redis``.
