@@ -69,8 +69,8 @@ class Counts:
 
     documents: int = 5000
     rate: int = 25
-    grace: float = 5.0
-    seconds: float = 40.0
+    grace: float = 3.0
+    seconds: float = 20.0
     deleted: int = 100_000
     members: int = 1
 
