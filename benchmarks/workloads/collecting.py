@@ -165,6 +165,8 @@ async def _list_among_deleted(counts: Counts, results: Results) -> None:
         store, wrong = await ring.client_here(), list[bool]()
 
         async def list_keys(figure: str, expected: set[str]) -> None:
+            # The writes have lowered the background rate, which listings share.
+            await asyncio.sleep(counts.grace)
             for _ in range(5):
                 began = time.perf_counter()
                 listed = [key async for key in store.keys("")]
