@@ -78,5 +78,4 @@ def collectable_at(record: bytes) -> int | None:
     does not expire. Its head is enough."""
     if not records.is_passing(record):
         return None
-    context = records.context_of(record)
-    return max(max(context.values(), default=0) + 1, time_at(records.last_expiry_ms(record)))
+    return max(records.latest_time(record) + 1, time_at(records.last_expiry_ms(record)))

@@ -300,6 +300,13 @@ def is_passing(record: bytes) -> bool:
     return True
 
 
+def latest_time(record: bytes) -> int:
+    """The latest time in the context of a record, or of its head; 0 for an empty context."""
+    if record[4:6] == _ONE:
+        return int.from_bytes(record[_TIME])
+    return max([time for _, time in _ENTRY.iter_unpack(context_bytes(record))] or [0])
+
+
 def last_expiry_ms(record: bytes) -> int:
     """The latest expiry of the values in a record, or in its head; 0 if none expires."""
     if record[2:5] == _SINGLE:

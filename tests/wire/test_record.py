@@ -191,6 +191,7 @@ def test_one_version_is_read_alike_whatever_number_of_members_wrote_before(
 
     assert records.lasting_value(record) == (value if lasts and actors < 256 else None)
     assert records.is_passing(record) is not lasts
+    assert records.latest_time(records.head_of(record)) == 7
     assert records.last_expiry_ms(records.head_of(record)) == expires_ms
     assert records.head_of(record) + value == record
     assert records.digest(record) == xxh3_64_intdigest(records.head_of(record))

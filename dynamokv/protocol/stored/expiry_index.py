@@ -16,8 +16,8 @@ Rules:
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import groupby
 from math import inf
 from struct import Struct
 from typing import Final
@@ -114,14 +114,19 @@ class ExpiryIndex:
 
     def cut_to(self, size_bytes: float) -> None:
         """Move the rows with the highest horizons into spans, until the list has this size."""
-        listed, cut = self.listed, list[bytes]()
-        keys = sorted(listed, key=listed.__getitem__)
-        while self._size_bytes > size_bytes:
-            cut.append(keys.pop())
-            self._size_bytes -= len(cut[-1]) + ENTRY_BYTES
-        for _, group in groupby(sorted(cut), bucket_prefix):
-            same = list(group)
-            self.cover(KeySpan(min(map(listed.pop, same)), same[0], same[-1] + b"\0"))
+        listed, cut, size = self.listed, list[bytes](), self._size_bytes
+        for key in sorted(listed, key=listed.__getitem__, reverse=True):
+            if size <= size_bytes:
+                break
+            cut.append(key)
+            size -= len(key) + ENTRY_BYTES
+        self._size_bytes = size
+        cut.sort()
+        while cut:
+            # The keys of the last bucket.
+            first = bisect_left(cut, bucket_prefix(cut[-1]))
+            self.cover(KeySpan(min(map(listed.pop, cut[first:])), cut[first], cut[-1] + b"\0"))
+            del cut[first:]
 
     def cover(self, span: KeySpan) -> None:
         """Add a span, or widen that of its bucket."""

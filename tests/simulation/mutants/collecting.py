@@ -113,7 +113,7 @@ ROUNDS: Final = (
         (
             Edit(
                 horizon_rules.collectable_at,
-                "max(context.values(), default=0) + 1",
+                "records.latest_time(record) + 1",
                 "1",
             ),
         ),
