@@ -300,7 +300,7 @@ class StorageEngine(Protocol):
 
         ``rows`` and ``storage_bytes`` (the size of the store) are required, and may be estimates.
         The metric ``cache_hit_rate`` needs a figure of that name, or the counters ``reads`` and
-        ``disk_reads``.
+        ``disk_reads``; otherwise it is 0.
         """
         ...
 

@@ -233,7 +233,7 @@ def _row(node_id: str, member: dict[str, Any], metrics: dict[str, Any] | None) -
         *known,
         _latency(metrics["read_latency_p99"]),
         _latency(metrics["write_latency_p99"]),
-        "-" if metrics["cache_hit_rate"] is None else f"{metrics['cache_hit_rate']:.0%}",
+        f"{metrics['cache_hit_rate']:.0%}",
         size(metrics["storage_used"]),
         milliseconds(metrics["replication_lag"]),
     )

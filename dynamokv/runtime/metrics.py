@@ -112,13 +112,13 @@ def metrics_of(
     }
 
 
-def _hit_rate(state: NodeState, storage: Mapping[str, Stat]) -> float | None:
+def _hit_rate(state: NodeState, storage: Mapping[str, Stat]) -> float:
     """The share of reads that needed no file: those of the store, and the local reads of this
-    member's process and its workers. None if the engine does not say."""
+    member's process and its workers. 0 if the engine reports no hits."""
     reads, disk_reads = storage.get("reads"), storage.get("disk_reads")
     if not (isinstance(reads, int) and isinstance(disk_reads, int)):
         rate = storage.get("cache_hit_rate")
-        return float(rate) if isinstance(rate, int | float) else None
+        return float(rate) if isinstance(rate, int | float) else 0.0
     if state.copies.table is not None:
         reads += state.copies.table.hits
     return 1 - disk_reads / max(1, reads, disk_reads)

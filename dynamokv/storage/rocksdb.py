@@ -59,6 +59,11 @@ PAUSE_SECONDS_MIN: Final = 0.001
 
 PAUSE_SECONDS_MAX: Final = 0.05
 
+COUNTERS: Final = {"reads": "number.keys.read", "disk_reads": "block.cache.data.add"}
+"""Compactions and scans miss the block cache too, but only a ``get`` adds its block to it."""
+
+_COUNT: Final = re.compile(r"^rocksdb\.(\S+) COUNT : (\d+)$", re.MULTILINE)
+
 PROPERTIES: Final = {
     "rows": "estimate-num-keys",
     "table_bytes": "total-sst-files-size",
@@ -127,7 +132,7 @@ class RocksDBEngine:
         self._syncs = 0
         self._stalls = 0
         options = tuned(cache_bytes, memtable_bytes, bloom_bits, tune)
-        self._db, self.forgot = open_store(directory, options)
+        self._db, self._options, self.forgot = open_store(directory, options)
 
     @property
     def congested(self) -> bool:
@@ -176,9 +181,7 @@ class RocksDBEngine:
 
     def stats(self) -> Mapping[str, int | float]:
         """Return RocksDB's statistics. ``rows`` is an estimate. ``failed`` is 1 when writes are
-        refused. ``storage_bytes`` is the size of the SSTables and the write-ahead log. There is no
-        hit rate, because RocksDB does not tell the cache misses of reads from those of
-        compactions."""
+        refused. ``storage_bytes`` is the size of the SSTables and the write-ahead log."""
         try:
             found = {
                 name: self._db.property_int_value(f"rocksdb.{theirs}") or 0
@@ -186,8 +189,10 @@ class RocksDBEngine:
             }
         except Exception as error:
             raise _read_error(self._directory, error) from error
+        counts = dict(_COUNT.findall(self._options.get_statistics() or ""))
         return {
             **found,
+            **{name: int(counts.get(theirs, 0)) for name, theirs in COUNTERS.items()},
             "storage_bytes": found["table_bytes"] + _log_bytes(self._directory),
             "syncs": self._syncs,
             "stalls": self._stalls,
@@ -339,8 +344,8 @@ _ROWS_FILE = re.compile(r"\d+\.(sst|log|blob)")
 _OTHER_ENGINE = re.compile(r"(log|snapshot|wal|table|manifest)-\d+")
 
 
-def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, bool]:
-    """Open the store. The second value says whether the write-ahead log lost records.
+def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, rocksdict.Options, bool]:
+    """Open the store. Returns it, its options, and whether the write-ahead log lost records.
 
     RocksDB reports a damaged log only by refusing to open. So the first attempt demands a whole
     log, and only the second one accepts a truncated log.
@@ -372,7 +377,7 @@ def open_store(directory: Path, tune: Tune) -> tuple[rocksdict.Rdict, bool]:
                     directory,
                     refused,
                 )
-            return store, forgot
+            return store, options, forgot
     raise AssertionError("the second attempt opens the store or raises")
 
 
@@ -414,6 +419,7 @@ def tuned(cache_bytes: int, memtable_bytes: int, bloom_bits: int, further: Tune 
         options.set_compression_options(-14, 1, 0, 0)
         # Sync SSTables in steps while they are written, not all at once before a log sync.
         options.set_bytes_per_sync(MiB)
+        options.enable_statistics()
         options.set_keep_log_file_num(4)
         options.set_max_log_file_size(MiB)
         if further is not None:
@@ -529,6 +535,7 @@ class Pieces:
     def __init__(self, store: rocksdict.Rdict, start: bytes, end: bytes, directory: Path) -> None:
         bounds = rocksdict.ReadOptions()
         bounds.set_iterate_upper_bound(end)
+        bounds.fill_cache(False)
         rows = store.iter(bounds)
         rows.seek(start)
         self._rows: rocksdict.RdictIter | None = rows

@@ -4,9 +4,10 @@ writes, the cache hit rate, the storage used, and the replication lag."""
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from time import monotonic
 
@@ -227,22 +228,39 @@ def test_the_hit_rate_is_the_share_of_reads_without_a_file(tmp_path, monkeypatch
         assert kv.metrics()["cache_hit_rate"] == pytest.approx(expected, abs=0.03)
 
 
-def test_an_engine_that_counts_no_hits_has_no_hit_rate(tmp_path):
-    """RocksDB and custom engines reported 100 %, whatever they read."""
+def test_an_engine_that_counts_no_hits_has_a_hit_rate_of_zero(tmp_path):
+    """Custom engines reported 100 %, whatever they read."""
 
     class Silent(MemoryEngine):
         def stats(self):
             return {"rows": len(self.rows), "storage_bytes": self.size_bytes}
 
     with dynamokv.join("127.0.0.1:0", data_dir=tmp_path, engine=lambda _: Silent()) as silent:
-        assert silent.metrics()["cache_hit_rate"] is None
-        assert scraped(silent, "cache_hit_ratio") is None
+        assert silent.metrics()["cache_hit_rate"] == 0
+        assert scraped(silent, "cache_hit_ratio") == 0
         with (
             dynamokv.join("127.0.0.1:0", seeds=[silent.address]) as in_memory,
             dynamokv.connect([silent.address]) as client,
         ):
             assert in_memory.metrics()["cache_hit_rate"] == 1
-            assert scraped(client, "cache_hit_ratio") == 1
+            assert scraped(client, "cache_hit_ratio") == 0
+
+
+def test_rocksdb_counts_the_reads_that_need_a_file(tmp_path):
+    pytest.importorskip("rocksdict")
+    from dynamokv.storage.rocksdb import RocksDBEngine
+
+    rows = [(b"%03d" % number, os.urandom(70_000)) for number in range(20)]
+    with closing(RocksDBEngine(tmp_path)) as engine:
+        engine.apply(rows, sync=False)
+        engine.flush()
+        engine._db.flush()
+        assert list(engine.scan(b"0", b"1")) == rows
+        before = engine.stats()
+        for key, value in 3 * rows:
+            assert engine.get(key) == value
+        after = engine.stats()
+    assert [after[it] - before[it] for it in ("reads", "disk_reads")] == [60, 20]
 
 
 def size_of(folder: Path) -> int:
