@@ -212,6 +212,10 @@ the value that it replaces."""
 TRANSIT_PEERS_MAX: Final = 4096
 """Peers and clients whose clocks are compared with this node's. Beyond it the oldest is dropped."""
 
+SILENT_PEER_SECONDS: Final = 120.0
+"""A member forgets what it has noted of a process that has been silent for this long. Clients end
+without notice, so its tables would otherwise fill with all that it has ever served."""
+
 QUEUE_SECONDS: Final = 0.1
 """If every frame has waited for this long, this node is overloaded. It then refuses to coordinate
 new requests, so that it answers the accepted ones in time (CoDel: Nichols and Jacobson 2012)."""

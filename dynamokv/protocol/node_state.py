@@ -158,6 +158,7 @@ class NodeState(ProcessState):
     def forget_member(self, peer: NodeId) -> None:
         """Drop what is known of a former member."""
         super().forget_member(peer)
+        self.returned.pop(peer, None)
         if self.topology is not None:
             # A copy may still count on what it was told by an owner that is lost since.
             self.horizons.heard.intersection_update([m.node_id for m in self.topology.members])

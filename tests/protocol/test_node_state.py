@@ -38,5 +38,7 @@ def test_neither_a_former_owner_nor_a_client_reads_by_itself() -> None:
 def test_a_process_that_has_lost_its_ring_forgets_former_members_too() -> None:
     state = seeking().state
     state.seen_up.add(node_id(1))
+    state.returned[node_id(1)] = 0.0
     state.forget_member(node_id(1))
     assert not state.seen_up
+    assert not state.returned

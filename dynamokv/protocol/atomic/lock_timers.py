@@ -16,11 +16,15 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import islice
 from math import ceil
 from typing import Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.classes import NamedTuple
+from dynamokv.errors import StorageError
 from dynamokv.ports import Clock
 from dynamokv.wire import atomic
 from dynamokv.wire.atomic import Action, AtomicRequest, Register
@@ -66,10 +70,17 @@ def kept_until_ms(register: Register, time: int, drift_max_ms: int) -> int:
 
 
 class LockTimers:
-    """The timers of one node, by row, the least recently started first."""
+    """The timers of one node, by row, the least recently started first.
 
-    def __init__(self, clock: Clock) -> None:
+    Args:
+        read: returns the record of a row.
+    """
+
+    def __init__(
+        self, clock: Clock, read: Callable[[bytes], bytes | None] = lambda key: b""
+    ) -> None:
         self._clock = clock
+        self._read = read
         self._timers: dict[bytes, _Timer] = {}
 
     def start(self, key: bytes, register: Register, left_ms: int) -> None:
@@ -79,7 +90,9 @@ class LockTimers:
         timers = self._timers
         timers.pop(key, None)
         if ttl_ms_of(register):
-            deadline = self._clock.monotonic() + left_ms / 1000
+            now = self._clock.monotonic()
+            self._drop_collected(now)
+            deadline = now + left_ms / 1000
             timers[key] = _Timer(register.version, register.expires_ms, deadline)
             if len(timers) > TIMERS_MAX:
                 del timers[next(iter(timers))]
@@ -93,6 +106,14 @@ class LockTimers:
         self.start(key, register, min(ttl_ms, register.expires_ms - wall_ms) if own else ttl_ms)
         left_ms = ceil((self._timers[key].deadline - self._clock.monotonic()) * 1000)
         return register._replace(expires_ms=wall_ms + max(0, left_ms))
+
+    def _drop_collected(self, now: float) -> None:
+        """Drop old timers of leases that nobody released. One whose row is still there has to stay:
+        without it, the lease would seem to run again."""
+        for key, timer in list(islice(self._timers.items(), 2)):
+            with suppress(StorageError):
+                if timer.deadline < now and self._read(key) is None:
+                    del self._timers[key]
 
     def _find(self, key: bytes, register: Register) -> _Timer | None:
         timer = self._timers.get(key)

@@ -61,7 +61,7 @@ class AtomicState:
     def __init__(self, state: NodeState) -> None:
         self.clock = state.clock
         self.surveys = Surveys(state)
-        self.lock_timers = lock_timers.LockTimers(state.clock)
+        self.lock_timers = lock_timers.LockTimers(state.clock, state.reader.newest)
         self.late_attempts = LateAttempts()
 
 

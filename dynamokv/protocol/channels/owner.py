@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Final
 
+from dynamokv import limits
 from dynamokv.protocol.channels.queues import QueuedSessions
 from dynamokv.protocol.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.node_state import NodeState
@@ -24,8 +25,8 @@ from dynamokv.wire.messages import Failed, FailedCode
 NO_MAJORITY: Final = "no majority of the channel's owners can be reached"
 
 REMEMBERED_MAX: Final = 50_000
-"""Pairs of publisher and channel whose last message an owner remembers, in about 10 MB. To forget
-one costs a needless mark, if a subscription began right after it."""
+"""Pairs of publisher and channel whose last message an owner remembers, in about 10 MB. It also
+forgets silent publishers. That costs a needless mark, if a subscription began right after it."""
 
 
 class OwnedChannels(QueuedSessions[bytes]):
@@ -34,8 +35,9 @@ class OwnedChannels(QueuedSessions[bytes]):
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
         self._subscribers: dict[bytes, dict[tuple[FeedSession[bytes], int], None]] = {}
-        # By publisher and number, also without subscribers: the first may be on its way.
-        self._taken: OrderedDict[tuple[int, int], bool] = OrderedDict()
+        # By publisher and number, also without subscribers: the first may be on its way. The values
+        # are the times at which the messages came.
+        self._taken: OrderedDict[tuple[int, int], float] = OrderedDict()
 
     def fan_out(self, publish: Publish) -> Published | Failed:
         """Queue a message for all subscribers of its channel."""
@@ -43,11 +45,12 @@ class OwnedChannels(QueuedSessions[bytes]):
         if not is_majority(state.up, state.groups(partition_of(state.locate(name)[0]))):
             return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
         state.counters["messages_published"] += 1
-        taken = self._taken
-        if publish.previous and not taken.pop((publish.publisher, publish.previous), False):
+        taken, now = self._taken, state.clock.monotonic()
+        if publish.previous and taken.pop((publish.publisher, publish.previous), None) is None:
             publish = publish._replace(previous=publish.previous | ELSEWHERE)
-        taken[publish.publisher, publish.number] = True
-        if len(taken) > REMEMBERED_MAX:
+        taken[publish.publisher, publish.number] = now
+        since = now - limits.SILENT_PEER_SECONDS
+        while len(taken) > REMEMBERED_MAX or next(iter(taken.values()), now) < since:
             taken.popitem(last=False)
         record = encode_message(publish)
         for session, handle in self._subscribers.get(name, ()):

@@ -88,6 +88,7 @@ class QueueDelay:
         self.life = 0
         self.expired = 0
         self._senders: dict[bytes, _Sender] = {}
+        self._next_sweep = -inf
         self.late_since: float | None = None
 
     def stamped(self, peer: bytes, life: int, sent_ms: int, now: float) -> None:
@@ -96,8 +97,7 @@ class QueueDelay:
         difference_ms = now * 1000 - sent_ms
         sender = self._senders.get(peer)
         if sender is None or sender.life != life:
-            if len(self._senders) >= limits.TRANSIT_PEERS_MAX:
-                del self._senders[next(iter(self._senders))]
+            self._make_room(now)
             self._senders[peer] = _Sender(life, difference_ms, now)
             # Nothing is known about this sender's transit time, and the senders of late frames may
             # be gone.
@@ -114,6 +114,15 @@ class QueueDelay:
             self.late_since = sender.steady = None
         elif self.late_since is None or not self.more_waits():
             self.late_since = now
+
+    def _make_room(self, now: float) -> None:
+        """Before a new sender is added, drop the silent ones, and the oldest of too many."""
+        if now >= self._next_sweep:
+            self._next_sweep = now + WINDOW_SECONDS
+            since = now - limits.SILENT_PEER_SECONDS
+            self._senders = {peer: it for peer, it in self._senders.items() if it.ends > since}
+        if len(self._senders) >= limits.TRANSIT_PEERS_MAX:
+            del self._senders[next(iter(self._senders))]
 
     @property
     def senders(self) -> list[bytes]:

@@ -3,6 +3,7 @@
 import pytest
 
 from dynamokv.causality.hlc import time_at
+from dynamokv.errors import CorruptionError
 from dynamokv.protocol.atomic import lock_timers
 from dynamokv.protocol.atomic.lock_timers import LockTimers
 from dynamokv.protocol.atomic.replica import serve_propose
@@ -148,6 +149,28 @@ def test_the_oldest_timer_is_dropped_and_its_lease_lasts_longer(monkeypatch):
     schedule.run_until(2 * SECOND)
     assert timers.localize(b"c", lease(1), 100, own=False).expires_ms == 3_100
     assert timers.localize(b"a", lease(1), 100, own=False).expires_ms == 5_100
+
+
+def test_the_timer_of_an_abandoned_lease_goes_with_its_row_and_no_sooner():
+    """Each lock whose holder had died left a timer, up to 65,536 of them."""
+
+    def read(key):
+        if key == b"damaged":
+            raise CorruptionError("a checksum differs")
+        return b"record" if key == b"stored" else None
+
+    for key, seconds, left_ms in [
+        (b"collected", 6, 5_000),
+        (b"stored", 6, 0),
+        (b"damaged", 6, 0),
+        (b"not yet stored", 1, 4_000),
+    ]:
+        schedule = Schedule()
+        timers = LockTimers(NodeClock(schedule), read)
+        timers.start(key, lease(1), 5_000)
+        schedule.run_until(seconds * SECOND)
+        timers.start(b"another", lease(1), 5_000)
+        assert timers.localize(key, lease(1), 0, own=False).expires_ms == left_ms
 
 
 def test_a_lease_is_kept_by_the_later_of_wall_clock_and_hybrid_time():

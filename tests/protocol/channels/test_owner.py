@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.channels import owner as owners
 from dynamokv.protocol.channels import queues
@@ -111,3 +112,14 @@ def test_an_owner_says_if_it_does_not_remember_the_previous_message(monkeypatch)
         owner.send(CLIENT, publish(number)._replace(previous=previous))
     sent = [decode_message(record)[2] for record in owner.poll(A)]
     assert sent == [1, 3 | ELSEWHERE, 4, 2 | ELSEWHERE]
+
+
+def test_an_owner_forgets_publishers_that_have_long_been_silent():
+    owner = Owner()
+    owner.publish(1)
+    owner.wait(limits.SILENT_PEER_SECONDS + 1)
+    owner.publish(7)
+    owner.poll(A, [1])
+    for number, previous in ((8, 7), (2, 1)):
+        owner.send(CLIENT, publish(number)._replace(previous=previous))
+    assert [decode_message(record)[2] for record in owner.poll(A)] == [7, 1 | ELSEWHERE]

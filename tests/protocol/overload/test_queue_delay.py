@@ -278,3 +278,14 @@ def test_the_life_of_a_sender_is_known_from_its_last_frame():
     queue_delay = QueueDelay()
     queue_delay.stamped(b"route", 7, 0, 0.0)
     assert (queue_delay.life_of(b"route"), queue_delay.life_of(b"other")) == (7, None)
+
+
+def test_senders_that_have_long_been_silent_are_forgotten() -> None:
+    """A member kept 4,096 clients that had ended, and told them all when it closed."""
+    queue_delay = QueueDelay()
+    gone, busy, new = (Way(queue_delay, peer) for peer in (b"gone", b"busy", b"new"))
+    gone.arrive(0.0, 1)
+    busy.arrive(0.0, 1)
+    busy.arrive(limits.SILENT_PEER_SECONDS, 1)
+    new.arrive(1.5 * limits.SILENT_PEER_SECONDS, 1)
+    assert queue_delay.senders == [b"busy", b"new"]

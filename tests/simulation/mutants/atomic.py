@@ -171,6 +171,14 @@ _MUTANTS: Final = (
         trial=shown_by(test_leases.test_the_next_coordinator_ends_a_lease_after_its_ttl, 8),
     ),
     Mutant(
+        "an ended lease loses its timer, and runs again",
+        "a timer stays as long as its row",
+        (Edit(LockTimers._drop_collected, " and self._read(key) is None", ""),),
+        trial=shown_by(
+            test_leases.test_the_timer_of_an_abandoned_lease_goes_with_its_row_and_no_sooner
+        ),
+    ),
+    Mutant(
         "a lease is collected before the slowest clock has reached its end",
         "collection waits for the slowest clock",
         (Edit(lock_timers.kept_until_ms, "return max(", "return register.expires_ms or max("),),

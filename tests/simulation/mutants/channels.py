@@ -95,7 +95,7 @@ CHANNELS: Final = (
     Mutant(
         "an owner remembers no message",
         "a message from just before a subscription is no loss",
-        (Edit(OwnedChannels.fan_out, "publish.number] = True", "publish.number] = False"),),
+        (Edit(OwnedChannels.fan_out, "publish.number] = now", "publish.number] = -1e9"),),
         trial=_with(
             _ring,
             test_channels.test_a_message_from_before_the_subscription_is_no_loss,
