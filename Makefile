@@ -68,7 +68,7 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help demo docs examples test test-all test-slow check lowest newest nogil chaos nemesis sim platform mutants fuzz bench programs conformance scale format clean
+.PHONY: help demo docs examples test test-all test-slow check lowest newest nogil chaos nemesis sim platform year mutants fuzz bench programs conformance scale format clean
 .NOTPARALLEL:
 
 help: ## this list
@@ -149,6 +149,9 @@ sim: $(READY) ## whole rings under virtual time and faults: SEEDS=1000 of them, 
 platform: SEEDS ?= 1000
 platform: $(READY) ## drains, deploys and restarts of simulated sites: SEEDS=1000, or one SEED
 	@$(PY) -m tests.simulation.platform --seeds $(SEEDS) $(if $(SEED),--seed $(SEED))
+
+year: $(READY) ## a thousand faults in virtual time, after which nothing may have grown
+	@$(PY) -m tests.simulation.year $(if $(SEED),--seed $(SEED))
 
 # SEEDS is how many each mutant may take at most.
 mutants: SEEDS ?= 2000

@@ -1,0 +1,1 @@
+"""A year of kills, restarts and replaced hosts, after which nothing may have grown."""
