@@ -29,7 +29,7 @@ from tests.protocol.single_node import (
     request_id,
     sent,
 )
-from tests.ring.records import renewed
+from tests.ring.records import owned_by, renewed
 from tests.simulation.local_socket import LocalSocket
 
 REQUESTS = (
@@ -124,6 +124,17 @@ def test_a_put_under_way_sends_the_same_version_to_the_owner_that_returns() -> N
     assert second.records == first.records
     lone.durable()
     assert type(reply(lone.receive(lone.peers[1], m.Replicated(second.id)))) is m.PutDone
+
+
+def test_a_paused_put_goes_on_at_the_owners_of_a_new_topology() -> None:
+    lone = SingleNode(4, up=[0, 2], restart_seconds=10.0)
+    gone, down, heir = lone.peers
+    before = owned_by(lone.topology, lone.me, gone, down)
+    lone.learn(before)
+    first = only(m.Replicate, lone.put(sloppy=False))
+    assert no_reply(lone.durable() + lone.step(e.PeerDown(gone)))
+    lone.learn(owned_by(before, lone.me, gone, heir))
+    assert sent(m.Replicate, lone.after(0.1))[heir].records == first.records
 
 
 def test_an_acknowledgement_that_follows_the_end_of_its_link_ends_the_pause() -> None:
