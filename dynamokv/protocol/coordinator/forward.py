@@ -241,7 +241,10 @@ class ForwardOp:
     def _next(self, state: ProcessState, now: float) -> list[Effect]:
         credit, left = state.load.credit, self.deadline - now
         if self.untried and (state.slow or credit.is_silent(self.untried[0], now)):
-            self.untried.sort(key=lambda owner: (credit.is_silent(owner, now), owner in state.slow))
+            at_one = getattr(self.request, "level", None) == Consistency.ONE
+            self.untried.sort(
+                key=lambda owner: (credit.is_silent(owner, now, at_one=at_one), owner in state.slow)
+            )
         while self.untried and left > 0:
             owner = self.untried.pop(0)
             if owner == state.node_id or owner not in state.up:

@@ -144,12 +144,12 @@ class Credit:
             del window.fetches[id]
         return False
 
-    def is_silent(self, peer: bytes, now: float) -> bool:
+    def is_silent(self, peer: bytes, now: float, *, at_one: bool = False) -> bool:
         """Whether the answer to a forwarded request is overdue, and may still come.
 
         Much later the answer counts as lost, and only another request shows whether the peer
-        answers. A peer that has answered a later request is not silent: the earlier one waits there
-        for other owners.
+        answers. For a request ``at_one``, a peer that has answered a later request is not silent:
+        the earlier one waits there for other owners. Other requests would wait there too.
         """
         window = self._windows.get(peer)
         if window is None:
@@ -157,7 +157,8 @@ class Credit:
         for _, asked, deadline in window.questions.values():
             if asked + limits.FORWARD_LATE_SECONDS >= now:
                 return False  # and those after it were asked later
-            if asked >= window.answered and now < deadline + limits.ANSWER_LOST_SECONDS:
+            is_passed = at_one and asked < window.answered
+            if not is_passed and now < deadline + limits.ANSWER_LOST_SECONDS:
                 return True
         return False
 

@@ -189,9 +189,10 @@ def test_who_has_answered_a_later_request_is_not_silent() -> None:
     credit = Credit(9, MiB)
     ask(credit, 1, 1.0, seconds=10.0)
     ask(credit, 2, 2.0)
-    assert credit.is_silent(PEER, 2.1)
+    assert credit.is_silent(PEER, 2.1, at_one=True)
     credit.give_back(PEER, 2, 2.1)
-    assert not credit.is_silent(PEER, 2.1)
+    assert not credit.is_silent(PEER, 2.1, at_one=True)
+    assert credit.is_silent(PEER, 2.1), "it may be overloaded"
 
 
 # --- requests -------------------------------------------------------------------------------------

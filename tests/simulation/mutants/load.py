@@ -262,7 +262,7 @@ LOAD: Final = (
     Mutant(
         "an owner that waits for others counts as silent",
         "calls at ONE go to the owner that answers",
-        (Edit(Credit.is_silent, "asked >= window.answered", "True"),),
+        (Edit(Credit.is_silent, "asked < window.answered", "False"),),
         trial=shown_by(test_credit.test_who_has_answered_a_later_request_is_not_silent),
     ),
     Mutant(
