@@ -47,7 +47,7 @@ class Histories:
     def __init__(self):
         self.knows, self.replaces, self.lasting = {}, {}, {}
         self.acknowledged, self.overwritten = set(), set()
-        self.rows, self.horizon = {}, 0
+        self.horizon = 0
         self.wrong, self.seen = [], Counter()
 
     def history(self, context):
@@ -84,10 +84,10 @@ class Histories:
                         self.check(process, key, record)
 
     def check(self, process, key, record):
-        before = self.rows.pop((process, key), set())
         if record is None:
             return
-        dots = self.rows[process, key] = set(records.dots_of(record))
+        held = process.state.reader.visible(key)
+        before, dots = set(records.dots_of(held) if held else ()), set(records.dots_of(record))
         context = records.context_of(record)
         history = self.history(context)
         siblings = (history | before).difference(*map(self.replaces.get, history))
