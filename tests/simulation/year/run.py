@@ -21,10 +21,12 @@ object that two tables share counts for either."""
 SMALL_BOUNDS: Final = {
     "protocol.atomic.dispatch.SEEN_MAX": 8,
     "protocol.read_leases.demand.KEYS_MAX": 8,
+    "protocol.lease_state.settled.UNSETTLED_MAX": 64,
+    "protocol.read_leases.comparison.UNSETTLED_MAX": 64,
     "api.feeds.channels.PUBLISHERS_MAX": 8,
 }
-"""Tables of the latest requests, keys and publishers. The traffic here is far thinner than a real
-site's, so with their real bounds they would still be filling at the end."""
+"""Tables of the latest requests, reads, writes and publishers. The traffic here is far thinner
+than a real site's, so with their real bounds they would still be filling at the end."""
 
 CALM_ROUNDS: Final = 30
 """Rounds of traffic without a fault before the last sizes are taken, so that repairs have ended."""
