@@ -24,7 +24,7 @@ class Feature(IntEnum):
     CACHE_ROOM = READ_COUNTS = CLEARS = 7
     PARTIAL_LEASES = SUMMARIES = LOANS = 8
     INSPECTION = 9
-    FLOORS = 10
+    FLOORS = COALESCING = 10
 
 
 FEATURE_LEVEL: Final = max(Feature).value

@@ -15,7 +15,7 @@ Rules:
       fill the window, and hold up all others. Large calls have lanes of their own, and so have
       the renewals of locks.
     - No call overtakes a write of its key, except a read that needs fewer owners. A new call
-      lends its turn to the write that it waits for (priority inheritance).
+      lends its turn to the writes that it waits for, one after the other (priority inheritance).
     - A put without a context replaces such a put of its key that still waits, and both get its
       answer (write coalescing). Otherwise a spike would leave every key with a backlog of writes,
       which no new call may overtake.
@@ -45,6 +45,7 @@ from dynamokv.runtime.calls.queue_order import DEFER_SECONDS, TARGET_SECONDS, Qu
 from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire import messages as m
 from dynamokv.wire.context import NOTHING_SEEN
+from dynamokv.wire.features import Feature
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import is_of_lease_holder, is_write
 
@@ -91,6 +92,9 @@ class _CallLane:
             heappush(late, heappop(new))
         while late and late[0][1] < now - DEFER_SECONDS:
             heappush(deferred, heappop(late))
+        # Under lasting overload their turn never comes, and their calls have timed out.
+        while deferred and not deferred[0][2].calls:
+            heappop(deferred)
         for rank, turns in enumerate(self.turns if new_first else reversed(self.turns)):
             while turns and not turns[0][2].calls:
                 heappop(turns)
@@ -104,6 +108,7 @@ class _Place:
 
     Attributes:
         calls: by ticket; none once it has left the queue. The last one replaces the others.
+        since: when it was made, or when a call last lent it a turn.
         written: the names that it writes.
         is_blind: its calls are puts of one key without a context.
         ahead, behind: how many places must leave before it, and the places that wait for it.
@@ -165,7 +170,8 @@ class CallQueue:
         self._lanes: dict[object, _CallLane] = {}
         # By ticket, the oldest first: the place of each call, and the calls that share it.
         self._waiting: OrderedDict[int, _Place | dict[int, _Call]] = OrderedDict()
-        self._last_write: dict[bytes, _Place] = {}
+        # By name, the places that write it, in their order.
+        self._writes: dict[bytes, list[_Place]] = {}
         self._deadlines: list[tuple[float, int]] = []
         # By ticket, of the calls that have started from here: the lane, and the replaced puts.
         self._started: dict[int, tuple[_CallLane, dict[int, _Call]]] = {}
@@ -196,14 +202,13 @@ class CallQueue:
             self._start(ticket, lane, request, weight, {}, now)
             return
         is_blind = type(request) is m.PutRequest and len(names) == 1 and not request.contexts
-        if is_blind and ahead and ahead[0].is_blind and ahead[0].lane is lane:
+        if is_blind and ahead and self._may_replace(ahead[0], lane):
             place = ahead[0]
         else:
             place = self._new_place(lane, ahead, names if writes else (), now)
             place.is_blind = is_blind
-        for first in ahead:
-            if not first.ahead:
-                heappush(first.lane.turns[0], (next(self._numbers), now, first))
+        for last in ahead:
+            self._lend_turn(last, now)
         place.calls[ticket] = request, weight, now + budget
         self._waiting[ticket] = place
         self.bytes += weight
@@ -267,7 +272,7 @@ class CallQueue:
             pass  # the writes that have started may have freed calls of other lanes
         if self._waiting:
             # Time alone may give a lane its turn: see ``_may_start``.
-            self._within(min(TARGET_SECONDS, deadlines[0][0] - now))
+            self._within(min(TARGET_SECONDS, max(deadlines[0][0] - now, 0.001)))
         elif not self._large and len(self._calls) < self._at_once:
             self.clear()
 
@@ -384,14 +389,30 @@ class CallQueue:
 
     def _writes_before(self, names: Sequence[bytes], needed: int, *, writes: bool) -> list[_Place]:
         """The queued writes that this call may not overtake: the last one of each of its keys."""
-        last = self._last_write
-        if last.keys().isdisjoint(names):
+        queued = self._writes
+        if queued.keys().isdisjoint(names):
             return []
         if len(names) == 1:  # the usual case, at a third of the cost
-            first = last[names[0]]
-            return [first] if writes or first.lane.needed <= needed else []
-        found = dict.fromkeys([last[name] for name in names if name in last])
+            last = queued[names[0]][-1]
+            return [last] if writes or last.lane.needed <= needed else []
+        found = dict.fromkeys([queued[name][-1] for name in names if name in queued])
         return [it for it in found if writes or it.lane.needed <= needed]
+
+    def _may_replace(self, last: _Place, lane: _CallLane) -> bool:
+        """Whether a put without a context takes the place of this write of its key. A member of an
+        earlier release would refuse the context that the replaced put gets."""
+        levels = self._state.features.last_levels.values()
+        return (
+            last.is_blind and last.lane is lane and min(levels, default=inf) >= Feature.COALESCING
+        )
+
+    def _lend_turn(self, last: _Place, now: float) -> None:
+        """A new call waits for this write. The first write of each of its keys gets a new turn, and
+        ``_leave`` passes that on."""
+        last.since = now
+        for first in dict.fromkeys([self._writes[name][0] for name in last.written]):
+            if not first.ahead:
+                heappush(first.lane.turns[0], (next(self._numbers), now, first))
 
     def _new_place(
         self, lane: _CallLane, ahead: list[_Place], written: Sequence[bytes], now: float
@@ -399,7 +420,7 @@ class CallQueue:
         place = _Place(lane, next(self._numbers), now, written)
         lane.places += 1
         for name in written:
-            self._last_write[name] = place
+            self._writes.setdefault(name, []).append(place)
         for first in ahead:
             place.ahead += 1
             first.behind = first.behind or []
@@ -415,12 +436,15 @@ class CallQueue:
         for place in leaving:
             place.lane.places -= 1
             for name in place.written:
-                if self._last_write.get(name) is place:
-                    del self._last_write[name]
+                del self._writes[name][0]
+                if not self._writes[name]:
+                    del self._writes[name]
             for other in place.behind or ():
                 other.ahead -= 1
                 if not other.ahead and other.calls:
-                    heappush(other.lane.turns[0], (other.number, other.since, other))
+                    lent = [self._writes[name][-1].since for name in other.written]
+                    since = max(lent, default=other.since)
+                    heappush(other.lane.turns[0], (other.number, since, other))
                 elif not other.ahead:
                     leaving.append(other)
             place.behind = None

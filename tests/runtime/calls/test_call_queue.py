@@ -19,6 +19,7 @@ from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import ANY_VERSION, WRITE, AtomicRequest
 from dynamokv.wire.context import NOTHING_SEEN
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
 
 AT_ONCE = 3
@@ -96,10 +97,10 @@ class Process:
         self.unanswered.remove(ticket)
         assert self.queue.remove(ticket)
 
-    def end_all(self) -> None:
+    def end_all(self, reply: Any = None) -> None:
         """Answer one call after the other, until none is in flight."""
         while in_flight := self.unanswered.intersection(self.begun):
-            self.end(min(in_flight))
+            self.end(min(in_flight), reply=reply)
 
     def call(self, request: Any) -> int:
         self.tickets += 1
@@ -169,7 +170,7 @@ def test_writes_of_one_key_stay_in_order_whatever_their_size(
     calls = [process.call(put_of(b"k", size=size)) for size in (1, 1 * MiB, 1, 1 * MiB, 1)]
     process.end_all()
     assert [*process.begun][AT_ONCE:] == calls
-    assert not process.queue._last_write
+    assert not process.queue._writes
 
 
 def test_many_keys_weigh_more_than_their_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -423,7 +424,7 @@ def test_no_call_overtakes_a_write_of_its_key_and_none_is_left(seed: int) -> Non
         if random.random() < 0.3:
             process.end(min(process.unanswered.intersection(process.begun)), reply=DONE)
         process.later(0.01)
-    process.end_all()
+    process.end_all(DONE)
     assert not process.unanswered
     assert [*process.begun] != sorted(process.begun)
     assert process.replies
@@ -506,6 +507,36 @@ def test_a_new_call_takes_along_the_deferred_write_that_it_waits_for() -> None:
     later = process.call(put_of(b"k"))
     process.later(0.1)
     assert [ticket for ticket in process.begun if ticket >= write] == [write, later]
+
+
+def test_a_busy_key_gets_its_turns_in_a_spike() -> None:
+    process, busy = Served(), []
+    for _ in range(300):
+        process.call(put(1, seconds=10))
+    busy += [process.call(put_of(b"k")) for _ in range(5)]
+    process.later(0.5)
+    for _ in range(10):
+        busy.append(process.call(put_of(b"k")))
+        process.offer(2 * PEAK, 0.1)
+    assert [ticket for ticket in process.begun if ticket in busy][:14] == busy[:14]
+
+
+def test_calls_that_time_out_under_lasting_overload_leave_nothing() -> None:
+    process = Served()
+    for _ in range(round(2 * PEAK * 10)):
+        process.call(put(1, seconds=1))
+        process.later(1 / (2 * PEAK))
+    turns = sum(len(heap) for lane in process.queue._lanes.values() for heap in lane.turns)
+    assert len(process.refused) > 3 * PEAK > turns
+
+
+def test_no_put_is_replaced_beside_a_member_that_would_refuse_its_context() -> None:
+    process = Process()
+    process.state.features.last_levels[b"earlier"] = Feature.COALESCING - 1
+    process.fill()
+    puts = [process.call(put_of(b"k", blind=True)) for _ in range(2)]
+    process.end_all()
+    assert process.begun.keys() >= {*puts}
 
 
 @pytest.mark.parametrize("at_once", [True, False])

@@ -220,7 +220,7 @@ LOAD: Final = (
     Mutant(
         "a write overtakes a queued write of its key",
         "writes of one key keep their order",
-        (Edit(CallQueue._writes_before, "last.keys().isdisjoint(names)", "True"),),
+        (Edit(CallQueue._writes_before, "queued.keys().isdisjoint(names)", "True"),),
         trial=with_few_at_once(
             test_call_queue.test_no_call_overtakes_a_write_of_its_key_and_none_is_left, 0
         ),
@@ -228,7 +228,7 @@ LOAD: Final = (
     Mutant(
         "a new call lends no turn",
         "a deferred write does not defer the new calls of its key",
-        (Edit(CallQueue.add, "if not first.ahead:", "if False:"),),
+        (Edit(CallQueue._lend_turn, "if not first.ahead:", "if False:"),),
         trial=with_few_at_once(
             test_call_queue.test_a_new_call_takes_along_the_deferred_write_that_it_waits_for
         ),
