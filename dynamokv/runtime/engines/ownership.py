@@ -130,10 +130,12 @@ class EngineClaim:
                 continue
             size_bytes += found.st_size
             if size_bytes > SEARCH_BYTES_MAX or count >= SEARCH_FILES_MAX:
-                return "" if self._is_marked else "it has too many unknown files to search"
+                break
             if _has_identity(path):
                 return f"{path.relative_to(directory)} has a member's rows"
-        if size_bytes and not self._is_marked and owner_of(directory / STAMP) is not None:
+        # A member that has set its store aside leaves its stamp without one.
+        is_unexplained = size_bytes and not self._is_marked and not any(directory.glob("removed*"))
+        if is_unexplained and owner_of(directory / STAMP) is not None:
             return f"{STAMP} shows that a member has run there"
         return ""
 

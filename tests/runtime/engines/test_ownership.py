@@ -143,16 +143,24 @@ def test_the_search_finds_a_key_across_two_reads(tmp_path):
     assert "rows has" in refusal(tmp_path, None)
 
 
-def test_unreadable_rows_count_as_a_store_if_they_are_many_or_a_member_was_shared(
-    tmp_path, monkeypatch
-):
+def test_many_files_of_the_application_keep_no_new_member_out(tmp_path, monkeypatch):
+    (tmp_path / "video.mp4").write_bytes(bytes(100))
+    monkeypatch.setattr(ownership, "SEARCH_BYTES_MAX", 10)
+    assert not is_found(tmp_path, None)
+
+
+def test_unreadable_rows_count_as_a_store_if_a_member_was_shared(tmp_path):
     store(tmp_path, ZipEngine, marked=False)
-    with monkeypatch.context() as patch:
-        patch.setattr(ownership, "SEARCH_BYTES_MAX", 10)
-        assert "too many" in refusal(tmp_path, None)
     (tmp_path / "RUN.stamp").touch()
     assert "RUN.stamp" in refusal(tmp_path, None)
     assert is_found(tmp_path, ZipEngine)
+
+
+def test_the_stamp_of_a_member_that_has_set_its_store_aside_is_no_store(tmp_path):
+    (tmp_path / "removed").mkdir()
+    (tmp_path / "RUN.stamp").touch()
+    (tmp_path / "notes.txt").write_text("of the application")
+    assert not is_found(tmp_path, None)
 
 
 def test_a_full_disk_only_delays_the_mark(tmp_path, monkeypatch, caplog):
