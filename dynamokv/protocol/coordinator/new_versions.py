@@ -144,9 +144,10 @@ def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
 
 
 def _all_know_floors(state: NodeState) -> bool:
-    """A member of an earlier release would keep the versions that only a floor covers."""
-    levels, others = state.features.last_levels, set(state.member_ids) - {state.node_id}
-    return all(levels.get(member, 0) >= Feature.FLOORS for member in others)
+    """A member of an earlier release would keep the versions that only a floor covers. One that is
+    down may return as such."""
+    others = set(state.member_ids) - {state.node_id}
+    return all(state.features.supports(member, Feature.FLOORS) for member in others)
 
 
 def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -> NewVersion:

@@ -35,7 +35,7 @@ FLOORED = record((ELSE, NOW - 5, b"new"), knows={FLOOR: HORIZON})
 def with_horizon(held=LONG, level=Feature.FLOORS):
     lone = SingleNode()
     lone.hold(held)
-    lone.state.features.last_levels = {lone.peers[0]: Feature.FLOORS, lone.peers[1]: level}
+    lone.state.features.levels = {lone.peers[0]: Feature.FLOORS, lone.peers[1]: level}
     lone.state.horizons.adopt(partition_of(lone.row), HORIZON)
     lone.state.horizons.collect(partition_of(lone.row), HORIZON)
     return lone
