@@ -60,7 +60,7 @@ class NodeTerms:
 
     def doubt(self, bound: int) -> None:
         """This node has lost something that it may have accepted."""
-        self._unknown = bound
+        self._unknown = max(self._unknown, bound)
 
     @property
     def has_lost_promises(self) -> bool:
