@@ -19,7 +19,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from benchmarks.harness import calls, machine
 from benchmarks.harness.cluster import Cluster, cluster
@@ -126,7 +126,7 @@ async def measure(counts: Counts, results: Results) -> None:
 
 @contextlib.asynccontextmanager
 async def _filled(counts: Counts, documents: int) -> AsyncIterator[Cluster]:
-    settings = {"tombstone_grace": counts.grace, "tree_check_interval": 86_400}
+    settings: dict[str, Any] = {"tombstone_grace": counts.grace, "tree_check_interval": 86_400}
     async with cluster(counts.members, blocking=True, engine=metered_engine, **settings) as ring:
         progress(f"writing {documents:,} documents")
         async with DistributedKVStore(nodes=ring.seeds) as store:

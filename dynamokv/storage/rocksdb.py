@@ -535,7 +535,7 @@ class Pieces:
     def __init__(self, store: rocksdict.Rdict, start: bytes, end: bytes, directory: Path) -> None:
         bounds = rocksdict.ReadOptions()
         bounds.set_iterate_upper_bound(end)
-        bounds.fill_cache(False)
+        bounds.fill_cache(False)  # type: ignore[call-arg]  # its stub lacks the argument
         rows = store.iter(bounds)
         rows.seek(start)
         self._rows: rocksdict.RdictIter | None = rows

@@ -304,7 +304,7 @@ def latest_time(record: bytes) -> int:
     """The latest time in the context of a record, or of its head; 0 for an empty context."""
     if record[4:6] == _ONE:
         return int.from_bytes(record[_TIME])
-    return max([time for _, time in _ENTRY.iter_unpack(context_bytes(record))] or [0])
+    return max(context_of(record).values(), default=0)
 
 
 def last_expiry_ms(record: bytes) -> int:
