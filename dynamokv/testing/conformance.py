@@ -334,7 +334,7 @@ class EngineConformance:
 
     def test_a_write_that_the_disk_refuses_leaves_all_of_it_or_none(self, tmp_path: Path) -> None:
         store = self._open_durable(tmp_path)
-        before, batch, after = _change(6 * limits.MiB)
+        before, batch, after = _change(6 * limits.MiB, small_rows=2500)
         store.apply(list(before.items()), sync=True)
         allowed = [after]
         try:
@@ -515,11 +515,15 @@ def _random_batch(rng: random.Random) -> list[Row]:
     return [(key, None if rng.random() < 0.2 else rng.randbytes(rng.randrange(50))) for key in keys]
 
 
-def _change(large_bytes: int) -> tuple[dict[bytes, bytes], list[Row], dict[bytes, bytes]]:
-    """Some rows, a batch with one large value between small changes, and the rows after it."""
+def _change(
+    large_bytes: int, small_rows: int = 0
+) -> tuple[dict[bytes, bytes], list[Row], dict[bytes, bytes]]:
+    """Some rows, a batch with one large value between small changes, and the rows after it.
+    ``small_rows`` more come first, for an engine that commits a long batch in pieces."""
     before = dict.fromkeys((b"a", b"b", b"d", b"e", b"untouched"), b"old")
     large = random.Random(3).randbytes(large_bytes)
     batch: list[Row] = [(b"a", b"new"), (b"b", None), (b"c", large), (b"d", None), (b"e", b"new")]
+    batch[:0] = [(b"small %d" % number, b"new") for number in range(small_rows)]
     apply_to_dict(after := dict(before), batch)
     return before, batch, after
 
@@ -528,7 +532,7 @@ def _check_one_of(
     rows: dict[bytes, bytes], allowed: Sequence[dict[bytes, bytes]], when: str
 ) -> None:
     if rows not in allowed:
-        found, *wanted = ({key: value[:8] for key, value in it.items()} for it in (rows, *allowed))
+        found, *wanted = ({key: it[key][:8] for key in sorted(it)[:8]} for it in (rows, *allowed))
         raise AssertionError(f"{when}, the store has {found}, and not one of {wanted}")
 
 
