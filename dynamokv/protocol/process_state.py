@@ -101,6 +101,8 @@ class ProcessState(Ownership):
         greeted_by: members whose own connection to this process has worked.
         features: what is known of the members' releases.
         message_numbers: those of the messages that this process publishes.
+        operations: the unanswered requests, by id (``coordinator/pending.py``).
+        rerouted_until: until then, a put may be on its way to another owner than the first.
         last_id: the request id that was given out last.
         read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
             gets and puts alternate, all gets have even ids.
@@ -132,6 +134,8 @@ class ProcessState(Ownership):
         self.greeted_by: set[NodeId] = set()
         self.features = PeerFeatures(settings.cluster)
         self.message_numbers = MessageNumbers()
+        self.operations: dict[int, Any] = {}
+        self.rerouted_until = -inf
         self.last_id = self.read_turn = 0
         self.idle_until = -inf
         self.writable, self.has_rate_limits = True, False

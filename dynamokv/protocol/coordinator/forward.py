@@ -8,8 +8,11 @@ Rules:
     - Writes of a key go to its first owner while that serves. A put at ``QUORUM`` or ``ALL`` passes
       over owners that lag by milliseconds: whichever owner coordinates it, it replaces all that a
       quorum has acknowledged (``put.py``).
-    - Such a put also passes over an owner that is about to give the key up. If the move ended
-      first, that coordinator would need further round trips, and could not reissue the put.
+    - A put follows this process's unanswered puts of its keys to their coordinator, unless that one
+      is silent. At another one it could be applied first, and then be overwritten by them. If they
+      have several coordinators, it waits.
+    - A put at ``QUORUM`` also passes over an owner that is about to give the key up. If the move
+      ended first, that owner would need further round trips, and could not reissue the put.
     - Owners that are slow, or whose answers are long overdue, are tried last. A client has no
       failure detector, so only this steers it around a stalled member.
     - An owner that has said that it stops is not asked: a write on its way when the connection ends
@@ -103,7 +106,8 @@ class ForwardOp:
     Attributes:
         starts: one, and one more for each newer topology.
         refusal: the last answer of an owner that did nothing.
-        waits_for_link: it is not sent yet, because a link to an owner is about to come.
+        waits_for_link: it is not sent yet, because a link to an owner is about to come, or earlier
+            puts of its keys are.
         has_lost_attempt: an owner may have carried it out, and its answer was lost or late.
     """
 
@@ -133,6 +137,14 @@ class ForwardOp:
             # It has started under no topology yet, so it can restart under this one.
             self.waits_for_link, self.turn, self.epoch = True, until, 0
             return []
+        now = state.clock.monotonic()
+        may_differ = state.load.answer_times.lags or now < state.rerouted_until
+        put = self.request if may_differ and type(self.request) is PutRequest else None
+        ahead = self._coordinators_ahead(state, put, now) if put else ()
+        if put and (len(ahead) > 1 or None in ahead) and now + MILLISECOND < self.deadline:
+            self.waits_for_link, self.turn, self.epoch = True, now + MILLISECOND, 0
+            state.rerouted_until = max(state.rerouted_until, self.deadline)
+            return []
         self.waits_for_link = False
         self.starts += 1
         state.load.retries.earn()
@@ -144,8 +156,11 @@ class ForwardOp:
                 FailedCode.UNAVAILABLE,
                 "the ring's topology changed too often during the request: retry the call",
             )
-        now = state.clock.monotonic()
         self.untried, late = route(state, self.request, owners, self.id, now)
+        if put:
+            self.untried.sort(key=ahead.__contains__, reverse=True)
+            if self.untried[0] != first_owner(state, put.names[0]):
+                state.rerouted_until = max(state.rerouted_until, self.deadline)
         self.asked = []
         if late:
             self.turn = now + late
@@ -224,6 +239,21 @@ class ForwardOp:
     def waits_for(self, peer: bytes) -> bool:
         """Whether this owner has the request and has not answered."""
         return peer in self.asked
+
+    def _coordinators_ahead(
+        self, state: ProcessState, put: PutRequest, now: float
+    ) -> Sequence[NodeId | None]:
+        """Who has the earlier puts of these keys; ``None`` stands for one that is not sent yet."""
+        names = set(put.names)
+        found = {
+            other.asked[0] if other.asked else None
+            for id, other in state.operations.items()
+            if id < self.id
+            and type(other) is ForwardOp
+            and type(other.request) is PutRequest
+            and not names.isdisjoint(other.request.names)
+        }
+        return [it for it in found if it is None or not state.load.credit.is_silent(it, now)]
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         """The owners of the keys, or all members if any of them can coordinate the request."""

@@ -152,7 +152,7 @@ class PendingRequests(Generic[State]):
 
     def __init__(self, state: State) -> None:
         self.state = state
-        self.operations: dict[int, PendingOperation[State] | FastOperation] = {}
+        self.operations: dict[int, PendingOperation[State] | FastOperation] = state.operations
         self.by_ticket: dict[int, int] = {}
         self.retries = Retries(state)
         self.timers = [_NEVER]
