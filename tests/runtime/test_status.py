@@ -10,7 +10,7 @@ from dynamokv.ring.record import MemberState
 from dynamokv.runtime.management import RingView
 from dynamokv.runtime.status import _joining, members
 from dynamokv.testing import Ring
-from tests.protocol.membership.changing_ring import ChangingRing, fill, in_order
+from tests.protocol.membership.changing_ring import ChangingRing, fill, in_order, put_of
 
 
 @pytest.mark.parametrize(
@@ -37,6 +37,7 @@ def test_a_change_that_waits_for_the_only_voter_names_its_disk() -> None:
     ring = ChangingRing(2)
     voter, other = in_order(ring)
     fill(ring, voter)
+    voter.request(put_of("k", "shows that the disk is full"))
     ring.cluster.run_until(lambda: bool(other.state.full))
     seen = members(other.core.reach)
     assert [it["address"] for it in seen.values() if it["disk_full"]] == [voter.address]

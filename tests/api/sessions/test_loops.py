@@ -195,8 +195,8 @@ async def test_overload_is_said_before_any_work(monkeypatch: pytest.MonkeyPatch)
             *(kv.put(f"k{n}", n) for n in range(50)), return_exceptions=True
         )
         refused = [error for error in outcomes if isinstance(error, BaseException)]
-        assert len(refused) == 40
+        assert 40 <= len(refused) <= 45, "up to half of the limit is kept for other lanes"
         assert {type(error) for error in refused} == {dynamokv.Overloaded}
         found = await kv.batch_get([f"k{n}" for n in range(50)])
-        assert sum(value is not None for value in found.values()) == 10
+        assert sum(value is not None for value in found.values()) == 50 - len(refused)
         assert (await kv.put("k", 1)).acks == 1

@@ -220,7 +220,7 @@ _MUTANTS: Final = (
     Mutant(
         "an owner that could not read a row keeps its promises",
         "a node that may have lost something refuses all terms so far",
-        (Edit(NodeTerms.doubt, "self._unknown = bound", "pass"),),
+        (Edit(NodeTerms.doubt, "self._unknown = max(self._unknown, bound)", "pass"),),
         trial=shown_by(test_reads.test_an_owner_that_could_not_read_a_row_confirms_nothing),
     ),
     Mutant(
