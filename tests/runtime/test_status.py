@@ -10,7 +10,8 @@ from dynamokv.ring.record import MemberState
 from dynamokv.runtime.management import RingView
 from dynamokv.runtime.status import _joining, members
 from dynamokv.testing import Ring
-from tests.protocol.membership.changing_ring import ChangingRing, fill, in_order, put_of
+from tests.protocol.membership.changing_ring import ChangingRing, fill, in_order
+from tests.testing.simulation.clusters import put_of
 
 
 @pytest.mark.parametrize(
