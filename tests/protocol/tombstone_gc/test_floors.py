@@ -10,8 +10,10 @@ from dynamokv.protocol.coordinator.new_versions import with_floor
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
+from dynamokv.wire.atomic import TOKEN_BYTES, integer_in
 from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import partition_of
+from tests.protocol.atomic.requests import increment
 from tests.protocol.membership.changing_ring import ChangingRing
 from tests.protocol.single_node import (
     ACTOR,
@@ -150,6 +152,21 @@ def test_a_long_context_brings_one_round(former):
         assert seat.state.checked(made)
         seat.state.merge(key, made)
         assert not seat.state.horizons.wanted
+
+
+def test_an_atomic_key_gets_a_floor_and_counts_on():
+    ring, contexts = ChangingRing(3, tombstone_grace=0.2, partitions=1), []
+    ring.cluster.run(2.0)
+    for count in range(1, 2 * records.SHORT_ENTRIES):
+        for member in ring.members:
+            member.state.take_new_actor(regained=True)
+        request = increment(1)._replace(token=count.to_bytes(TOKEN_BYTES))
+        assert integer_in(ring.cluster.ask(member, request).content) == count
+        ring.cluster.run(0.5)
+        key = member.state.locate(request.names[0])[0]
+        contexts.append(records.context_of(member.engine.get(key)))
+    assert FLOOR in contexts[-1]
+    assert max(map(len, contexts)) <= records.SHORT_ENTRIES + 1
 
 
 def write(ring, member, value):
