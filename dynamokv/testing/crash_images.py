@@ -6,7 +6,6 @@ leave. It also has writes that were never synced, so it cannot show what a power
 
 from __future__ import annotations
 
-import resource
 import shutil
 import subprocess
 import sys
@@ -68,6 +67,8 @@ def _file_states(directory: Path) -> dict[Path, tuple[int, int, int]]:
 @contextmanager
 def files_limited_to(size_bytes: int) -> Iterator[None]:
     """Let every write of this process fail beyond this size of its file, as on a full disk."""
+    import resource  # only POSIX has it, and this module has to import everywhere
+
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, before[1]))
     try:

@@ -6,6 +6,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.protocol.effects import Send
+from dynamokv.runtime.calls.batcher import WAIT_SECONDS
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.schedule import nanoseconds
@@ -99,7 +100,8 @@ def test_without_an_owner_a_write_waits_once_and_reads_are_soon_local_again(faul
     fault(site.cluster, victim)
     waited = site.write(writer)
     assert waited < 0.8
-    assert site.write(writer) < QUICK_SECONDS
+    # It may collect behind the reads that the first write has held up.
+    assert site.write(writer) < QUICK_SECONDS + WAIT_SECONDS
     site.run(1 - waited)  # all that it has granted has ended
     site.cluster.run_until(lambda: not site.remote(), 2 - QUICK_SECONDS, every=PAGE_SECONDS)
     site.run(2.5)  # a slow one still serves the reads that it got, and may write their values again

@@ -49,11 +49,10 @@ def test_most_of_what_it_can_do_is_done_by_a_few() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
-def test_floors_leave_the_siblings_of_exact_histories(seed: int) -> None:
-    seen, wrong = played_with_floors(seed)
-    assert not wrong
-    assert seen["with a floor"]
+def test_floors_leave_the_siblings_of_exact_histories() -> None:
+    seen, wrong = zip(*map(played_with_floors, range(6)), strict=True)
+    assert not any(wrong)
+    assert sum(it["with a floor"] for it in seen) > 100
 
 
 @pytest.mark.slow

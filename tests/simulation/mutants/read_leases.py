@@ -26,6 +26,7 @@ from dynamokv.protocol.read_leases.replies import _records, reply_from
 from dynamokv.protocol.watch.keys import KeySessions
 from dynamokv.runtime.read_table.table import TableReader
 from dynamokv.testing.simulation.cluster import Cluster
+from tests.protocol.coordinator import test_touch
 from tests.protocol.read_leases import test_copies, test_holder
 from tests.simulation import lease_scenarios as scenarios
 from tests.simulation import store_scenarios
@@ -125,7 +126,7 @@ _ANSWERS: Final = (
                 MemberNode._coordinate, "kind is TouchOp and not state.owns(request.name)", "False"
             ),
         ),
-        trial=when(scenarios.a_member_that_owns_nothing_touches_the_key),
+        trial=shown_by(test_touch.test_a_member_without_a_copy_passes_a_touch_on_to_an_owner),
     ),
     Mutant(
         "a barrier is a write like any other",

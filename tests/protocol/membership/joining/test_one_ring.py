@@ -75,6 +75,7 @@ def test_a_founder_without_data_waits_until_the_other_seeds_answer() -> None:
     for other in ("n2:1", "n3:1"):
         cluster.network.cut("n1:1", other)
     again = cluster.start(machine, expect_members=None)
+    cluster.member("n4", seeds=("n1:1",))  # with it, the founder would have enough members
     cluster.run(60.0)
     assert not again.ready
     assert again.state.topology is None
