@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, Final, cast
+from typing import Any, ClassVar, Final, NoReturn, cast
 from unittest import SkipTest
 
 from dynamokv import limits
@@ -82,7 +82,7 @@ class EngineConformance:
 
     def _open_durable(self, directory: Path) -> StorageEngine:
         if not self.durable:
-            raise SkipTest("the engine is not durable")
+            _skip("the engine is not durable")
         return self.open(directory)
 
     def _check_count(self, store: StorageEngine, expected: int) -> None:
@@ -515,6 +515,12 @@ def _random_batch(rng: random.Random) -> list[Row]:
     return [(key, None if rng.random() < 0.2 else rng.randbytes(rng.randrange(50))) for key in keys]
 
 
+def _skip(reason: str) -> NoReturn:
+    """Skip the test. pytest 9.0.0 takes the exception of ``unittest`` for a failure."""
+    pytest = sys.modules.get("pytest")
+    raise (SkipTest if pytest is None else pytest.skip.Exception)(reason)
+
+
 def _change(
     large_bytes: int, small_rows: int = 0
 ) -> tuple[dict[bytes, bytes], list[Row], dict[bytes, bytes]]:
@@ -544,7 +550,7 @@ def _number(store: StorageEngine, name: str) -> int | float:
 
 def _optional(store: StorageEngine, name: str) -> Callable[..., None]:
     if not hasattr(store, name):
-        raise SkipTest(f"the engine lacks the optional method {name}")
+        _skip(f"the engine lacks the optional method {name}")
     return cast("Callable[..., None]", getattr(store, name))
 
 
