@@ -38,6 +38,7 @@ def with_horizon(held=LONG, level=Feature.FLOORS):
     lone = SingleNode()
     lone.hold(held)
     lone.state.features.levels = {lone.peers[0]: Feature.FLOORS, lone.peers[1]: level}
+    lone.state.horizons.promise(HORIZON)
     lone.state.horizons.adopt(partition_of(lone.row), HORIZON)
     lone.state.horizons.collect(partition_of(lone.row), HORIZON)
     return lone

@@ -31,7 +31,7 @@ FLOORS: Final = (
         "a floor at the watermark",
         "a floor rises only to the horizon of its own partition, which a loss drops",
         (Edit(new_versions.with_floor, _HORIZON, "state.horizons.watermark"),),
-        trial=siblings_are_exact,
+        trial=shown_by(members.test_there_is_no_floor_after_a_horizon_was_dropped),
     ),
     Mutant(
         "entries are dropped without a floor",

@@ -274,4 +274,16 @@ LOAD: Final = (
             "answer",
         ),
     ),
+    Mutant(
+        "a put passes the unanswered puts of its keys",
+        "writes of one key keep their order",
+        (Edit(ForwardOp.start, "key=ahead.__contains__", "key=bool"),),
+        trial=shown_by(test_answer_times.test_a_put_follows_the_unanswered_puts_of_its_keys),
+    ),
+    Mutant(
+        "a lent turn is not passed on",
+        "a key with several queued writes gets its turns in a spike",
+        (Edit(CallQueue._leave, "max(lent, default=other.since)", "0.0"),),
+        trial=with_few_at_once(test_call_queue.test_a_busy_key_gets_its_turns_in_a_spike),
+    ),
 )
