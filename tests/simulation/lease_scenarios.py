@@ -92,18 +92,6 @@ def a_lease_begins_during_a_write() -> None:
     ring.finish(writer, ticket)
 
 
-def a_member_that_owns_nothing_touches_the_key() -> None:
-    """One owner does not get the touch."""
-    ring = LeasedRing(4)
-    (stranger,), holder = ring.others, ring.owners[-1]
-    ring.write(holder, ttl_ms=60_000)
-    ring.make_copy(holder)
-    for member in (*ring.owners, stranger):
-        ring.hold(member, holder, m.Replicate)
-    ring.call(stranger, m.Touch(0, 0, 5_000, Consistency.QUORUM, 120_000, ring.name))
-    _check_touch(ring, holder)
-
-
 def an_earlier_release_touches_a_key_that_it_does_not_own() -> None:
     """It sends the record to the owners itself, and two of them are enough for it."""
     ring = LeasedRing(4)

@@ -8,9 +8,9 @@ Rules:
     - Writes of a key go to its first owner while that serves. A put at ``QUORUM`` or ``ALL`` passes
       over owners that lag by milliseconds: whichever owner coordinates it, it replaces all that a
       quorum has acknowledged (``put.py``).
-    - A put follows this process's unanswered puts of its keys to their coordinator, unless that one
-      is silent. At another one it could be applied first, and then be overwritten by them. If they
-      have several coordinators, it waits.
+    - A put goes to the coordinator that has this process's unanswered puts of the same keys, unless
+      that coordinator's answers are overdue. At another coordinator, the later put could be applied
+      first, and then be overwritten. If the earlier puts have several coordinators, the put waits.
     - A put at ``QUORUM`` also passes over an owner that is about to give the key up. If the move
       ended first, that owner would need further round trips, and could not reissue the put.
     - Owners that are slow, or whose answers are long overdue, are tried last. A client has no

@@ -311,7 +311,7 @@ def test_a_put_follows_the_unanswered_puts_of_its_keys():
     client.asking.client.state.load.answer_times.lags.clear()
     assert client.ask(put_request())[0] == other != client.first
     client.asking.after(2 * limits.FORWARD_LATE_SECONDS)
-    assert client.ask(put_request())[0] != other, "that one is silent"
+    assert client.ask(put_request())[0] != other, "the coordinator is overdue"
 
 
 def test_puts_wait_in_order_for_earlier_ones_that_have_two_coordinators():
