@@ -52,9 +52,17 @@ def check(
             lines.append(f"this host has no member in {directory}")
     if len(status["members"]) < min(status["n"], len(seeds)):
         obstacles.append("not all seeds have joined it: start them, and see their logs")
+    elif not changes and _awaits_share(status):
+        obstacles.append("a member is still to get its share of the data")
     if obstacles or not status["healthy"] or member_faults(status):
         return False, [*lines, *obstacles, "no host can be spared now"]
     return True, [*lines, _what_a_stop_costs(status)]
+
+
+def _awaits_share(status: dict[str, Any]) -> bool:
+    """A member is admitted by one ring record, and its moves begin with a later one."""
+    is_short = status["replicas"] < min(status["n"], len(status["members"]))
+    return bool(is_short and status.get("lacks_copies"))
 
 
 def _what_a_stop_costs(status: dict[str, Any]) -> str:

@@ -42,6 +42,16 @@ def test_a_whole_site_of_any_size_passes_and_is_told_what_a_stop_costs(hosts, n,
         assert said.endswith(end)
 
 
+def test_it_waits_for_a_member_that_is_admitted_but_owns_nothing_yet():
+    """It passed between the two ring records, so a deploy could go on during a join."""
+    with Ring(3) as ring:
+        ring.advance(3)
+        status = ring["n1"].status() | {"replicas": 2, "lacks_copies": True}
+        passes, lines = check(status, ring["n1"], [], [])
+    assert not passes
+    assert "its share" in lines[-2]
+
+
 def test_beside_a_dead_host_none_can_be_spared():
     with Ring(3) as ring:
         ring.crash("n3")
@@ -86,6 +96,8 @@ def test_the_printed_command_brings_the_ring_back(host, tmp_path, capsys, monkey
 
     with ExitStack() as stack:
         kv, *lost = [stack.enter_context(in_background(url(at, at))) for at in range(3)]
+        # A member that is closed before its join has returned would leave the ring in order.
+        until(lambda: all(it._session.joining is None for it in lost), "all have joined")
         until(lambda: main(["status", "--check", url(0, 0)]) == 0, "the ring is whole")
         kv.put("key", "kept", consistency="ALL")
         for member in lost:
@@ -124,7 +136,8 @@ def test_it_brings_back_a_last_host_that_has_another_address(at, tmp_path, monke
         return f"dynamokv://{tmp_path}/{name}?{query}"
 
     with ExitStack() as stack:
-        kv, *_ = [stack.enter_context(in_background(url(it, it))) for it in range(3)]
+        kv, *lost = [stack.enter_context(in_background(url(it, it))) for it in range(3)]
+        until(lambda: all(it._session.joining is None for it in lost), "all have joined")
         until(lambda: main(["status", "--check", url(0, 0)]) == 0, "the ring is whole")
         kv.put("key", "kept", consistency="ALL")
     with in_background(url(0, at)) as kv:
