@@ -58,7 +58,7 @@ ADAPTERS_SLICE = .venv-$@/bin/python -m pytest $(PARALLEL) $(CORES) -m 'not slow
         key_value limits opentelemetry socketio)
 
 # What threads share without a lock, and what meets the compiled packages.
-NOGIL := tests/api/test_threads.py tests/runtime/test_thread.py tests/storage/test_conformance.py \
+NOGIL := tests/api/test_threads.py tests/runtime/threads/test_thread.py tests/storage/test_conformance.py \
     tests/wire/test_golden.py tests/api/three/test_keys.py
 
 # The caller's own Python settings stay out of the environment, and pip does not advertise. Without

@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 
 from docs import configuration_tables
-from dynamokv.runtime.metrics import WATCHED
+from dynamokv.runtime.reports.metrics import WATCHED
 from tests.documents import IN_PROCESSES, check_program, program, python_blocks
 
 ROOT: Final = Path(__file__).resolve().parents[1]

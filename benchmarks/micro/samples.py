@@ -18,7 +18,7 @@ from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.legacy.conversion import convert
 from dynamokv.ring.legacy.topology import Member, Topology
 from dynamokv.ring.record import RingRecord
-from dynamokv.runtime.clocks import SystemClock, SystemRng
+from dynamokv.runtime.system.clocks import SystemClock, SystemRng
 from dynamokv.types import Actor, ClusterId, NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m

@@ -6,7 +6,7 @@ from benchmarks.micro.samples import NEWER, PLAIN, Benchmark
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.effects import Write
 from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
-from dynamokv.runtime.commit_queue import CommitQueue, Job
+from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.wire.keys import name_of, row_key

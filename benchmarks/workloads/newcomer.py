@@ -21,9 +21,9 @@ from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from dynamokv import AsyncNode, Consistency
 from dynamokv.limits import KiB, MiB
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.readiness import arrived
 from dynamokv.runtime.startup import member as opening
-from dynamokv.runtime.startup.readiness import arrived
 
 VALUE: Final = (calls.VALUE * 66)[: 64 * KiB]
 POLL_SECONDS: Final = 0.05

@@ -17,7 +17,7 @@ import dynamokv
 from benchmarks.harness.figures import Figure, Results, Target, rounds
 from benchmarks.workloads.services.apps import compute
 from dynamokv.config import SWITCH_SECONDS
-from dynamokv.runtime import switch_interval
+from dynamokv.runtime.system import switch_interval
 
 THREADS: Final = {"one": 1, "four": 4}
 INTERVALS: Final = {"default": SWITCH_SECONDS, "2ms": 0.002, "500us": 0.0005, "200us": 0.0002}

@@ -17,7 +17,7 @@ from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.harness.machine import HAS_PROC, cpu_seconds
 from dynamokv import Node
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 
 WORK: Final = {"put": "put, 64 at once", "batch": "batch_put of 1,000 keys"}
 GROUP: Final = "AsyncNode at QUORUM, three members with Merkle trees and three without"

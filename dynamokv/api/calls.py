@@ -32,7 +32,7 @@ from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration, timedelta
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Clock, Serializer
-from dynamokv.runtime.clocks import SystemClock
+from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.types import Consistency
 from dynamokv.types import Level as Level
 from dynamokv.wire import codec

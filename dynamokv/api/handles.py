@@ -11,7 +11,7 @@ from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.errors import UsageError
-from dynamokv.runtime.thread import LoopThread
+from dynamokv.runtime.threads.thread import LoopThread
 
 
 class Handle:

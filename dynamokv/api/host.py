@@ -29,10 +29,10 @@ from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.api.url import key_of
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
-from dynamokv.runtime.leaving import may_hand_over
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
+from dynamokv.runtime.shutdown.leaving import may_hand_over
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.other_site import check_command
 from dynamokv.types import RateLimit

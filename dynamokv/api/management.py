@@ -22,9 +22,9 @@ from dynamokv.config.parsing import member
 from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.runtime import owners
-from dynamokv.runtime.local_reads import with_own_reads
-from dynamokv.runtime.management import manage
+from dynamokv.runtime.process.management import manage
+from dynamokv.runtime.reports import owners
+from dynamokv.runtime.reports.local_reads import with_own_reads
 from dynamokv.types import RateLimit
 from dynamokv.wire.messages import Management
 

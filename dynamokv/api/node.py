@@ -19,13 +19,14 @@ from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
 from dynamokv.config.url import load_member
 from dynamokv.durations import Duration
-from dynamokv.runtime import metrics, signals, status
-from dynamokv.runtime.leaving import may_hand_over
-from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.rate_limits import apply_limits, changed
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.rate_limits import apply_limits, changed
+from dynamokv.runtime.reports import metrics, status
 from dynamokv.runtime.servers import uwsgi
+from dynamokv.runtime.shutdown.leaving import may_hand_over
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.runtime.startup.rejoin import rejoin
+from dynamokv.runtime.system import signals
 from dynamokv.types import RateLimit
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from dynamokv.errors import ConfigError
-from dynamokv.runtime.key_files import read_secrets
+from dynamokv.runtime.process.key_files import read_secrets
 from dynamokv.security.keyring import KeyPair, shown
 from dynamokv.security.secret import SECRET_PREFIX, Secret
 

@@ -29,7 +29,7 @@ from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import UsageError
 from dynamokv.interrupts import ignoring
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
 
 T = TypeVar("T")

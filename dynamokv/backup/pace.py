@@ -24,7 +24,7 @@ from dynamokv.backup.background import in_background
 from dynamokv.errors import Overloaded, QuorumError, UsageError
 from dynamokv.interrupts import ignoring
 from dynamokv.logs import get_logger
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.thread import ThreadFuture
 
 T = TypeVar("T")
 

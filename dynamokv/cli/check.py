@@ -11,7 +11,7 @@ from typing import Any
 
 import dynamokv
 from dynamokv.cli import connection
-from dynamokv.runtime.status import health, member_faults, why_degraded
+from dynamokv.runtime.reports.status import health, member_faults, why_degraded
 from dynamokv.wire.features import Feature
 
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from dynamokv import UsageError
 from dynamokv.cli.text import printable, show
 from dynamokv.config.engines import LSM
-from dynamokv.runtime.clocks import SystemRng
 from dynamokv.runtime.startup.boot import remembered
+from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.engine_mark import read_mark
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import parse_name

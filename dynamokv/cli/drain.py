@@ -53,9 +53,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
-    from dynamokv.runtime.drain_request import DrainRequest  # these load the store
     from dynamokv.runtime.shared.directory import SharedDirectory
     from dynamokv.runtime.shared.host import WorkerRuntime, open_shared
+    from dynamokv.runtime.shutdown.drain_request import DrainRequest  # these load the store
 
     directory = SharedDirectory(config)
     is_unshared = not directory.is_taken() and (directory.is_open() or not directory.was_used())

@@ -26,7 +26,7 @@ from dynamokv.cli.keys import _add_key, _bucket, _count
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import ProgressBar, duration, printable, quoted, size, table
 from dynamokv.errors import UsageError
-from dynamokv.runtime.inspection.observer import SLOW_SECONDS
+from dynamokv.runtime.calls.observer import SLOW_SECONDS
 
 REFRESH_SECONDS: Final = 2.0
 """The time that each screen of a live ``top`` covers."""

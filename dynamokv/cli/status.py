@@ -20,7 +20,7 @@ from dynamokv.cli.http import serving
 from dynamokv.cli.text import duration, milliseconds, printable, show, size, table
 from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
-from dynamokv.runtime.status import health
+from dynamokv.runtime.reports.status import health
 
 HEADINGS = (
     "member", "address", "state", "version", "read p99", "write p99", "cache hits",

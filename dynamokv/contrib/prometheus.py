@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import Unavailable
-from dynamokv.runtime.status import why_degraded
+from dynamokv.runtime.reports.status import why_degraded
 
 try:
     from prometheus_client import CollectorRegistry, generate_latest

@@ -21,7 +21,7 @@ from urllib.parse import quote
 
 from dynamokv.api.background import join_error
 from dynamokv.classes import NamedTuple
-from dynamokv.runtime.status import why_degraded
+from dynamokv.runtime.reports.status import why_degraded
 
 JSON: Final = "application/json"
 PAGE_FILE: Final = "page.html"

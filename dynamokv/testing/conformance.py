@@ -24,7 +24,7 @@ from dynamokv.config.engines import EngineSetting
 from dynamokv.errors import CorruptionError, DataDirLocked, DiskFull, StorageError
 from dynamokv.ports import Quarantines, Row, StorageEngine
 from dynamokv.runtime.engines.interface import check_interface
-from dynamokv.runtime.engines.opening import create_engine
+from dynamokv.runtime.startup.opening import create_engine
 from dynamokv.testing.crash_images import crash_image, crash_images_during, files_limited_to
 from dynamokv.types import NODE_ID_BYTES
 from dynamokv.wire.keys import HINTS, ROW_KEY_BYTES_MAX

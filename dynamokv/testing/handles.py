@@ -30,8 +30,8 @@ from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration
 from dynamokv.protocol.node import MemberNode
-from dynamokv.runtime import metrics, status
-from dynamokv.runtime.rate_limits import changed, limit_core
+from dynamokv.runtime.process.rate_limits import changed, limit_core
+from dynamokv.runtime.reports import metrics, status
 from dynamokv.testing.session import SimulatedCaller, SimulatedSession
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import RateLimit

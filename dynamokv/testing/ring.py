@@ -25,8 +25,8 @@ from dynamokv.api.handles import Closing
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
+from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS
 from dynamokv.runtime.startup.client import core_settings
-from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.handles import Participant, SimulatedClient, SimulatedNode
 from dynamokv.testing.session import LockedCluster, SimulatedSession

@@ -41,10 +41,11 @@ from dynamokv.errors import (
 )
 from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.ring.record import named
-from dynamokv.runtime import management, status
 from dynamokv.runtime.calls.pending import ReplyFuture
-from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS, all_linked
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.process import management
+from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS, all_linked
+from dynamokv.runtime.reports import status
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.network import NOTICE_NS
 from dynamokv.testing.simulation.process import Process, SimulatedTimer

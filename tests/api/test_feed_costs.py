@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing import Ring
 from tests.cost.counting import _bytecodes
 

@@ -8,7 +8,7 @@ import threading
 import pytest
 
 import dynamokv
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.thread import ThreadFuture
 from tests import waiting
 
 

@@ -15,7 +15,7 @@ from dynamokv import AsyncNode, DistributedKVStore
 from dynamokv.contrib import web
 from dynamokv.protocol.effects import Send
 from dynamokv.ring.record import MemberState
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire.messages import ChangeRequest
 from tests.support.ports import free_addresses
 from tests.waiting import pass_time, until, until_async

@@ -8,7 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.cli import main
-from dynamokv.runtime.drain_request import DRAIN, DrainRequest
+from dynamokv.runtime.shutdown.drain_request import DRAIN, DrainRequest
 from tests.support.ports import free_addresses
 from tests.waiting import until
 

@@ -11,9 +11,9 @@ from benchmarks.micro import samples
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.api.calls import Scope
 from dynamokv.api.sessions.session import ProcessSession
-from dynamokv.runtime.clocks import SystemClock
-from dynamokv.runtime.commit_queue import CommitQueue
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.commits.commit_queue import CommitQueue
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.wire import frame as frames

@@ -22,7 +22,7 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
 from dynamokv.ring.record_codec import encode
-from dynamokv.runtime.clocks import SystemRng
+from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import Durability
 from dynamokv.wire import atomic

@@ -12,8 +12,8 @@ from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.calls import Scope
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.runtime.commit_queue import CommitQueue
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.commits.commit_queue import CommitQueue
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.shared.direct_server import DirectServer
 from dynamokv.runtime.shared.server import Answer
 from dynamokv.runtime.shared.unix_stream import UnixStream

@@ -16,7 +16,7 @@ from pathlib import Path
 from random import Random
 
 import dynamokv
-from dynamokv.runtime.local_reads import with_own_reads
+from dynamokv.runtime.reports.local_reads import with_own_reads
 from dynamokv.runtime.startup import boot, client
 from dynamokv.storage.lsm import engine
 from tests.nemesis.caller import FAILED, Caller

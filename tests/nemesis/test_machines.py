@@ -54,7 +54,7 @@ import time
 from tests.nemesis.clock import set_clocks
 before = time.time()
 set_clocks(86_400, phase=0)
-from dynamokv.runtime import clocks
+from dynamokv.runtime.system import clocks
 print(round((clocks.time_ns() / 1e9 - before) / 86_400))
 """
     assert run_python("-c", code, cwd=tmp_path).stdout == "1\n"

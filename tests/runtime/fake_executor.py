@@ -10,7 +10,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.ring.record import RingMember, RingRecord
-from dynamokv.runtime.committer import Committer
+from dynamokv.runtime.commits.committer import Committer
 from dynamokv.runtime.executor import Executor, carry_on
 from dynamokv.types import ClusterId, NodeId
 from dynamokv.wire import frame as frames

@@ -10,7 +10,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Event
-from dynamokv.runtime.committer import Committer
+from dynamokv.runtime.commits.committer import Committer
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.wire import frame as frames

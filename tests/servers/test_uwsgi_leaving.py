@@ -41,7 +41,7 @@ def first(tmp_path):
 def uwsgi(first, folder, options):
     """The server, its workers, and the id of its member."""
     (folder / "tracer").mkdir()
-    (folder / "tracer" / "sitecustomize.py").write_text("import dynamokv.runtime.thread")
+    (folder / "tracer" / "sitecustomize.py").write_text("import dynamokv.runtime.threads.thread")
     command = f"uwsgi {options}" + " --stats=stats.sock" * ("--master" in options)
     with serving(folder, APPLICATION.format(seed=first.address), command) as server:
         answers = server.answers_of(1 if "--processes=1" in options else 2)

@@ -22,7 +22,7 @@ from dynamokv import limits
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.client import Attempt, ClientNode
 from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
-from dynamokv.runtime.client import SUCCESSES
+from dynamokv.runtime.process.client import SUCCESSES
 from dynamokv.runtime.shared.direct_worker import is_refusal
 from dynamokv.runtime.shared.unix_stream import REQUESTS
 from dynamokv.testing.simulation.process import LINE, Process, SimulatedTimer

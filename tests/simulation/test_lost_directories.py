@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from dynamokv.runtime.directory_guard import TRUST_SECONDS, DirectoryGuard
 from dynamokv.runtime.startup.lost_directory import replacement_of
+from dynamokv.runtime.system.directory_guard import TRUST_SECONDS, DirectoryGuard
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import DIRECTORY
 from dynamokv.types import Consistency

@@ -100,7 +100,7 @@ WITHOUT_CTYPES = """
 import sys
 sys.modules["ctypes"] = None
 import dynamokv
-from dynamokv.runtime import event_loop
+from dynamokv.runtime.threads import event_loop
 from dynamokv.transport import nonblocking
 assert not nonblocking.KEEPS_GIL and not event_loop.KEEPS_GIL
 secret, value = dynamokv.new_secret(), bytes(200_000)

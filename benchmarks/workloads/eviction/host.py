@@ -15,7 +15,7 @@ from benchmarks.harness import servers, stores
 from benchmarks.workloads.eviction.traces import Entry
 from dynamokv import DynamoKVError
 from dynamokv.runtime.shared import directory
-from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
+from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
 
 LIFETIME_SECONDS: Final = 86_400
 COUNTER: Final = "logins"

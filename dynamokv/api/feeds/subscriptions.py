@@ -25,7 +25,7 @@ from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler, Timer
 from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, RateLimited, UsageError
 from dynamokv.protocol.feeds.poller import Poller
-from dynamokv.runtime.thread import CLOSED
+from dynamokv.runtime.threads.thread import CLOSED
 from dynamokv.wire import messages as m
 from dynamokv.wire.polls import Feed
 

@@ -16,8 +16,8 @@ from typing import Any, Final
 from dynamokv.api.calls import Call
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import Inquiry, key_fields
-from dynamokv.runtime.inspection.observer import cause_in_caller
-from dynamokv.runtime.inspection.sampling import KeyCounts
+from dynamokv.runtime.calls.observer import cause_in_caller
+from dynamokv.runtime.calls.sampling import KeyCounts
 from dynamokv.wire.inspection import InspectTopic, SlowCall
 
 ROUND_SECONDS: Final = 1.0

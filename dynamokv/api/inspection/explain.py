@@ -9,7 +9,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import ANSWER_MS, Inquiry, key_fields
 from dynamokv.durations import Duration
 from dynamokv.protocol.client import ClientNode
-from dynamokv.runtime.local_reads import borrowed_read_of
+from dynamokv.runtime.reports.local_reads import borrowed_read_of
 from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire.inspection import InspectTopic
 from dynamokv.wire.keys import is_atomic_name

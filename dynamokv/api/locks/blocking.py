@@ -14,7 +14,7 @@ from dynamokv.api.waiting import run
 from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, UsageError
 from dynamokv.interrupts import ignoring
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.thread import ThreadFuture
 
 
 class BlockingHolder(Holder):

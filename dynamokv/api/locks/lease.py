@@ -32,7 +32,7 @@ from dynamokv.api.waiting import Future, settle
 from dynamokv.classes import NamedTuple
 from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
-from dynamokv.runtime.thread import CLOSED
+from dynamokv.runtime.threads.thread import CLOSED
 from dynamokv.wire import atomic
 from dynamokv.wire.atomic import Action
 from dynamokv.wire.keys import LEASE_BUCKET

@@ -10,8 +10,8 @@ from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.latency import Latencies
-from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.owners import RunningProcess
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.reports.owners import RunningProcess
 
 T = TypeVar("T")
 

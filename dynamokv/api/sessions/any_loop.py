@@ -30,7 +30,7 @@ from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.sessions.session import ProcessSession, ViewSession
 from dynamokv.errors import ClosedError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 
 
 def for_tasks(blocking: Access) -> Access:

@@ -20,8 +20,8 @@ from typing import Any, Final, TypeVar
 from dynamokv import forks
 from dynamokv.errors import ClosedError, UsageError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.runtime.greenlets import is_beside
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.greenlets import is_beside
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.threads import check_may_wait
 
 T = TypeVar("T")

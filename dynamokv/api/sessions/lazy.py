@@ -27,9 +27,9 @@ from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.errors import ClosedError, DynamoKVError
 from dynamokv.interrupts import ignoring
 from dynamokv.runtime.latency import Latencies
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.servers import uwsgi
-from dynamokv.runtime.thread import CLOSED, LoopThread
+from dynamokv.runtime.threads.thread import CLOSED, LoopThread
 from dynamokv.threads import check_may_wait
 
 T = TypeVar("T")

@@ -24,10 +24,10 @@ from dynamokv.api.sessions.scheduler import ForeignFuture
 from dynamokv.errors import ClosedError, HandleError, JoinTimeout, Unavailable
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
-from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.startup import readiness
-from dynamokv.runtime.stopping import is_retried
-from dynamokv.runtime.thread import CLOSED, ThreadFuture
+from dynamokv.runtime.process import readiness
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.shutdown.stopping import is_retried
+from dynamokv.runtime.threads.thread import CLOSED, ThreadFuture
 
 log = get_logger("dynamokv.runtime")
 

@@ -13,11 +13,11 @@ from dynamokv.api.sessions.application_loop import ApplicationLoop, LoopStopped
 from dynamokv.errors import ClosedDuringWrite, ClosedError
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.protocol.read_leases.replies import READS, reply_from
-from dynamokv.runtime.direct import DirectRuntime, Unfinished
-from dynamokv.runtime.greenlets import is_patched
-from dynamokv.runtime.inspection.observer import SLOW_SECONDS
-from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.thread import LoopThread, ThreadFuture
+from dynamokv.runtime.calls.observer import SLOW_SECONDS
+from dynamokv.runtime.process.direct import DirectRuntime, Unfinished
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.threads.greenlets import is_patched
+from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
 from dynamokv.wire.schema import is_repeated_write, is_write
 
 T = TypeVar("T")

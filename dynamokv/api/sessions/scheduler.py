@@ -27,9 +27,9 @@ from dynamokv.interrupts import ignoring
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
 from dynamokv.runtime.calls.pending import ReplyFuture
-from dynamokv.runtime.greenlets import is_beside
-from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.thread import LoopThread, ThreadFuture
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.threads.greenlets import is_beside
+from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
 from dynamokv.threads import on_own_thread
 from dynamokv.wire import messages as m
 

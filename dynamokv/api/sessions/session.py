@@ -36,13 +36,14 @@ from dynamokv.api.sessions.requests import (
 from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
 from dynamokv.interrupts import raise_interrupt
-from dynamokv.runtime import signals, stopping, switch_interval
-from dynamokv.runtime.greenlets import is_patched
-from dynamokv.runtime.inspection.observer import SLOW_SECONDS
+from dynamokv.runtime.calls.observer import SLOW_SECONDS
 from dynamokv.runtime.latency import Latencies
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
-from dynamokv.runtime.thread import CLOSED, LoopThread
+from dynamokv.runtime.shutdown import stopping
+from dynamokv.runtime.system import signals, switch_interval
+from dynamokv.runtime.threads.greenlets import is_patched
+from dynamokv.runtime.threads.thread import CLOSED, LoopThread
 from dynamokv.threads import check_may_wait
 from dynamokv.wire import messages as m
 

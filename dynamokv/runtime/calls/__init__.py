@@ -1,1 +1,1 @@
-"""The calls of this process on their way to the core: queued, batched, and awaited."""
+"""The calls of this process on their way to the core: queued, batched, awaited and observed."""

@@ -1,1 +1,1 @@
-"""Storage engines as plug-ins: opening the chosen one, and the checks around that."""
+"""Storage engines as plug-ins: the checks of their interface and of their data directory."""

@@ -17,17 +17,17 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv.protocol.effects import Observe, Send, answer
-from dynamokv.runtime.inspection import stored
-from dynamokv.runtime.inspection.observer import (
+from dynamokv.runtime.calls.observer import (
     SLOW_CALLS_MAX,
     CallObserver,
     cause_in_caller,
     names_of,
 )
+from dynamokv.runtime.calls.sampling import KeyCounts, KeySample
+from dynamokv.runtime.inspection import stored
 from dynamokv.runtime.inspection.reporter import GREETING_SECONDS
-from dynamokv.runtime.inspection.sampling import KeyCounts, KeySample
 from dynamokv.runtime.inspection.waits import SAMPLE_SECONDS, Blame, WaitLog
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import READ
 from dynamokv.wire.inspection import Inspect, InspectTopic, ReadSample, SampleReads, SlowCall

@@ -17,8 +17,8 @@ from math import inf
 from typing import Final
 
 from dynamokv.protocol.effects import Observe, Send
-from dynamokv.runtime.inspection.observer import CallObserver
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.calls.observer import CallObserver
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire.features import Feature
 from dynamokv.wire.inspection import ReadSample
 from dynamokv.wire.messages import Message

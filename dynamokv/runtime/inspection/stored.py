@@ -22,7 +22,7 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.stored.hint_store import StoredHint
 from dynamokv.ring.record import holders_of
-from dynamokv.runtime.local_reads import local_read_of
+from dynamokv.runtime.reports.local_reads import local_read_of
 from dynamokv.wire import codec, evictable
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m

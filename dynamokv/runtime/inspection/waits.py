@@ -26,8 +26,8 @@ from dynamokv.gil import HAS_GIL
 from dynamokv.protocol.coordinator.pending import FastOperation
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import holders_of
-from dynamokv.runtime.inspection.observer import SHARE_MIN, SLOW_SECONDS, names_of
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.calls.observer import SHARE_MIN, SLOW_SECONDS, names_of
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire.keys import ROW_PREFIX_BYTES
 
 SAMPLE_SECONDS: Final = SLOW_SECONDS / 2

@@ -28,13 +28,13 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.lost_write import is_lost_put
 from dynamokv.protocol.worker import LostRequest, WorkerNode
 from dynamokv.runtime.calls.pending import UNDER_WAY
-from dynamokv.runtime.direct import DirectRuntime, Unfinished
-from dynamokv.runtime.greenlets import is_patched
+from dynamokv.runtime.process.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.shared.pool import NO_REPLY, NOT_SENT, UnixPool
 from dynamokv.runtime.shared.server import Workers
 from dynamokv.runtime.shared.table_link import TableLink
 from dynamokv.runtime.shared.unix_stream import REQUESTS
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.greenlets import is_patched
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes

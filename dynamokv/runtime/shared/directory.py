@@ -43,15 +43,15 @@ from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig, has_files
 from dynamokv.config.engines import name_of
 from dynamokv.errors import ConfigError, DiskFull, StorageError
 from dynamokv.runtime.engines.ownership import check_mark
-from dynamokv.runtime.leaving import may_hand_over
-from dynamokv.runtime.path_lock import is_path_locked
 from dynamokv.runtime.read_table.files import STAMP
 from dynamokv.runtime.servers import processes
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
-from dynamokv.runtime.shared.drained import DrainMark
 from dynamokv.runtime.shared.settings import is_fixed
-from dynamokv.runtime.user_folder import IN_MEMORY, folder_of_user
+from dynamokv.runtime.shutdown.drained import DrainMark
+from dynamokv.runtime.shutdown.leaving import may_hand_over
+from dynamokv.runtime.system.path_lock import is_path_locked
+from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
 from dynamokv.storage.files import FULL, LOCK_NAME, RealFiles, open_private, owner_of, whose
 from dynamokv.system import fcntl, require_posix
 from dynamokv.types import Durability

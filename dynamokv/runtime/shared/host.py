@@ -26,18 +26,19 @@ from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageEr
 from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.worker import MEMBER, WorkerNode
-from dynamokv.runtime import forked, hand_over, leaving, stopping
 from dynamokv.runtime.inspection.reporter import CallReporter
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.readiness import arrived
 from dynamokv.runtime.shared.direct_worker import DirectWorker
 from dynamokv.runtime.shared.directory import DATA_DIR_BYTES_MAX, SOCKET, SharedDirectory, Start
 from dynamokv.runtime.shared.leaving import SharedExit, SharedStop
 from dynamokv.runtime.shared.server import Workers
 from dynamokv.runtime.shared.settings import differences, is_fixed
+from dynamokv.runtime.shutdown import hand_over, leaving, stopping
 from dynamokv.runtime.startup.client import client_state
 from dynamokv.runtime.startup.member import compare, open_node
-from dynamokv.runtime.startup.readiness import arrived
-from dynamokv.runtime.thread import in_thread
+from dynamokv.runtime.system import forked
+from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.transport.links import LOCAL
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId, RateLimit

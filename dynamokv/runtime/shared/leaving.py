@@ -16,10 +16,10 @@ from contextlib import suppress
 from typing import Protocol
 
 from dynamokv.errors import StorageError
-from dynamokv.runtime.leaving import MemberStop, application_ends
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.servers.base import lasts
 from dynamokv.runtime.shared.directory import SharedDirectory
+from dynamokv.runtime.shutdown.leaving import MemberStop, application_ends
 
 
 class MemberLink(Protocol):

@@ -20,7 +20,7 @@ import zmq
 from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.protocol.coordinator.retries import NOT_SERVED
-from dynamokv.runtime.rate_limits import apply_limits, changed
+from dynamokv.runtime.process.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.direct_server import DirectServer, listen_privately
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.settings import described
@@ -38,7 +38,7 @@ from dynamokv.wire.schema import Trait, having
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
     from dynamokv.runtime.inspection.member import MemberObserver
-    from dynamokv.runtime.loop import Runtime
+    from dynamokv.runtime.process.loop import Runtime
 
 log = get_logger("dynamokv.runtime")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from dynamokv.addresses import is_loopback, split_address
 from dynamokv.config import NodeConfig, is_private
 from dynamokv.logs import get_logger
-from dynamokv.runtime.shared.unshared_warning import has_log
+from dynamokv.runtime.startup.unshared_warning import has_log
 from dynamokv.storage.files import owner_of
 from dynamokv.transport.socket_users import are_users_known
 from dynamokv.transport.zeromq import ZeroMQTransport

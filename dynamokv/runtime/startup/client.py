@@ -14,14 +14,14 @@ from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.ports import Clock, CopyTable, Rng
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.process_state import ProcessState, Settings
-from dynamokv.runtime import forked
-from dynamokv.runtime.client import ClientRuntime
-from dynamokv.runtime.clocks import SystemClock, SystemRng
 from dynamokv.runtime.inspection.reporter import CallReporter
-from dynamokv.runtime.key_files import open_keys
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.client import ClientRuntime
+from dynamokv.runtime.process.key_files import open_keys
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.readiness import arrived
 from dynamokv.runtime.read_table.table import private_table
-from dynamokv.runtime.startup.readiness import arrived
+from dynamokv.runtime.system import forked
+from dynamokv.runtime.system.clocks import SystemClock, SystemRng
 from dynamokv.system import require_posix
 from dynamokv.transport.lines import ClientTransport
 

@@ -21,9 +21,9 @@ from dynamokv.errors import StorageError
 from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import ENDED
 from dynamokv.protocol.node import MemberNode
-from dynamokv.runtime.directory_guard import DirectoryGuard
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.startup.set_aside import prepare_replacement
+from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.storage.files import resolved
 
 log = get_logger("dynamokv.runtime")

@@ -19,22 +19,20 @@ from dynamokv.ports import Bound, Bounded
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.ring.record import RingRecord
-from dynamokv.runtime import forked, metrics
-from dynamokv.runtime.clocks import SystemClock, SystemRng
-from dynamokv.runtime.committer import Committer
-from dynamokv.runtime.directory_guard import DirectoryGuard
-from dynamokv.runtime.engines.opening import open_engine
-from dynamokv.runtime.forwarding import forward_after_leaving
+from dynamokv.runtime.commits.committer import Committer
 from dynamokv.runtime.inspection.member import MemberObserver
-from dynamokv.runtime.key_files import open_keys
-from dynamokv.runtime.leaving import watch_stop
-from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.rate_limits import apply_limits
+from dynamokv.runtime.process.key_files import open_keys
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.rate_limits import apply_limits
+from dynamokv.runtime.process.readiness import arrived
 from dynamokv.runtime.read_table.files import MemberCopyTable
-from dynamokv.runtime.shared.unshared_warning import tell_alone, warn_of_others
+from dynamokv.runtime.reports import metrics
+from dynamokv.runtime.reports.status import why_alone
+from dynamokv.runtime.shutdown.leaving import watch_stop
 from dynamokv.runtime.startup import access, boot, lost_directory, other_site, own_address
 from dynamokv.runtime.startup.client import core_settings
-from dynamokv.runtime.startup.readiness import arrived
+from dynamokv.runtime.startup.forwarding import forward_after_leaving
+from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.startup.set_aside import (
     REMOVED,
     forget_replacement,
@@ -42,8 +40,11 @@ from dynamokv.runtime.startup.set_aside import (
     member_to_replace,
     set_aside,
 )
-from dynamokv.runtime.status import why_alone
-from dynamokv.runtime.thread import in_thread
+from dynamokv.runtime.startup.unshared_warning import tell_alone, warn_of_others
+from dynamokv.runtime.system import forked
+from dynamokv.runtime.system.clocks import SystemClock, SystemRng
+from dynamokv.runtime.system.directory_guard import DirectoryGuard
+from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability

@@ -31,11 +31,12 @@ from dynamokv.config.engines import LSM
 from dynamokv.errors import AddressInUse, ConfigError, JoinError
 from dynamokv.protocol.membership.joining.verdicts import STOP, meet
 from dynamokv.ring.record import addresses_of
-from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.startup import own_address, seeds
+from dynamokv.runtime.process import seeds
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.reports.status import data_dir_of
+from dynamokv.runtime.startup import own_address
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.own_address import OwnAddress
-from dynamokv.runtime.status import data_dir_of
 from dynamokv.storage.files import LOCK_NAME, open_private
 from dynamokv.system import fcntl
 from dynamokv.transport import host_names

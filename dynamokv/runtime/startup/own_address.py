@@ -26,7 +26,7 @@ from dynamokv.addresses import DEFAULT_PORT, FREE_PORT, is_auto, is_loopback, sp
 from dynamokv.classes import NamedTuple
 from dynamokv.config import NodeConfig
 from dynamokv.errors import ConfigError, JoinTimeout
-from dynamokv.runtime.startup import seeds
+from dynamokv.runtime.process import seeds
 from dynamokv.transport.host_names import HostNames, literal
 
 LOOK_UP_SECONDS: Final = 1.0

@@ -17,8 +17,8 @@ from dynamokv.config import NodeConfig
 from dynamokv.errors import DynamoKVError
 from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import Phase
-from dynamokv.runtime.loop import Runtime
-from dynamokv.runtime.management import finish_requests
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.management import finish_requests
 from dynamokv.runtime.startup.member import open_node
 
 log = get_logger("dynamokv.runtime")

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from dynamokv.ports import StorageEngine
-from dynamokv.runtime.commit_queue import CommitQueue, Job
+from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.schedule import Action, nanoseconds

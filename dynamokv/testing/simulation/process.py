@@ -35,7 +35,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.protocol.read_leases.replies import READS, reply_from
 from dynamokv.runtime.calls.pending import Calls
-from dynamokv.runtime.commit_queue import text_of
+from dynamokv.runtime.commits.commit_queue import text_of
 from dynamokv.runtime.executor import Core, Executor
 from dynamokv.runtime.inspection import stored
 from dynamokv.testing.disk_faults import Crash

@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 import dynamokv
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing import Ring
 
 

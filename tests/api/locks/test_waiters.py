@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from dynamokv.api.feeds.keys import WatchedKeys
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from tests.api.locks.test_leases import Wire

@@ -20,7 +20,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.values import CBOR, decode_value, encode_value
-from dynamokv.runtime import event_loop
+from dynamokv.runtime.threads import event_loop
 from dynamokv.storage.lsm.engine import LSMEngine
 from tests.waiting import until
 

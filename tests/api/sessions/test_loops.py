@@ -13,7 +13,7 @@ import dynamokv
 from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
 from dynamokv.errors import ClosedError, UsageError
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from tests.waiting import until_async
 
 KEYS = 200

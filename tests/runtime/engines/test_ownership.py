@@ -16,7 +16,7 @@ import pytest
 from dynamokv import NodeConfig, StorageError
 from dynamokv.cli import main
 from dynamokv.runtime.engines import ownership
-from dynamokv.runtime.engines.opening import open_engine
+from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.startup.set_aside import prepare_replacement, set_aside
 from dynamokv.storage.engine_mark import read_mark
 from dynamokv.storage.lsm.engine import LSMEngine

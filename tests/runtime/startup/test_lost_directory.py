@@ -8,10 +8,10 @@ from contextlib import ExitStack, suppress
 import pytest
 
 import dynamokv
-from dynamokv.runtime import directory_guard
 from dynamokv.runtime.shared import directory as shared_directory
 from dynamokv.runtime.startup import lost_directory
 from dynamokv.runtime.startup.set_aside import prepare_replacement
+from dynamokv.runtime.system import directory_guard
 from dynamokv.storage.memory import MemoryEngine
 from tests.support.ports import free_addresses
 from tests.waiting import until

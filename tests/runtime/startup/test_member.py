@@ -15,9 +15,9 @@ import dynamokv
 from dynamokv.config import NodeConfig
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode, encode
-from dynamokv.runtime.loop import Runtime
+from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.startup.member import open_node
-from dynamokv.runtime.thread import in_thread
+from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import NodeId
 from dynamokv.wire import codec

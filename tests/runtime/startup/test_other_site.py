@@ -9,8 +9,8 @@ import pytest
 import dynamokv
 from dynamokv.api.host import member_of_host
 from dynamokv.cli import main
-from dynamokv.runtime.directory_guard import DirectoryGuard
 from dynamokv.runtime.startup import other_site
+from dynamokv.runtime.system.directory_guard import DirectoryGuard
 
 pytestmark = pytest.mark.slow
 
@@ -113,7 +113,7 @@ def test_another_volume_at_the_same_path_is_a_sidecar_or_a_replacement(
     member, settings = production
     # As in two containers: the member keeps its volume, and their paths have separate locks.
     monkeypatch.setattr(DirectoryGuard, "check", lambda _: "")
-    monkeypatch.setattr("dynamokv.runtime.path_lock.IN_MEMORY", tmp_path)
+    monkeypatch.setattr("dynamokv.runtime.system.path_lock.IN_MEMORY", tmp_path)
     member.put("key", 1)
     (tmp_path / "ring").rename(tmp_path / "out of sight")
     assert command(**settings, data_dir=tmp_path / "ring") == 1

@@ -13,7 +13,7 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.membership.joining import seeds
-from dynamokv.runtime.startup import seeds as look_ups
+from dynamokv.runtime.process import seeds as look_ups
 from dynamokv.runtime.startup.own_address import OwnAddress, choose
 from dynamokv.transport import host_names
 from tests.network import command, in_own_network

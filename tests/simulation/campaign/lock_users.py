@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.calls import Scope
 from dynamokv.api.locks.lease import Candidacy, Lease, terms_of
-from dynamokv.runtime.thread import ThreadFuture
+from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process

@@ -18,7 +18,7 @@ from dynamokv.protocol.atomic.operation import AtomicOp
 from dynamokv.protocol.atomic.reads import AtomicReadsOp, may_be_decided
 from dynamokv.protocol.atomic.survey import Surveys
 from dynamokv.protocol.stored.terms import NodeTerms
-from dynamokv.runtime.commit_queue import CommitQueue
+from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.wire.atomic import Register, term_of
 from tests.protocol.atomic import (
     test_batch,

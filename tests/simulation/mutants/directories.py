@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.runtime.commit_queue import CommitQueue
-from dynamokv.runtime.directory_guard import DirectoryGuard
+from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.runtime.startup.lost_directory import replacement_of
+from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from tests.simulation import test_lost_directories as losses
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by
 

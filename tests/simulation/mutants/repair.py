@@ -10,7 +10,7 @@ from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler, SlowR
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.stored.damage import DamagedPartitions
 from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
-from dynamokv.runtime.commit_queue import CommitQueue
+from dynamokv.runtime.commits.commit_queue import CommitQueue
 from tests.protocol.anti_entropy import test_quarantine_repair, test_scheduler_damage
 from tests.simulation import test_idle
 from tests.simulation.mutants.patch import Edit, Mutant, shown_by

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.runtime.commit_queue import CommitQueue
+from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.storage.lsm import atomic_files, framing, tree
 from dynamokv.storage.lsm.compaction import merge, picker
 from dynamokv.storage.lsm.engine import LSMEngine

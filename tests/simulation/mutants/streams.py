@@ -8,7 +8,7 @@ from dynamokv.protocol.range_transfer.offers import Offers
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
 from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
-from dynamokv.runtime.commit_queue import CommitQueue
+from dynamokv.runtime.commits.commit_queue import CommitQueue
 from dynamokv.storage.lsm.streams import Streams
 from dynamokv.wire import blocks
 from tests.protocol.range_transfer import test_catch_up

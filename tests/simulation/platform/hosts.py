@@ -10,7 +10,7 @@ from typing import Any
 from dynamokv import limits
 from dynamokv.config import parsing
 from dynamokv.ring.record import VOTERS_MAX, MemberState
-from dynamokv.runtime.startup.seeds import SeedLookUps
+from dynamokv.runtime.process.seeds import SeedLookUps
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process

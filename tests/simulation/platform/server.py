@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.membership.phase import ENDED
-from dynamokv.runtime import hand_over, leaving, loop, management
+from dynamokv.runtime.process import loop, management
+from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.shared import host, server
-from dynamokv.runtime.startup.readiness import LINKS_GRACE_SECONDS, all_linked
+from dynamokv.runtime.shutdown import hand_over, leaving
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process

@@ -19,7 +19,7 @@ import pytest
 from dynamokv.limits import FOUND_GRACE_SECONDS, HEARSAY_SECONDS
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.membership.joining.founding import SILENT_SECONDS
-from dynamokv.runtime.startup.readiness import all_linked
+from dynamokv.runtime.process.readiness import all_linked
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m

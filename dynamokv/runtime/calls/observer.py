@@ -1,0 +1,127 @@
+"""What every process observes of its own calls: its slow log, and a sample of its local reads."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from dynamokv.gil import HAS_GIL
+from dynamokv.ports import CopyReader
+from dynamokv.runtime.calls.pending import ReplyFuture
+from dynamokv.runtime.calls.sampling import KeySample, Taps
+from dynamokv.runtime.latency import KEY_CALLS, Latencies
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import INCREMENT, TOUCH, WRITE
+from dynamokv.wire.inspection import SlowCall
+from dynamokv.wire.keys import is_lease_name
+from dynamokv.wire.schema import is_of_lease_holder, is_write
+
+SLOW_SECONDS: Final = 0.05
+"""A call is slow from here on: ten times a synced write, and two samples of ``waits.py``."""
+
+SLOW_CALLS_MAX: Final = 128
+"""The latest slow calls that a process keeps."""
+
+SHARE_MIN: Final = 1 / 4
+"""The share of a duration that a cause has to account for."""
+
+
+class CallObserver:
+    """The observer of one runtime.
+
+    Attributes:
+        local_copies: returns the copies of the buckets with ``max_stale``, or None.
+    """
+
+    def __init__(self) -> None:
+        self.local_copies: Callable[[], object] = lambda: None
+        self._process = f"{os.uname().nodename}/{os.getpid()}"
+        self._unreported: deque[SlowCall] = deque(maxlen=SLOW_CALLS_MAX)
+        self._local_reads, self._taps = KeySample(), Taps()
+
+    def note_slow(self, requests: Sequence[Any], began: float, cpu_seconds: float = 0.0) -> None:
+        """A slow call, which began at this monotonic time, has just ended. Any thread may call."""
+        if not requests or not KEY_CALLS.issuperset(map(type, requests)):
+            return
+        duration_ms = round((time.monotonic() - began) * 1000)
+        call = SlowCall(
+            process=self._process,
+            action=_action_of(requests[0]),
+            name=names_of(requests[0])[0],
+            keys=sum(map(len, map(names_of, requests))),
+            since_ms=max(0, time.time_ns() // 1_000_000 - duration_ms),
+            duration_ms=duration_ms,
+            cpu_ms=max(0, round(cpu_seconds * 1000)) if HAS_GIL else 0,
+        )
+        self._unreported.append(call)
+
+    def timed_if_lock(self, request: Any, waiter: ReplyFuture, latencies: Latencies) -> ReplyFuture:
+        """The waiter for a request of a background task. Each request of a lock is timed alone, so
+        the wait for another holder is no slow call."""
+        return _TimedReply(self, latencies, request, waiter) if _is_lock_write(request) else waiter
+
+    def on_link(self, peer: bytes) -> None:
+        """A link works, or broke."""
+
+    def close(self) -> None:
+        self._taps.remove()
+
+    def _take_slow(self) -> list[SlowCall]:
+        return [self._unreported.popleft() for _ in range(len(self._unreported))]
+
+    def _tap_local_reads(self, table: CopyReader | None) -> None:
+        self._taps.set(table, "get", self._local_reads.add_hit)
+        self._taps.set(self.local_copies(), "find", self._local_reads.add_hit)
+
+
+class _TimedReply:
+    """A ``ReplyFuture`` that times its request, and logs it if it is slow. It lives on the loop."""
+
+    def __init__(
+        self, observer: CallObserver, latencies: Latencies, request: Any, waiter: ReplyFuture
+    ) -> None:
+        self._latencies = latencies
+        self._observer, self._request, self._waiter = observer, request, waiter
+        self._began = time.monotonic()
+        self.done, self.set_exception = waiter.done, waiter.set_exception
+
+    def set_result(self, result: m.Message, /) -> None:
+        self._latencies.add(self._request, seconds := time.monotonic() - self._began)
+        if seconds > SLOW_SECONDS:
+            self._observer.note_slow([self._request], self._began)
+        self._waiter.set_result(result)
+
+
+def names_of(request: Any) -> Sequence[bytes]:
+    """The names in a request of ``KEY_CALLS``; none for any other."""
+    if type(request) is m.Touch:
+        return (request.name,)
+    return request.names if type(request) in KEY_CALLS else ()
+
+
+def cause_in_caller(call: SlowCall) -> str:
+    """The cause of a call for which no member has seen a wait."""
+    return "gil" if call.cpu_ms > call.duration_ms * SHARE_MIN else "unknown"
+
+
+def _is_lock_write(request: Any) -> bool:
+    is_put = type(request) is m.AtomicRequest and request.action == WRITE
+    return is_put and is_lease_name(request.names[0])
+
+
+def _action_of(request: Any) -> str:
+    if _is_lock_write(request):
+        if not request.content:
+            return "release"
+        return "renew" if is_of_lease_holder(request) else "acquire"
+    if type(request) is m.AtomicRequest:
+        write = "put" if request.content else "delete"
+        return {WRITE: write, INCREMENT: "incr", TOUCH: "touch"}.get(request.action, "get")
+    if type(request) is m.Touch:
+        return "touch"
+    if type(request) is m.PutRequest and request.delete:
+        return "delete"
+    return "put" if is_write(request) else "get"

@@ -1,0 +1,446 @@
+"""Group commit: writes between the protocol core and the storage engine.
+
+One batch is written at a time. All writes that arrive during its fsync form the next batch, and
+share the next fsync. This gives two views of the store (``ports.Reader``):
+
+``visible``  what the engine has applied, at the durability that this node promises. Reads use it.
+``newest``   the same, with the writes that are staged or queued on top. Writes build on it.
+
+Subclasses run the blocking work: ``committer`` on a thread, the simulator on a virtual disk.
+
+Rules:
+    - Rows reach the engine in the order in which the core staged them, whatever the order of its
+      effects.
+    - Each write releases exactly one effect: ``then`` after its batch was applied, ``otherwise`` if
+      the engine refused it.
+    - Only one job runs at a time. A batch that needs no fsync is applied directly, if no job is
+      running and the engine is not congested.
+    - A task, such as the drop of a range, runs before the next batch. So a drop deletes no row that
+      was staged after it.
+    - If the engine raises anything, the write has failed, but the node keeps running.
+    - The change listener gets the changes of a batch when it was applied, before any effect is
+      released. It never gets the changes of a refused batch.
+    - A row that a write builds on is read once, and kept for the change listener until its batch
+      begins. A second read would also put it into the engine's cache, just before it is replaced.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import chain
+from operator import itemgetter
+from typing import ParamSpec, TypeAlias
+
+from dynamokv.errors import DiskFull, StorageError
+from dynamokv.logs import get_logger
+from dynamokv.ports import (
+    ChangeListener,
+    Changes,
+    Quarantines,
+    Range,
+    ReportsLoss,
+    Row,
+    Staged,
+    StorageEngine,
+)
+from dynamokv.protocol.effects import After, Changed, Write, WriteFailed
+from dynamokv.runtime.commits.stream_jobs import StreamJobs
+from dynamokv.runtime.system.directory_guard import DirectoryGuard
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.types import Durability
+
+log = get_logger("dynamokv.storage")
+
+P = ParamSpec("P")
+
+Job: TypeAlias = tuple[Callable[[], str], Callable[[str], None]]
+"""A call that may block on the disk and returns an error text, empty for success; and the callback
+that gets this text."""
+
+ERROR_TEXT_MAX = 300
+"""Characters of an engine's error that are kept: it travels in messages, whose texts are limited.
+"""
+
+
+class EngineFailure(str):
+    """The text of an engine's error, with the fields of ``DiskFull``."""
+
+    no_room = at_bound = False
+
+
+class _StoredRows(dict[bytes, bytes | None]):
+    """Rows that were read from the engine since the last batch began; others are read on demand."""
+
+    __slots__ = ("_engine",)
+
+    def __init__(self, engine: StorageEngine) -> None:
+        self._engine = engine
+
+    def __missing__(self, key: bytes) -> bytes | None:
+        return self._engine.get(key)
+
+
+class CommitQueue:
+    """The write path of one node.
+
+    Attributes:
+        release: gets the effects that a finished batch releases. It has no default, and is set
+            later, because it leads to the core, which is built on this queue.
+        change_listener: gets the changes of each applied batch.
+        watched: the rows whose changes are released as ``Changed``.
+        stream_jobs: carries out the effects of streams; ``None`` if the engine has none.
+        guard: refuses all batches once the store has lost its directory.
+        last_error: the error of the last batch; empty if it succeeded.
+    """
+
+    release: Callable[[list[After]], None]
+
+    def __init__(self, engine: StorageEngine, durability: Durability) -> None:
+        self.engine = engine
+        # The engine's own method: every read at every replica calls it.
+        self.visible = engine.get
+        self.synced_always = durability is Durability.FSYNC
+        self.change_listener: ChangeListener | None = None
+        self.watched: Collection[bytes] = ()
+        self.on_stage: Callable[[Staged], None] | None = None
+        self.guard: DirectoryGuard | None = None
+        self.commits = 0
+        self.failures = self._refusals = 0
+        self.last_error = ""
+        # Rows of staged and queued writes; None for a deleted one.
+        self.staged: dict[bytes, bytes | None] = {}
+        self._stored = _StoredRows(engine)
+        # The next batch: its rows in the order of staging, and the writes that wait for it.
+        self._rows: list[Row] = []
+        self._queue: list[Write] = []
+        self._sync_wanted = self.synced_always
+        self._changes: Changes | None = None
+        self._lost_track: list[bytes] = []
+        self._quarantine = engine if isinstance(engine, Quarantines) else None
+        self.quarantined: Callable[[], Sequence[Range]] = (
+            self._quarantine.quarantined if self._quarantine is not None else tuple
+        )
+        streams = engine.streams if isinstance(engine, LSMEngine) and engine.can_stream else None
+        self.stream_jobs = None if streams is None else StreamJobs(self, streams)
+        self.can_stream = self.stream_jobs is not None
+        self._ingesting: Sequence[Range] = ()
+        self._dropping: list[Range] = []
+        self._tasks: list[Job] = []
+        self._at_rest: list[Callable[[], object]] = []
+        self._busy = False
+        self._closed = False
+        self._flush_wanted = self._has_unsynced = False
+
+    def _start(self, job: Job) -> None:
+        """Run the first half of the job, which may block. Then run the second half on the thread
+        that owns this object."""
+        raise NotImplementedError
+
+    def _start_aside(self, job: Job) -> None:
+        """``_start`` for a job that does not change the store, and may run beside any other."""
+        raise NotImplementedError
+
+    # --- ports.Reader -----------------------------------------------------------------------------
+
+    def newest(self, key: bytes) -> bytes | None:
+        """The record that writes build on."""
+        if key in self.staged:
+            return self.staged[key]
+        stored = self._stored[key] = self.engine.get(key)
+        return stored
+
+    def stage(self, rows: Iterable[Row]) -> Staged:
+        """Add rows to the next batch, and let the rest of this step build on them."""
+        staged = Staged(rows)
+        self._rows += staged
+        self.staged.update(staged)
+        if self.on_stage is not None:
+            self.on_stage(staged)
+        return staged
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """The newest rows of a range, in key order."""
+        pending = sorted((key, row) for key, row in self.staged.items() if start <= key < end)
+        merged = heapq.merge(pending, self.engine.scan(start, end), key=itemgetter(0))
+        last = None
+        for key, row in merged:
+            # Of two rows of one key, the queued one comes first and wins.
+            if key != last and row is not None:
+                yield key, row
+            last = key
+
+    def scan_visible(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """The rows of a range that reads may show."""
+        return self.engine.scan(start, end)
+
+    def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """``scan_visible`` without the ranges that the engine has quarantined."""
+        scans = []
+        for bad, following in sorted(self.quarantined()):
+            if start < bad < end:
+                scans.append(self.engine.scan(start, bad))
+            if bad < end:
+                start = max(start, following)
+        if start < end:
+            scans.append(self.engine.scan(start, end))
+        return chain.from_iterable(scans)
+
+    def is_changing(self, start: bytes, end: bytes) -> bool:
+        """Whether a write of a row in this range is queued or under way."""
+        ranges = chain(self._ingesting, self._dropping)
+        if any(start < following and first < end for first, following in ranges):
+            return True
+        return any(start <= key < end for key in self.staged)
+
+    @property
+    def queued_bytes(self) -> int:
+        """The size of the rows whose write is queued or under way."""
+        return sum(map(len, filter(None, self.staged.values())))
+
+    def last_key(self, start: bytes, end: bytes) -> bytes | None:
+        """The last visible key of a range."""
+        assert self.stream_jobs is not None
+        return self.stream_jobs.last_key(start, end)
+
+    def at_rest(self, action: Callable[[], object]) -> None:
+        """Run the action while no batch is in progress and all earlier batches are accounted
+        for."""
+        if self._busy:
+            self._at_rest.append(action)
+        else:
+            action()
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    def write(self, effect: Write) -> None:
+        """Queue a write. ``commit`` starts it. All writes of a step must be queued before that."""
+        if type(effect.rows) is not Staged:
+            self.stage(effect.rows)
+        if effect.synced:
+            self._sync_wanted = True
+        self._queue.append(effect)
+
+    def commit(self) -> None:
+        """Write the queued batch, unless a job is running. When that ends, it commits again."""
+        if not self._queue:
+            if self._stored:
+                self._stored.clear()
+            return
+        if self._busy or self._closed:
+            return
+        batch, self._queue = self._queue, []
+        rows, self._rows = self._rows, []
+        synced, self._sync_wanted = self._sync_wanted, self.synced_always
+        self._has_unsynced |= not synced
+        self._note_changes(rows)
+        self._stored.clear()
+        loss = "" if self.guard is None else self.guard.check()
+        if synced or loss or self.engine.congested:
+            self._busy = True
+            apply = partial(_failure, self.engine.apply, rows, sync=synced)
+            if loss:
+                apply = partial(_failure, _refuse, loss)
+            self._start((apply, partial(self._committed, batch)))
+            return
+        error = _failure(self.engine.apply, rows, sync=False)
+        self.staged.clear()
+        self.release(self._done(batch, error))
+        if self._queue:
+            # A released effect has queued further writes.
+            self.commit()
+
+    def flush_soon(self) -> None:
+        """Fsync the batches that were written without one, as a job of its own. Without such a
+        batch, leave the disk alone."""
+        if not self._has_unsynced:
+            return
+        if self._busy or self._closed:
+            self._flush_wanted = not self._closed
+            return
+        self._busy = True
+        self._flush_wanted = self._has_unsynced = False
+        self._start((partial(_failure, self.engine.flush), partial(self._committed, [])))
+
+    def lift_quarantine(self, lost: Sequence[Range]) -> None:
+        """Lift the quarantine of these ranges: the other owners have sent back their rows."""
+        if self._quarantine is not None:
+            self.add_task(partial(self._quarantine.heal, lost))
+
+    def acknowledge_loss(self) -> None:
+        """Tell the engine that its reported data loss is handled, so that it stops reporting it."""
+        if isinstance(self.engine, ReportsLoss):
+            self.add_task(self.engine.taken_in)
+
+    def drop_range(self, start: bytes, end: bytes) -> None:
+        """Delete the rows of a range, after the earlier batches are on the disk. The change
+        listener loses track of them. A failure is no failed write: the core deletes the rest."""
+
+        def drop() -> None:
+            self.engine.flush()
+            with suppress(NotImplementedError):
+                getattr(self.engine, "drop", lambda *_: None)(start, end)
+
+        def finish(error: str) -> None:
+            if error:
+                log.warning("cannot drop a key range, so its rows go one by one: %s", error)
+            self._dropping.remove((start, end))
+            if self.change_listener is not None:
+                self.change_listener.lost_track(start)
+            self._committed([], "")
+
+        self._dropping.append((start, end))
+        self._tasks.append((partial(_failure, drop), finish))
+        self._run_task()
+
+    def run_aside(self, work: Callable[[], None], result: Callable[[str], After]) -> None:
+        """Run blocking work beside the writes. Then release ``result`` of its error text."""
+        self._start_aside((partial(_failure, work), lambda error: self.release([result(error)])))
+
+    def run_between_batches(
+        self,
+        work: Callable[[], None],
+        ranges: Sequence[Range],
+        result: Callable[[str, list[bytes]], After],
+    ) -> None:
+        """Run work that adds rows to these ranges, as a job of its own. Before the next batch
+        begins, release ``result`` of its error text and of the staged keys in the ranges."""
+
+        def report(error: str) -> None:
+            self._ingesting = ()
+            staged = [key for key in self.staged if any(a <= key < b for a, b in ranges)]
+            self.release([result(error, staged)])
+
+        def finish(error: str) -> None:
+            self._at_rest.append(partial(report, error))
+            self._committed([], "")
+
+        self._ingesting = ranges
+        self._tasks.append((partial(_failure, work), finish))
+        self._run_task()
+
+    def add_task(self, task: Callable[[], None]) -> None:
+        """Run a call of the engine between two batches, as a job of its own."""
+        self._tasks.append((partial(_failure, task), partial(self._committed, [])))
+        self._run_task()
+
+    def _run_task(self) -> None:
+        if self._tasks and not self._busy and not self._closed:
+            self._busy = True
+            self._start(self._tasks.pop(0))
+
+    @property
+    def idle(self) -> bool:
+        """Whether no job runs and no write is queued."""
+        return not self._busy and not self._queue
+
+    def _note_changes(self, batch: Sequence[Row]) -> None:
+        """Note the rows that a batch is about to replace, for the change listener."""
+        if self.change_listener is None:
+            return
+        try:
+            self._changes = self.change_listener.about_to_change(batch, self._stored.__getitem__)
+        except Exception:  # some row cannot be read: find out which, one by one
+            self._changes = self.change_listener.about_to_change(batch, self._row_before)
+
+    def _row_before(self, key: bytes) -> bytes | None:
+        try:
+            return self.engine.get(key)
+        except Exception as error:  # a foreign engine may raise anything; the node lives
+            log.debug("cannot read the row that a write replaces: %s", text_of(error))
+            self._lost_track.append(key)
+            return None
+
+    def _committed(self, batch: list[Write], error: str) -> None:
+        """A job has finished. Rebuild the view of queued writes, release effects, and start the
+        next job."""
+        self._busy = False
+        self.staged = dict(self._rows)
+        if not batch:
+            # A task may have deleted rows.
+            self._stored.clear()
+        released = self._done(batch, error)
+        # Before the release, which may start the next batch.
+        if self._at_rest or self._tasks:
+            actions, self._at_rest = self._at_rest, []
+            for action in actions:
+                action()
+            self._run_task()
+        self.release(released)
+        if self._queue:
+            self.commit()
+        if self._flush_wanted:
+            self.flush_soon()
+
+    def _done(self, batch: list[Write], error: str) -> list[After]:
+        """Account for a batch that was applied or refused. Returns the effects that wait for it."""
+        self.commits += 1
+        changes, self._changes = self._changes, None
+        if not error:
+            self.last_error = ""
+            if self.change_listener is not None and changes is not None:
+                self.change_listener.changed(changes)
+                while self._lost_track:
+                    self.change_listener.lost_track(self._lost_track.pop(0))
+            released: list[After] = []
+            for effect in batch:
+                if effect.then is not None:
+                    released.append(effect.then)
+            if self.watched:
+                keys = [key for effect in batch for key, _ in effect.rows if key in self.watched]
+                if keys:
+                    # First, or a poll could confirm the old record after the acknowledgement.
+                    released.insert(0, Changed(keys))
+            return released
+        self.failures += 1
+        self._lost_track.clear()
+        # A nearly full disk takes some writes and refuses others, so its log entries back off.
+        self._refusals += lacks_space(error)
+        if error != self.last_error and not (lacks_space(error) and self._refusals.bit_count() > 1):
+            log.error("a write to the local store failed: %s", error)
+        self.last_error = error
+        return [
+            _with_reason(effect.otherwise, error)
+            for effect in batch
+            if effect.otherwise is not None
+        ]
+
+
+def _failure(action: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> str:
+    """Run an action. Returns its error text, or an empty one."""
+    try:
+        action(*args, **kwargs)
+    except Exception as error:  # a foreign engine may raise anything; the node lives
+        return text_of(error)
+    return ""
+
+
+def _refuse(reason: str) -> None:
+    raise StorageError(reason)
+
+
+def text_of(error: Exception) -> EngineFailure:
+    """The text of an engine's error. An error that is no ``StorageError`` is a bug of the engine,
+    and is logged."""
+    if not isinstance(error, StorageError):
+        log.error(
+            "the storage engine raised an exception that is not a StorageError", exc_info=error
+        )
+    text = f"{type(error).__name__}: {error}"[:ERROR_TEXT_MAX]
+    failure = EngineFailure(text.encode(errors="replace").decode())  # a path may be no valid UTF-8
+    if isinstance(error, DiskFull):
+        failure.no_room, failure.at_bound = True, error.at_bound
+    return failure
+
+
+def lacks_space(error: str) -> bool:
+    """Whether a job has failed because the store or its disk is full."""
+    return isinstance(error, EngineFailure) and error.no_room
+
+
+def _with_reason(after: After, error: str) -> After:
+    if type(after) is WriteFailed:
+        return WriteFailed(after.id, str(error), lacks_space(error))
+    return after

@@ -1,0 +1,161 @@
+"""The keys of a process, read from its settings and their files, and read again while it runs.
+
+Rules:
+    - A file of secrets that belongs to this user must be closed to all others, as for SSH. Files of
+      another user, or on a read-only file system, come from a platform that sets their permissions.
+    - If a changed file is invalid, the previous keys stay in use, and the log and ``status()``
+      report the error. The member keeps running, because all members may read the same file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from dynamokv.config import ClientConfig, NodeConfig
+from dynamokv.config.parsing import secrets_in
+from dynamokv.config.sources import decoded
+from dynamokv.errors import ConfigError
+from dynamokv.logs import get_logger
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.threads.thread import in_thread
+from dynamokv.security.keyring import KeyPair, Keyring, KeyRole, read_authorized, shown
+from dynamokv.security.secret import Secret
+
+log = get_logger("dynamokv.runtime")
+
+POLL_SECONDS: Final = 1.0
+"""Interval at which the files are read again."""
+
+REMIND_SECONDS: Final = 60.0
+"""The error about an invalid file is logged again at this interval."""
+
+SECRETS_MAX: Final = 8
+"""Secrets of one process. More than two are a mistake, and each is tried at every connection."""
+
+_FILE_BYTES_MAX: Final = 1 << 20
+
+
+class ProcessKeys:
+    """The key settings of one process, and the keyring that was made of them."""
+
+    def __init__(self, config: NodeConfig | ClientConfig) -> None:
+        self._config = config
+        self._remind_at = 0.0
+        self._found = self._read()
+        secrets, authorized = self._found
+        self.ring = Keyring(secrets, authorized)
+        if authorized is not None and isinstance(config, NodeConfig):
+            self._check_own_key()
+
+    def follow(self, runtime: Runtime) -> None:
+        """Read the files again while this process runs."""
+        if self._config.secret_file is None and self._config.authorized_keys is None:
+            return
+        polls: set[asyncio.Task[None]] = set()
+
+        def poll() -> None:
+            if not polls:
+                task = runtime.loop.create_task(self._reload(runtime))
+                polls.add(task)
+                task.add_done_callback(polls.discard)
+
+        runtime.background.every("keys", POLL_SECONDS, poll)
+
+    async def _reload(self, runtime: Runtime) -> None:
+        try:
+            found = await in_thread("dynamokv-keys", self._read)
+        except ConfigError as error:
+            now = runtime.loop.time()
+            if str(error) != runtime.keys_error or now >= self._remind_at:
+                log.error("a key file is invalid, so the keys stay as they are: %s", error)
+                self._remind_at = now + REMIND_SECONDS
+            runtime.keys_error = str(error)
+            return
+        runtime.keys_error = ""
+        if found == self._found or runtime.closed:
+            return
+        self._found = found
+        secrets, authorized = found
+        self.ring.adopt([KeyPair(secret) for secret in secrets], authorized)
+        runtime.transport.keys_changed()
+        log.warning("the key files have changed: %d keys may connect now", len(self.ring.roles))
+        if runtime.committer is not None and self.ring.serves_revoked_key:
+            log.error(
+                "this member's own key is no longer authorized: restart the member with a valid "
+                "secret"
+            )
+
+    def _read(self) -> tuple[tuple[Secret, ...], dict[bytes, KeyRole] | None]:
+        config = self._config
+        secrets = config.secret
+        if config.secret_file is not None:
+            secrets = read_secrets(config.secret_file)
+        if config.authorized_keys is None:
+            return secrets, None
+        text = _text_of("authorized_keys", config.authorized_keys)
+        try:
+            return secrets, read_authorized(text)
+        except ValueError as error:
+            raise ConfigError(f"authorized_keys {config.authorized_keys}: {error}") from None
+
+    def _check_own_key(self) -> None:
+        if self.ring.serves_revoked_key:
+            raise ConfigError(
+                f"authorized_keys {self._config.authorized_keys} does not name this member, so the "
+                f"others would refuse it: add the line 'member {shown(self.ring.own.public)}'"
+            )
+
+
+async def open_keys(config: NodeConfig | ClientConfig) -> ProcessKeys | None:
+    """The keys of a process; None if it has none.
+
+    Raises:
+        ConfigError: a file cannot be read, is open to others, or has no valid keys.
+    """
+    if not config.secret and config.secret_file is None:
+        return None
+    return await in_thread("dynamokv-keys", lambda: ProcessKeys(config))
+
+
+def read_secrets(file: Path) -> tuple[Secret, ...]:
+    """The secrets of a file, one a line. Raises ``ConfigError``."""
+    text = _text_of("secret_file", file, private=True)
+    found: list[Secret] = []
+    for number, line in enumerate(text.splitlines(), 1):
+        # The line may come from a file of variables.
+        word = re.sub(r"^\s*(export\s+)?\w+\s*=", "", line.partition("#")[0])
+        try:
+            found += secrets_in(word)
+        except ValueError as error:
+            reason = str(error).partition(". The path")[0]
+            raise ConfigError(f"secret_file {file}, line {number} {reason}") from None
+    if not 0 < len(found) <= SECRETS_MAX:
+        raise ConfigError(
+            f"secret_file {file} has {len(found)} secrets, but must have 1 to {SECRETS_MAX}: "
+            "write the output of 'python -m dynamokv keygen' into the file"
+        )
+    return tuple(dict.fromkeys(found))
+
+
+def _text_of(setting: str, file: Path, *, private: bool = False) -> str:
+    try:
+        with file.open("rb") as opened:
+            state = os.fstat(opened.fileno())
+            # A platform that mounts a file read-only has decided about its mode.
+            is_mounted = os.fstatvfs(opened.fileno()).f_flag & os.ST_RDONLY
+            is_ours = state.st_uid == os.getuid() and not is_mounted
+            if private and is_ours and state.st_mode & 0o077:
+                raise ConfigError(
+                    f"{setting} {file} is open to other users (mode {state.st_mode & 0o777:o}): "
+                    f"run 'chmod 600 {file}'"
+                )
+            data = opened.read(_FILE_BYTES_MAX)
+        return decoded(data)
+    except OSError as error:
+        raise ConfigError(f"{setting} {file} cannot be read: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise ConfigError(f"{setting} {file} is not UTF-8 text") from None

@@ -1,0 +1,297 @@
+"""Management calls on the caller's side: leave, remove, recover and plan.
+
+``change`` is a generator without I/O. ``manage`` runs it on an event loop, and the simulated ring
+runs it in virtual time. The driver of the generator also closes it, so that a cancelled call drops
+its request.
+
+Rules:
+    - A call returns when the change is done. After a timeout the error says whether the change
+      continues, and what it waits for. A long call logs the same text.
+    - A client forwards its call to a member. The reply is lost if that member stops, and it may be
+      the member that leaves. So the client retries, by id, and a member that is gone by then counts
+      as success.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Generator, Sequence
+from contextlib import closing
+from typing import Any, Final, Protocol, TypeAlias, TypeVar
+
+from dynamokv import limits
+from dynamokv.classes import NamedTuple
+from dynamokv.errors import ChangeRefused, ChangeTimeout
+from dynamokv.logs import get_logger
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.ring.record import named, undecidable
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.wire import codec
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import Management, Message
+
+T = TypeVar("T")
+
+log = get_logger("dynamokv.ring")
+
+REMIND_SECONDS: Final = 30.0
+"""A waiting call logs the progress of its change at this interval."""
+
+VIEW_MS: Final = 5000
+"""Timeout of a client's request for a member's view of the changes."""
+
+RETRY_SECONDS: Final = 0.5
+"""Pause before a client retries a call."""
+
+REQUESTS_SECONDS: Final = 5.0
+POLL_SECONDS: Final = 0.01
+"""A member that has left polls this long, at this interval, until the requests that it still
+coordinates are finished."""
+
+
+_DEPARTURES: Final = (
+    Management.LEAVE,
+    Management.HAND_OVER,
+    Management.HAND_OVER_ON_GUESS,
+    Management.REMOVE,
+)
+
+
+class RingView(NamedTuple):
+    """Members and changes by id, as one member sees them. Empty if no member has answered."""
+
+    members: dict[str, dict[str, Any]]
+    changes: dict[str, dict[str, Any]]
+
+    @classmethod
+    def decode(cls, document: bytes) -> RingView:
+        """The view in a status document."""
+        status = codec.decode(document)["status"]
+        return cls(status["members"], status["changes"])
+
+    def text(self, wanted: Sequence[str]) -> str:
+        """The progress of the changes of these members, and what the changes wait for."""
+        if not self.members:
+            return "no member answers"
+        voters = [member for member in self.members.values() if member["voter"]]
+        silent = [member["address"] for member in voters if member["state"] == "down"]
+        # Members of earlier releases do not report their disks.
+        full = [it["address"] for it in voters if it.get("disk_full") and it["state"] != "down"]
+        if undecided := undecidable(silent, len(voters), full):
+            return undecided
+        lines = []
+        for node_id in wanted:
+            if node_id not in self.members:
+                continue
+            name, progress = self.members[node_id]["address"], self.changes.get(node_id)
+            if progress is None:
+                lines.append(f"the voters have not accepted the change of {name} yet")
+            elif progress["blocked_by"]:
+                lines.append(f"{name}: {progress['blocked_by']}")
+            else:
+                seconds = progress.get("seconds_left")  # Earlier releases do not report it.
+                ahead = "" if seconds is None else f", for about {math.ceil(seconds):,} s"
+                lines.append(f"{name}: {progress['partitions']} partitions are left to move{ahead}")
+        return "; ".join(lines) or "waiting for the other members"
+
+
+class TicketWait(NamedTuple):
+    """A wait of at most ``seconds``. The generator receives the ticket's reply, or None."""
+
+    seconds: float
+    ticket: int | None = None
+
+
+Steps: TypeAlias = Generator[TicketWait, Message | None, T]
+
+
+class Caller(Protocol):
+    """The process that makes a management call, real or simulated."""
+
+    state: ProcessState
+
+    def time(self) -> float:
+        """Monotonic time, in seconds."""
+
+    def send(self, request: Message) -> int:
+        """Start a request, and return its ticket."""
+
+    def forget(self, ticket: int) -> None:
+        """Drop a request, whether it was answered or not."""
+
+    def own_view(self) -> RingView | None:
+        """The view of this process; None if it has to ask a member."""
+
+    def is_coordinating(self) -> bool:
+        """Whether this member has unfinished requests."""
+
+
+def change(
+    caller: Caller,
+    action: Management,
+    names: Sequence[str],
+    timeout: float | None,
+    *,
+    newcomers: int = 0,
+    accept_loss: bool = False,
+) -> Steps[dict[str, Any]]:
+    """The steps of a management call. They return its result when the change is done.
+
+    Args:
+        names: members, by address or by the start of their ids.
+        timeout: in seconds; None waits until the change is done.
+
+    Raises:
+        ChangeRefused: nothing was changed.
+        ChangeTimeout: the change may continue in the background; the message says so.
+    """
+    topology = caller.state.topology
+    seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
+    until = caller.time() + seconds
+    found = [named(topology, name) if topology is not None else None for name in names]
+    wanted = [
+        name if member is None else member.node_id.hex()
+        for name, member in zip(names, found, strict=True)
+    ]
+    departs = action in _DEPARTURES and None not in found
+    while (left := until - caller.time()) > 0:
+        budget_ms = max(1, round(left * 1000))
+        request = m.ManageRequest(0, 0, budget_ms, action, wanted, newcomers, accept_loss)
+        reply = yield from _reply(caller, request, until)
+        if type(reply) is m.StatusReply:
+            result: dict[str, Any] = codec.decode(reply.document)
+            if departs and wanted == [caller.state.node_id.hex()]:
+                yield from _finish_requests(caller)
+            return result
+        if reply is None:
+            break
+        assert type(reply) is m.Failed
+        view = yield from _view(caller)
+        if departs and view.members and not view.members.keys() & {*wanted}:
+            return {}
+        if reply.code == m.FailedCode.USAGE:
+            raise ChangeRefused(reply.detail)
+        if not view.members:
+            raise ChangeTimeout(
+                "no member answers, so it is unknown whether the membership change has started: "
+                "check status() when the ring is reachable again"
+            )
+        yield TicketWait(RETRY_SECONDS)
+    view = yield from _view(caller)
+    raise ChangeTimeout(
+        f"the membership change was not done within {seconds:g} s, and "
+        f"{_outlook(action, view, wanted)}: {view.text(wanted)}"
+    )
+
+
+def _outlook(action: Management, view: RingView, wanted: Sequence[str]) -> str:
+    """What becomes of a change that no caller waits for."""
+    if not view.members or action not in _DEPARTURES:
+        return "has to be repeated unless status() shows it"
+    if any(view.members.get(node_id, {}).get("membership") == "up" for node_id in wanted):
+        return "continues in the background unless the member that was asked stops"
+    return "continues in the background"
+
+
+def _reply(caller: Caller, request: m.ManageRequest, until: float) -> Steps[Message | None]:
+    ticket = caller.send(request)
+    try:
+        while (left := until - caller.time()) > 0:
+            if (reply := (yield TicketWait(min(left, REMIND_SECONDS), ticket))) is not None:
+                return reply
+            if left > REMIND_SECONDS:
+                view = yield from _view(caller)
+                log.warning("a membership change is not done yet: %s", view.text(request.members))
+        return None
+    finally:
+        caller.forget(ticket)
+
+
+def _view(caller: Caller) -> Steps[RingView]:
+    """The view of this member, or, for a client, of any member that answers."""
+    if (view := caller.own_view()) is not None:
+        return view
+    ticket = caller.send(m.StatusRequest(0, 0, VIEW_MS))
+    try:
+        reply = yield TicketWait(VIEW_MS / 1000, ticket)
+    finally:
+        caller.forget(ticket)
+    return RingView.decode(reply.document) if type(reply) is m.StatusReply else RingView({}, {})
+
+
+def _finish_requests(caller: Caller) -> Steps[None]:
+    until = caller.time() + REQUESTS_SECONDS
+    while caller.is_coordinating() and caller.time() < until:
+        yield TicketWait(POLL_SECONDS)
+
+
+# --- on an event loop -----------------------------------------------------------------------------
+
+
+async def manage(
+    runtime: Runtime,
+    action: Management,
+    names: Sequence[str],
+    timeout: float | None,
+    **options: Any,
+) -> dict[str, Any]:
+    """Run ``change`` on the runtime's event loop."""
+    caller = _LoopCaller(runtime)
+    return await caller.run(change(caller, action, names, timeout, **options))
+
+
+async def finish_requests(runtime: Runtime) -> None:
+    """Wait for the requests that this member still coordinates. If the member closed first, their
+    clients would not learn the outcome."""
+    caller = _LoopCaller(runtime)
+    await caller.run(_finish_requests(caller))
+
+
+class _LoopCaller:
+    def __init__(self, runtime: Runtime) -> None:
+        self.state = runtime.state
+        self._runtime = runtime
+        self._replies: dict[int, asyncio.Future[Message]] = {}
+
+    def time(self) -> float:
+        return self._runtime.loop.time()
+
+    def send(self, request: Message) -> int:
+        calls, reply = self._runtime.calls, self._runtime.loop.create_future()
+        if type(request) is m.ManageRequest:
+            ticket = calls.manage(request, reply)
+        else:
+            ticket = calls.submit(request, reply)
+        self._replies[ticket] = reply
+        return ticket
+
+    def forget(self, ticket: int) -> None:
+        # Cancelling a finished future keeps asyncio from logging an error that nobody has read.
+        if self._replies.pop(ticket).cancel():
+            self._runtime.calls.forget(ticket)
+
+    def own_view(self) -> RingView | None:
+        runtime = self._runtime
+        return None if runtime.committer is None else RingView.decode(runtime.describe())
+
+    def is_coordinating(self) -> bool:
+        return bool(self._runtime.member.pending.operations)
+
+    async def run(self, steps: Steps[T]) -> T:
+        with closing(steps):
+            try:
+                wait = next(steps)
+                while True:
+                    wait = steps.send(await self._wait(wait))
+            except StopIteration as done:
+                result: T = done.value
+                return result
+
+    async def _wait(self, wait: TicketWait) -> Message | None:
+        if wait.ticket is None:
+            await asyncio.sleep(wait.seconds)
+            return None
+        reply = self._replies[wait.ticket]
+        await asyncio.wait([reply], timeout=wait.seconds)
+        return reply.result() if reply.done() else None

@@ -1,0 +1,295 @@
+"""Rate limits: what this member's own process, its clients and single buckets may use in a second.
+
+Overload protection refuses work that cannot be done. A rate limit refuses work that is not allowed,
+however idle the member is.
+
+Rules:
+    - A call is limited where it enters the ring, and counts once. The work of members for each
+      other is not limited.
+    - Each limit is a token bucket for calls, and one for bytes. A call needs tokens in all of them,
+      or takes none.
+    - A call that is larger than a full bucket overdraws it, and the next ones wait for that.
+    - The size of an answer is known afterwards, so it is taken then.
+    - A client is one handle with all its connections, known by the number that its frames carry.
+      With authorized keys it is a key, whose holder gains nothing by connecting again.
+    - Renewals and releases of locks are never limited, and take no tokens. Otherwise a job that
+      uses its whole allowance would lose its lock. If their batch is refused because of its other
+      calls, the sender repeats each call alone.
+    - A watch or a subscription counts as one call when it begins. Waiting takes no tokens.
+    - A question of ``explain`` or ``buckets`` reads the store, and counts as a call. Those of
+      ``top`` do not count, because it has to show what uses the limit up.
+    - With a limit of the member or of a bucket, callers do not read the table of copies themselves.
+    - Without limits, requests go to the core directly and pay nothing.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from dynamokv.config import NodeConfig
+from dynamokv.errors import UsageError
+from dynamokv.ports import ROUTE_BYTES
+from dynamokv.protocol import effects as e
+from dynamokv.protocol.effects import Effect, Event
+from dynamokv.runtime.executor import Core, Executor
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.types import RateLimit
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import decode_call
+from dynamokv.wire.clears import ClearRequest
+from dynamokv.wire.inspection import InspectTopic
+from dynamokv.wire.keys import is_lease_name
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_of_lease_holder
+
+CLIENTS_MAX: Final = 10_000
+"""Clients whose use is remembered. The one that called least recently is forgotten first."""
+
+ANSWERS_MAX: Final = 100_000
+"""Requests whose answers are awaited, to count their bytes."""
+
+_ENDS: Final = CALL_ANSWERS | {m.Refused, m.Refresh}
+"""What ends a request."""
+
+_LIMITED: Final = having(Trait.RATE_LIMITED)
+
+_UNIT_SECONDS: Final = 1e-6
+"""Of the times in answers, which are rounded up."""
+
+_ROUNDING_SECONDS: Final = 1e-9
+
+_BUCKET_BYTES: Final = 127
+"""The bits of a name's first byte that are the length of its bucket."""
+
+
+class Allowance:
+    """The token buckets of one limit."""
+
+    __slots__ = ("_at", "_tokens", "limit")
+
+    def __init__(self, limit: RateLimit, now: float) -> None:
+        self.limit = limit
+        self._at = now
+        self._tokens = [self._full(rate) for rate in limit[:2]]
+
+    def wait(self, now: float, *wanted: int) -> float:
+        """Seconds until this many calls and bytes are allowed; 0 if they are now."""
+        passed, self._at = max(0.0, now - self._at), now
+        longest = 0.0
+        for at, rate in enumerate(self.limit[:2]):
+            if rate is not None:
+                full = self._full(rate)
+                self._tokens[at] = tokens = min(full, self._tokens[at] + passed * rate)
+                longest = max(longest, (min(wanted[at], full) - tokens) / rate)
+        return longest
+
+    def take(self, *used: int) -> None:
+        """Take tokens. The balance may become negative."""
+        self._tokens = [tokens - part for tokens, part in zip(self._tokens, used, strict=True)]
+
+    def _full(self, rate: float | None) -> float:
+        return 0.0 if rate is None else max(1.0, rate * self.limit.burst)
+
+
+class RateLimits:
+    """A core whose requests are limited. It sits between the executor and the core of a member.
+
+    Args:
+        client_of: what a client is counted by, for the route of its connection.
+    """
+
+    def __init__(self, core: Core, client_of: Callable[[bytes], bytes] = bytes) -> None:
+        self._client_of = client_of
+        self._core = core
+        self._clock = core.state.clock
+        self._member: Allowance | None = None
+        self._each_client: RateLimit | None = None
+        self._clients: OrderedDict[bytes, Allowance] = OrderedDict()
+        self._buckets: dict[bytes, Allowance] = {}
+        # Answers that are still to come, and what their bytes are taken from.
+        self._under_way: dict[tuple[bytes, int], list[Allowance]] = {}
+        self.state, self.start = core.state, core.start
+        self.next_deadline = core.next_deadline
+
+    def limit(
+        self,
+        member: RateLimit | None,
+        each_client: RateLimit | None,
+        buckets: Mapping[str, RateLimit],
+    ) -> None:
+        """Set all limits. An unchanged limit keeps its tokens."""
+        now = self._clock.monotonic()
+
+        def allowance(limit: RateLimit, before: Allowance | None) -> Allowance:
+            return before if before and before.limit == limit else Allowance(limit, now)
+
+        self._member = None if member is None else allowance(member, self._member)
+        if each_client != self._each_client:
+            self._clients.clear()
+        self._each_client = each_client
+        self._buckets = {
+            name.encode(): allowance(limit, self._buckets.get(name.encode()))
+            for name, limit in buckets.items()
+        }
+
+    def step(self, event: Event) -> list[Effect]:
+        """``Core.step``. Answers may come from any event."""
+        if type(event) is e.Forget:
+            self._under_way.pop((e.LOCAL, event.ticket), None)
+        return self._taken(self._core.step(event))
+
+    def request(self, ticket: int, message: Any, /) -> list[Effect]:
+        """``Core.request``, if the call is allowed."""
+        if type(message) in _LIMITED and (wait := self._wait(e.LOCAL, ticket, message)):
+            return [e.Reply(ticket, _refusal(ticket, wait))]
+        return self._taken(self._core.request(ticket, message))
+
+    def receive(self, peer: bytes, message: Any, /) -> list[Effect]:
+        """``Core.receive``, if a client's request is allowed."""
+        is_client = len(peer) == ROUTE_BYTES and not peer[0]
+        if (
+            is_client
+            and type(message) in _LIMITED
+            and (wait := self._wait(peer, message.id, message))
+        ):
+            return [e.Send(peer, _refusal(message.id, wait))]
+        return self._taken(self._core.receive(peer, message))
+
+    def _wait(self, peer: bytes, id: int, message: Any) -> float:
+        """Seconds until a call is allowed. If it is now, its tokens are taken."""
+        message = _limited_part(message)
+        if message is None:
+            return 0.0
+        now, names = self._clock.monotonic(), _names_of(message)
+        used = len(names), message_bytes(message)
+        asked = [(it, used) for it in (self._member, self._client(peer, now)) if it is not None]
+        for bucket, count in self._counted(names).items():
+            asked.append((self._buckets[bucket], (count, used[1] * count // len(names))))
+        wait = max((one.wait(now, *part) for one, part in asked), default=0.0)
+        if wait > _ROUNDING_SECONDS:
+            self.state.counters["rate_limited"] += 1
+            return wait
+        for one, part in asked:
+            one.take(*part)
+        if asked:
+            self._under_way[peer, id] = [one for one, _ in asked]
+            if len(self._under_way) > ANSWERS_MAX:
+                # Its answer will not come: the client has gone.
+                del self._under_way[next(iter(self._under_way))]
+        return 0.0
+
+    def _client(self, peer: bytes, now: float) -> Allowance | None:
+        if self._each_client is None or peer == e.LOCAL:
+            return None
+        client = self._client_of(peer)
+        found = self._clients.get(client)
+        if found is None:
+            found = self._clients[client] = Allowance(self._each_client, now)
+            if len(self._clients) > CLIENTS_MAX:
+                self._clients.popitem(last=False)
+        self._clients.move_to_end(client)
+        return found
+
+    def _counted(self, names: Sequence[bytes]) -> dict[bytes, int]:
+        """The limited buckets of these names, and how many names each has."""
+        counts: dict[bytes, int] = {}
+        if self._buckets:
+            for name in names:
+                bucket = name[1 : 1 + (name[0] & _BUCKET_BYTES)] if name else b""
+                if bucket in self._buckets:
+                    counts[bucket] = counts.get(bucket, 0) + 1
+        return counts
+
+    def _taken(self, effects: list[Effect]) -> list[Effect]:
+        """Take the bytes of the answers among these effects."""
+        if self._under_way:
+            for effect in effects:
+                message: Any = None
+                if type(effect) is e.Reply:
+                    peer, message = e.LOCAL, effect.message
+                elif type(effect) is e.Send:
+                    peer, message = effect
+                if type(message) in _ENDS:
+                    for one in self._under_way.pop((peer, message.id), ()):
+                        one.take(0, message_bytes(message))
+        return effects
+
+
+def _limited_part(message: Any) -> Any:
+    """The request without its calls that are exempt from limits; None if all are."""
+    if type(message) is m.Poll:
+        return message if message.names else None
+    if type(message) is m.Inspect:
+        return None if message.topic in (InspectTopic.ACTIVITY, InspectTopic.WAITS) else message
+    if type(message) is m.AtomicRequest:
+        # A repeated request was allowed before, and may have been applied.
+        return None if message.again or is_of_lease_holder(message) else message
+    if type(message) is not m.AtomicBatch or not any(map(is_lease_name, message.names)):
+        return message
+    calls = zip(message.names, message.calls, strict=True)
+    limited = [call for call in calls if not is_of_lease_holder(decode_call(*call))]
+    if not limited:
+        return None
+    names, encoded = zip(*limited, strict=True)
+    return message._replace(names=list(names), calls=list(encoded))
+
+
+def _names_of(message: Any) -> Sequence[bytes]:
+    """The names that a request counts for: at least one."""
+    if type(message) in (m.Scan, m.ReadPage, ClearRequest):
+        return (message.prefix,)
+    if type(message) is m.Inspect and message.topic == InspectTopic.KEY:
+        return (message.subject,)
+    return message.names or (getattr(message, "name", b""),)
+
+
+def _refusal(id: int, wait: float) -> m.Failed:
+    return m.Failed.because(id, m.FailedCode.RATE_LIMITED, f"{wait + _UNIT_SECONDS:.6f}")
+
+
+def changed(
+    config: NodeConfig, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
+) -> NodeConfig:
+    if bucket is not None and each_client:
+        raise UsageError(
+            "a rate limit is for a bucket or for each client: pass bucket or each_client, not both"
+        )
+    change: dict[str, Any] = {"client_rate_limit" if each_client else "rate_limit": limit}
+    if bucket is not None:
+        others = {name: known for name, known in config.bucket_rate_limits if name != bucket}
+        change = {"bucket_rate_limits": {**others, **({} if limit is None else {bucket: limit})}}
+    return replace(config, **change)
+
+
+def apply_limits(runtime: Runtime, config: NodeConfig) -> None:
+    """Limit a running member as its configuration says."""
+    guard, queue_delay = runtime.transport.guard, runtime.state.load.queue_delay
+
+    def client_of(route: bytes) -> bytes:
+        key = route if guard is None else guard.client_of(route)
+        life = queue_delay.life_of(route)
+        return key if key != route or life is None else b"%d" % life
+
+    limit_core(runtime.executor, runtime.core, config, client_of)
+    if runtime.member_table is not None and (table := runtime.member_table.table) is not None:
+        table.set_limited(is_limited=bool(config.rate_limit or config.bucket_rate_limits))
+
+
+def limit_core(
+    executor: Executor,
+    core: Core,
+    config: NodeConfig,
+    client_of: Callable[[bytes], bytes] = bytes,
+) -> None:
+    """Put the limits of this configuration between an executor and the core of its member."""
+    limits = config.rate_limit, config.client_rate_limit, dict(config.bucket_rate_limits)
+    core.state.has_rate_limits = any(limits)
+    if not any(limits):
+        executor.core = core
+        return
+    if not isinstance(executor.core, RateLimits):
+        executor.core = RateLimits(core, client_of)
+    executor.core.limit(*limits)

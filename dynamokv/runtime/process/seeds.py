@@ -1,0 +1,87 @@
+"""Periodic DNS look-ups of the seeds: they report to the core which processes are behind a name.
+
+The service of an orchestrator has one name, and an address for each process. These change whenever
+the orchestrator moves a process.
+
+Rules:
+    - A name with one IPv4 and one IPv6 address is one process in both families. So only the family
+      with more addresses counts, IPv4 if there are as many of each.
+    - A name with one address is used as it is. Its link looks it up (``transport/links.py``).
+    - A name that has had several addresses stays shared, also while it has one. The others may be
+      starting, and a process that took itself for the only one would found a ring alone.
+    - The only seed of hosts that all have the same settings is shared from the start, and looked up
+      often. If it moves to an empty host, the members must call there before that founds a ring.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from dynamokv import limits
+from dynamokv.addresses import spelled, split_address
+from dynamokv.protocol.effects import SeedResolved
+from dynamokv.protocol.membership.joining.seeds import is_only_seed
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.runtime.threads.timers import Background
+from dynamokv.transport.host_names import HostNames, literal
+
+SEEKING_SECONDS = 1.0
+SETTLED_SECONDS = 30.0
+"""Time between two look-ups of a seed: while no member is reached, and while one is."""
+
+
+class SeedLookUps:
+    """The DNS look-ups of one process.
+
+    Args:
+        report: passes a change of addresses to the core.
+    """
+
+    def __init__(
+        self, state: ProcessState, names: HostNames, report: Callable[[SeedResolved], None]
+    ) -> None:
+        self._state = state
+        self._names = names
+        self._report = report
+        self._is_only = is_only_seed(state)
+        seeds = [seed for seed in state.settings.seeds if not literal(split_address(seed)[0])]
+        self._reported: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in seeds}
+        self._asked: set[str] = set()
+        self._due = 0.0
+
+    def start(self, background: Background) -> None:
+        """Look up all names now, and then periodically."""
+        if self._reported:
+            for seed in self._reported:
+                self._update(seed)  # the transport may know the name, and connect at once
+            self._look_up()
+            background.every("seeds", SEEKING_SECONDS, self._look_up)
+
+    def _look_up(self) -> None:
+        state, now = self._state, self._state.clock.monotonic()
+        if now < self._due:
+            return
+        if state.up - {state.node_id} and not self._is_only:
+            self._due = now + SETTLED_SECONDS
+        for seed in self._reported.keys() - self._asked:
+            self._asked.add(seed)
+            self._names.ask(split_address(seed)[0], partial(self._update, seed))
+
+    def _update(self, seed: str) -> None:
+        self._asked.discard(seed)
+        found = processes(seed, self._names.known.get(split_address(seed)[0], ()))
+        is_shared = self._is_only or len(found) > 1 or self._reported[seed] != (seed,)
+        if found and is_shared and found != self._reported[seed]:
+            self._reported[seed] = found
+            self._report(SeedResolved(seed, found))
+
+
+def processes(seed: str, numbers: tuple[str, ...]) -> tuple[str, ...]:
+    """The addresses of the processes behind a seed whose host has these IP addresses."""
+    port = split_address(seed)[1]
+    families: tuple[list[str], list[str]] = ([], [])
+    for number in numbers:
+        families[":" in number].append(number)
+    found = [f"[{n}]:{port}" if ":" in n else f"{n}:{port}" for n in max(families, key=len)]
+    return tuple(sorted(map(spelled, found)))[: limits.MEMBERS_MAX]

@@ -1,0 +1,1 @@
+"""What a process reports of itself, as plain data: status, metrics and the owners of partitions."""

@@ -1,0 +1,158 @@
+"""Local reads as plain data, for the status and the metrics: how many there are, and why not more.
+
+A read is *local* if it sends no message to another host. ``local_reads`` is about the callers of
+one member and its workers, or of one client. ``read_leases`` is always about a member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from dynamokv.merkle.tree import FAN_OUT
+from dynamokv.protocol.client import ClientNode
+from dynamokv.protocol.lease_state.loans import NEWCOMERS
+from dynamokv.protocol.read_leases.borrower import Borrower
+from dynamokv.protocol.read_leases.replies import MISS_CAUSES
+from dynamokv.runtime.reports.owners import RunningProcess
+from dynamokv.wire.keys import END_OF_DATA, is_lease_row, partition_of
+
+if TYPE_CHECKING:
+    from dynamokv.protocol.node import MemberNode
+    from dynamokv.protocol.node_state import NodeState
+
+NO_LOANS: Final = "has read_loans=False"
+
+
+def read_counters(core: MemberNode) -> dict[str, int]:
+    """The keys that this member and its workers have read locally, those that they have asked other
+    hosts for, and those that its copies have answered for other hosts."""
+    copies, leases = core.state.copies, core.read_leases
+    in_callers = 0 if copies.table is None else copies.table.hits - copies.table_reads
+    return {
+        "local_reads": max(0, in_callers) + leases.own_reads,
+        "local_read_misses": sum(leases.misses.values()),
+        "reads_for_others": leases.reads_for_others,
+    }
+
+
+def local_reads(core: MemberNode) -> dict[str, Any]:
+    """The reads of a member and its workers."""
+    leases, why_not = core.read_leases, _why_no_leases(core) or _why_no_loans(core)
+    return _reads(read_counters(core)["local_reads"], leases.misses, leases.borrower, why_not)
+
+
+def with_own_reads(document: dict[str, Any], process: RunningProcess) -> dict[str, Any]:
+    """A member's status or metrics, with the reads of this client instead. Any thread may call."""
+    if not isinstance(core := process.core, ClientNode):
+        return document
+    hits, misses, why_not = 0, dict.fromkeys(MISS_CAUSES, 0), f"this client {NO_LOANS}"
+    if borrower := core.borrower:
+        hits, why_not = borrower.table_hits, borrower.why_not
+        misses["not_borrowed"] = borrower.demand.misses
+    return {**document, "local_reads": _reads(hits, misses, borrower, why_not)}
+
+
+def local_read_of(core: MemberNode, name: bytes) -> dict[str, Any]:
+    """Whether a quorum read of one key is ``local`` at this member now, and ``why``."""
+    state, copies = core.state, core.state.copies
+    key, owners = state.locate(name)
+    if [*owners] == [state.node_id]:
+        return {"local": True, "why": "this member is the only owner"}
+    if is_lease_row(key):
+        why = "locks always ask a majority"
+    elif copies.table is None or core.read_leases.holder is None:
+        why = _why_no_leases(core)
+    elif state.node_id not in owners:
+        return borrowed_read_of(core.read_leases.borrower, name, "this member")
+    elif copies.seconds_left() <= 0 or partition_of(key) not in copies.partitions:
+        why = f"no read lease: {_why_no_leases(core) or 'it has run out, or the partition moves'}"
+    elif copies.table.has(name) or key in copies.settled:
+        return {"local": True, "why": "this member holds read leases, and its copy is current"}
+    else:
+        why = "no quorum has confirmed this copy since the last write or the start of the leases"
+    return {"local": False, "why": why}
+
+
+def borrowed_read_of(borrower: Borrower | None, name: bytes, who: str) -> dict[str, Any]:
+    """``local_read_of`` for a process that does not own the key. Any thread may call."""
+    if borrower is None:
+        return {"local": False, "why": f"{who} is no owner, and {NO_LOANS}"}
+    if borrower.has(name):
+        return {"local": True, "why": f"{who} has borrowed the key"}
+    why = borrower.why_not or "it is read too seldom here, or was just written"
+    return {"local": False, "why": f"{who} has not borrowed the key: {why}"}
+
+
+def _reads(
+    hits: int, misses: Mapping[str, int], borrower: Borrower | None, why_not: str
+) -> dict[str, Any]:
+    return {
+        "share": _share(hits, sum(misses.values())),
+        "hits": hits,
+        "misses": dict(misses),
+        "why_not": why_not,
+        "borrowed": _borrowed(borrower),
+    }
+
+
+def _share(hits: int, misses: int) -> float | None:
+    return hits / (hits + misses) if hits or misses else None
+
+
+def _borrowed(borrower: Borrower | None) -> dict[str, int]:
+    """The number of keys from each lender."""
+    loans = borrower.loans.copy() if borrower else {}
+    return {peer.hex(): len(it.names) for peer, it in loans.items() if it.generation is not None}
+
+
+def read_leases(core: MemberNode) -> dict[str, Any]:
+    """The leases and loans of this member, and what they have saved and cost since its start.
+    ``paused`` has the seconds for which each slow holder is still refused."""
+    state, holder = core.state, core.read_leases.holder
+    now, grants, counted = state.clock.monotonic(), state.grants, read_counters(core)
+    waits, waited_us = (state.counters.get(name, 0) for name in ("held_answers", "held_answers_us"))
+    loans = [it for it in state.loans.running.values() if it.run != NEWCOMERS and it.until > now]
+    paused = [run for run, (end, _) in state.loans.pauses.items() if end > now]
+    unsettled = state.copies.settled.unsettled if state.copies.partitions else {}
+    return {
+        "held_from": sorted(peer.hex() for peer in holder.grantors) if holder else [],
+        "without": sorted(peer.hex() for peer in state.copies.without),
+        "why_not": _why_no_leases(core),
+        "settled_share": _settled_share(state),
+        "unsettled_keys": sum(key < END_OF_DATA and not is_lease_row(key) for key in unsettled),
+        "granted_to": sorted(
+            peer.hex() for peer, it in grants.leases.items() if it.until > now and not it.is_assumed
+        ),
+        "paused": {peer.hex(): end - now for peer, (end, _) in grants.pauses.items() if end > now},
+        "borrowers": len(loans),
+        "lent_keys": sum(len(loan.keys) for loan in loans),
+        "paused_borrowers": sum(run != NEWCOMERS for run in paused),
+        "borrowed_keys": sum(_borrowed(core.read_leases.borrower).values()),
+        "why_no_loans": _why_no_loans(core),
+        "local_share": _share(counted["local_reads"], counted["local_read_misses"]),
+        "mean_wait": waited_us / waits / 1_000_000 if waits else 0.0,
+    }
+
+
+def _settled_share(state: NodeState) -> float:
+    """Of the branches of this member's partitions: those whose keys its store may answer."""
+    settled, owned = state.copies.settled, sum(state.node_id in it for it in state.owners)
+    branches = (bits & settled.decided.get(at, 0) for at, bits in settled.current.items())
+    return sum(map(int.bit_count, branches)) / (FAN_OUT * owned) if owned else 0.0
+
+
+def _why_no_leases(core: MemberNode) -> str:
+    if holder := core.read_leases.holder:
+        return holder.why_not
+    is_on = core.state.settings.read_lease
+    return f"this member {'could not map read_table_bytes' if is_on else 'has read_lease=0'}"
+
+
+def _why_no_loans(core: MemberNode) -> str:
+    leases = core.read_leases
+    if core.state.owns_all:
+        return ""
+    if leases.borrower:
+        return leases.borrower.why_not
+    return f"this member {NO_LOANS}" if leases.holder else _why_no_leases(core)

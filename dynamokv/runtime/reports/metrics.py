@@ -1,0 +1,199 @@
+"""Metrics of a process as plain data, ready for JSON: latencies, cache hit rate, disk use,
+replication lag, queues and counters.
+
+The simulated ring of ``dynamokv.testing`` calls ``metrics_of`` too, so that its members report the
+same names as real ones.
+
+``document`` encodes a member's status and metrics as the reply to a ``StatusRequest``.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from dynamokv.config import NodeConfig
+from dynamokv.ports import Bounded, Stat, StorageEngine
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.runtime.calls.call_queue import CallQueue
+from dynamokv.runtime.latency import Latencies, percentile
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.reports.local_reads import local_reads, read_counters, read_leases
+from dynamokv.runtime.reports.status import horizons, members, status_and_levels, tree_status
+from dynamokv.version import VERSION
+from dynamokv.wire import codec
+
+if TYPE_CHECKING:
+    from dynamokv.protocol.node import MemberNode
+
+WATCHED = (
+    "read_repairs", "damaged_reads", "partitions_mended", "amnesia", "doubts", "abstentions",
+    "clock_drift_refused", "wrong_cluster",
+    "rate_limited",
+    "overloaded", "overloaded_requests", "overloaded_bytes", "overloaded_queue",
+    "overloaded_owners", "overloaded_calls", "overloaded_waiting", "overloaded_memory",
+    "expired", "credit_refused", "hedges_refused", "retries_refused",
+    "peers_up", "peers_slow", "peers_down", "members_replaced",
+    "hints_delivered", "hints_dropped", "hints_refused",
+    "trees_compared", "exchanges", "exchanges_given_up", "tree_mismatches",
+    "repaired_by_exchange_fetched", "repaired_by_exchange_pushed",
+    "copied_bytes", "streamed_rows", "streams_retried", "streams_given_up",
+    "rounds", "rounds_given_up", "collected", "below_horizon", "rebuilt_rows",
+    "promises_recalled",
+    "evicted", "expired_freed", "waited_for_room",
+    "puts_made_again",
+    "atomic_outbid",
+    "local_reads", "local_read_misses", "reads_for_others",
+    "held_answers", "held_answers_us", "lease_waits", "lease_pauses", "loan_waits", "loan_pauses",
+    "messages_published", "messages_delivered", "messages_dropped",
+    "sibling_cap_refused", "refused_to_clients", "frames_rejected",
+)  # fmt: skip
+"""Counters that operators watch. They are reported as 0 from the start, so that alerts on them find
+a value."""
+
+LAG_SECONDS = 10
+"""A write counts in the replication lag for this long after it has arrived. Otherwise the late
+writes of one outage would show until a thousand more have been made."""
+
+
+def node_metrics(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
+    """What ``Node.metrics()`` returns."""
+    assert runtime.committer is not None
+    storage = runtime.committer.engine.stats()
+    return metrics_of(
+        runtime.member,
+        latencies=runtime.latencies,
+        storage=storage,
+        fraction=_fraction(config, runtime.committer.engine, storage),
+        loop_lag=runtime.background.loop_lag,
+        calls=runtime.calls.queue,
+        counters=counters(runtime),
+    )
+
+
+def metrics_of(
+    core: MemberNode,
+    *,
+    latencies: Latencies,
+    storage: Mapping[str, Stat],
+    fraction: float | None,
+    loop_lag: float,
+    calls: CallQueue,
+    counters: dict[str, int],
+) -> dict[str, Any]:
+    """The metrics of a member whose figures are passed in. ``fraction``: the share of its volume
+    that is used; ``loop_lag``: in seconds."""
+    state = core.state
+    return {
+        "node_id": state.node_id.hex(),
+        "version": VERSION,
+        "read_latency_p99": latencies.reads.percentile(0.99),
+        "write_latency_p99": latencies.writes.percentile(0.99),
+        "cache_hit_rate": _hit_rate(state, storage),
+        "storage_used": _bytes(storage),
+        "storage_used_fraction": fraction,
+        "replication_lag": _replication_lag(core),
+        "loop_lag": loop_lag,
+        "in_flight": len(core.pending.operations),
+        "calls_waiting": len(calls),
+        "calls_waiting_bytes": calls.bytes,
+        **state.load.figures(),
+        "hinted_keys": sum(account.keys for account in state.hints.by_target.values()),
+        "hinted_bytes": state.hints.size,
+        "subscriptions": state.subscriptions,
+        "counters": counters | read_counters(core),
+        "local_reads": local_reads(core),
+        "read_leases": read_leases(core),
+        "trees": tree_status(state),
+        "horizons": horizons(state),
+        "storage": dict(storage),
+        "peers": {key: _peer(state, key, value) for key, value in members(core.reach).items()},
+    }
+
+
+def _hit_rate(state: NodeState, storage: Mapping[str, Stat]) -> float:
+    """The share of reads that needed no file: those of the store, and the local reads of this
+    member's process and its workers. 0 if the engine reports no hits."""
+    reads, disk_reads = storage.get("reads"), storage.get("disk_reads")
+    if not (isinstance(reads, int) and isinstance(disk_reads, int)):
+        rate = storage.get("cache_hit_rate")
+        return float(rate) if isinstance(rate, int | float) else 0.0
+    if state.copies.table is not None:
+        reads += state.copies.table.hits
+    return 1 - disk_reads / max(1, reads, disk_reads)
+
+
+def _replication_lag(core: MemberNode) -> float:
+    """Seconds by which a copy is behind, as far as this member knows: the age of recent writes when
+    they arrived here, or of the oldest write that another owner still lacks."""
+    state, now_ms = core.state, core.state.clock.wall_ms()
+    core.anti_entropy.forget_caught_up()
+    recent = [age for at, age in state.lags_ms if abs(now_ms - at) <= LAG_SECONDS * 1000]
+    missed = [*state.hints.missed_ms.values()]
+    missed += [it.oldest_ms for it in state.hints.by_target.values()]
+    return max(0, percentile(recent, 0.99), now_ms - min(missed, default=now_ms)) / 1000
+
+
+def _peer(state: NodeState, key: str, member: dict[str, Any]) -> dict[str, Any]:
+    messages, size_bytes = state.load.credit.outstanding(bytes.fromhex(key))
+    return {
+        **{name: member[name] for name in ("state", "state_seconds", "loop_lag")},
+        "up": member["state"] != "down",
+        "outstanding": messages,
+        "outstanding_bytes": size_bytes,
+    }
+
+
+def counters(runtime: Runtime) -> dict[str, int]:
+    """All event counters of this process, by name."""
+    transport, committer = runtime.transport, runtime.committer
+    merged = {
+        **dict.fromkeys(WATCHED, 0),
+        **runtime.state.load.counters(),
+        **runtime.state.counters,
+        **runtime.executor.counters,
+    }
+    merged["frames_rejected"] = merged.get("frames_rejected", 0) + transport.frames_rejected
+    merged["frames_too_large"] = transport.frames_too_large
+    merged["handshakes_failed"] = transport.handshakes_failed
+    merged["keys_refused"] = transport.guard.refused if transport.guard is not None else 0
+    if committer is not None:
+        merged["commits"] = committer.commits
+        merged["commit_failures"] = committer.failures
+    return merged
+
+
+def _bytes(storage: Mapping[str, Stat]) -> int:
+    used = storage.get("storage_bytes", 0)
+    assert isinstance(used, int | float)
+    return int(used)
+
+
+def _fraction(
+    config: NodeConfig, engine: StorageEngine, storage: Mapping[str, Stat]
+) -> float | None:
+    """The share that the store uses of what it could use: of its bound, or of its volume. None
+    without either."""
+    if isinstance(engine, Bounded):
+        return engine.used_share
+    if config.data_dir is None:
+        return None
+    used = _bytes(storage)
+    try:
+        volume = os.statvfs(config.data_dir)
+    except OSError:  # a relative path, and the process has changed its directory
+        return None
+    free = volume.f_bavail * volume.f_frsize
+    return used / (used + free) if used + free else 0.0
+
+
+def document(runtime: Runtime, config: NodeConfig) -> bytes:
+    """The whole answer. ``Executor`` sends it in a ``StatusReply``."""
+    return document_of(*status_and_levels(runtime, config), node_metrics(runtime, config))
+
+
+def document_of(status: dict[str, Any], levels: list[int], metrics: dict[str, Any]) -> bytes:
+    """Encode the answer; ``api.calls`` decodes it. ``levels``: the consistency levels at which the
+    member can serve."""
+    return codec.encode({"status": status, "healthy_at": levels, "metrics": metrics})

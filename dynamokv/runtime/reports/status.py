@@ -1,0 +1,297 @@
+"""Status of a member as plain data, ready for JSON: the members as the failure detector sees them,
+and the state of trees, hints, read leases and the store.
+
+The simulated ring of ``dynamokv.testing`` calls ``status_of`` too, so that its members report the
+same names as real ones.
+
+``health`` sums a status up for the command line, the status page and the metrics. It reads only
+fields that members of earlier releases report too.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Mapping
+from itertools import takewhile
+from typing import TYPE_CHECKING, Any
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.config import NodeConfig
+from dynamokv.ports import Stat
+from dynamokv.protocol.doubt.catching_up import doubt_status
+from dynamokv.protocol.failure_detector.members import MemberVerdict
+from dynamokv.protocol.failure_detector.reachability import (
+    Reachability,
+)
+from dynamokv.protocol.membership.agreeing.progress import changes, filling
+from dynamokv.protocol.membership.health import alerts, judgement
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.standing import standing_status
+from dynamokv.ring.record import MemberState, RingMember, RingRecord
+from dynamokv.ring.record_plan import newcomers
+from dynamokv.runtime.commits.commit_queue import EngineFailure, lacks_space
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.reports.local_reads import local_reads, read_leases
+from dynamokv.runtime.servers.detection import detect
+from dynamokv.types import NodeId
+from dynamokv.version import VERSION
+from dynamokv.wire.features import FEATURE_LEVEL
+
+if TYPE_CHECKING:
+    from dynamokv.protocol.node import MemberNode
+
+
+def members(reach: Reachability) -> dict[str, dict[str, Any]]:
+    """Every member by its id, with its state in this process's failure detector."""
+    state = reach.state
+    if state.topology is None:
+        return {}
+    moving = newcomers(state.topology)
+    joining = _joining(state.topology, moving)
+    return {
+        member.node_id.hex(): {
+            **_member(reach, member),
+            "filling": member.node_id in moving,
+            "joining": member.node_id in joining,
+        }
+        for member in state.topology.members
+    }
+
+
+def _with_vitals(core: MemberNode) -> dict[str, dict[str, Any]]:
+    """``members``, with what they have told this one. An unknown feature level is None."""
+    state, vitals = core.state, core.reach.vitals
+    levels = {**state.features.levels, state.node_id: FEATURE_LEVEL}
+    ahead_ms = {**vitals.ahead_ms, state.node_id: vitals.own_lead_ms}
+    full = {**vitals.full, state.node_id: state.memory_full is not None}
+    found = members(core.reach)
+    for key, member in found.items():
+        node_id = bytes.fromhex(key)
+        member["feature_level"] = levels.get(node_id)
+        member["clock_ahead"] = ahead_ms.get(node_id, 0) / 1000
+        member["full"] = full.get(node_id, False)
+    return found
+
+
+def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
+    """The new members that still copy their share. The record does not mark them, but it has the
+    members in join order. When a member leaves, old members take partitions too: then only a member
+    that owns nothing yet is known to be new."""
+    if not filling:
+        return set()
+    empty = set(filling).difference(*topology.owners)
+    if any(member.state is not MemberState.UP for member in topology.members):
+        return empty
+    newest_first = (member.node_id for member in reversed(topology.members[1:]))
+    return empty.union(takewhile(filling.__contains__, newest_first))
+
+
+def _member(reach: Reachability, member: RingMember) -> dict[str, Any]:
+    state = reach.state
+    verdict, why, since = reach.member_status(member.node_id)
+    if member.node_id in state.displaced:
+        verdict, why = MemberVerdict.DOWN, "another process has answered at its address"
+    return {
+        "address": member.address,
+        "zone": member.zone,
+        "weight": member.weight,
+        "self": member.node_id == state.node_id,
+        "state": verdict.value,
+        "why": why,
+        "state_seconds": state.clock.monotonic() - since,
+        "loop_lag": reach.loop_lag_of(member.node_id),
+        "membership": member.state.name.lower(),
+        "durable": member.durable,
+        "disk_full": member.node_id in state.full,
+        "in_doubt": bool(state.doubt.partitions)
+        if member.node_id == state.node_id
+        else member.node_id in state.peers_in_doubt,
+        "voter": state.topology is not None and member.node_id in state.topology.voters,
+    }
+
+
+def tree_status(state: NodeState) -> dict[str, Any]:
+    """Progress of the Merkle trees: how many partitions have one (``known``) or still need one
+    (``unknown``), and their rows. ``checked_ago`` and ``compared_ago`` are the seconds since the
+    last full round of checks against the store, and of comparisons with other owners."""
+    trees, now = state.trees, state.clock.monotonic()
+    checked, compared = trees.checked_at, trees.compared_at
+    return {
+        "known": len(trees.by_partition),
+        "unknown": len(trees.unknown),
+        "rows": sum(tree.rows for tree in trees.by_partition.values()),
+        "passing": sum(tree.passing for tree in trees.by_partition.values()),
+        "checked_ago": None if checked is None else now - checked,
+        "compared_ago": None if compared is None else now - compared,
+    }
+
+
+def horizons(state: NodeState) -> dict[str, Any]:
+    """Progress of tombstone collection: the partitions with an agreed horizon, the age of the
+    oldest horizon in seconds, and the rows that wait to be collected or to expire."""
+    adopted = state.horizons.adopted.values()
+    lowest_ms = wall_ms_of(min(adopted)) if adopted else None
+    return {
+        "partitions": len(adopted),
+        "lowest_ago": None if lowest_ms is None else (state.clock.wall_ms() - lowest_ms) / 1000,
+        "passing": sum(tree.passing for tree in state.trees.by_partition.values()),
+    }
+
+
+def node_status(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
+    """What ``Node.status()`` returns."""
+    return status_and_levels(runtime, config)[0]
+
+
+def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, Any], list[int]]:
+    """The status, and the consistency levels that this member can reach now."""
+    assert runtime.committer is not None, "only members have a status of their own"
+    core = runtime.member
+    found, levels = status_of(
+        core,
+        config,
+        phase="closed" if runtime.closed else phase_of(core),
+        sound=runtime.background.healthy,
+        disk_error=runtime.lost_directory or runtime.committer.last_error,
+        storage=runtime.committer.engine.stats(),
+    )
+    return {**found, "keys_error": runtime.keys_error, "server": detect(config.server).name}, levels
+
+
+def data_dir_of(config: NodeConfig) -> str:
+    """The absolute path of the data directory, in valid UTF-8; empty without one."""
+    path = config.data_dir.absolute() if config.data_dir else ""
+    return os.fsencode(path).decode(errors="replace")
+
+
+def phase_of(core: MemberNode) -> str:
+    """``joining``, ``serving``, ``left`` or ``replaced``."""
+    return judgement.phase_of(core.life)
+
+
+def _judge(
+    core: MemberNode, level: int, sound: bool, disk_error: str, storage: Mapping[str, Stat]
+) -> judgement.MemberHealth:
+    """The core's judgement, with the faults that only the runtime knows."""
+    fault, full_disk = ("", str(disk_error)) if lacks_space(disk_error) else (str(disk_error), "")
+    if not sound:
+        fault = fault or "a background job has failed"
+    if storage.get("quarantined"):
+        fault = fault or "damaged rows are quarantined"
+    return judgement.judge(core.life, level, fault=fault, full_disk=full_disk)
+
+
+def status_of(
+    core: MemberNode,
+    config: NodeConfig,
+    *,
+    phase: str,
+    sound: bool,
+    disk_error: str,
+    storage: Mapping[str, Stat],
+) -> tuple[dict[str, Any], list[int]]:
+    """The status of a member whose figures are passed in, and the consistency levels that it can
+    reach now. A client checks its own default level against these, which may differ from this
+    member's."""
+    state, topology = core.state, core.state.topology
+    full = refusal.text if (refusal := state.memory_full) else ""
+    if full and isinstance(disk_error, EngineFailure) and disk_error.at_bound:
+        disk_error = ""  # The member still serves reads and deletes, so it stays ready.
+    verdict = _judge(core, config.consistency, sound, disk_error, storage)
+    if phase == "closed":
+        verdict = judgement.MemberHealth("this member is closed")
+    found = {
+        "node_id": state.node_id.hex(),
+        "version": VERSION,
+        "address": state.settings.address,
+        "cluster": state.settings.cluster,
+        "cluster_id": topology.cluster_id.hex() if topology else "",
+        "state": phase,
+        "healthy": not verdict.reason,
+        "ready": verdict.ready,
+        "ready_at": list(verdict.ready_at),
+        "not_ready_because": verdict.reason,
+        "split": core.life.meetings.split,
+        "alone": why_alone(state),
+        "seeds_gone": core.life.meetings.why_gone(),
+        "majority_lost": alerts.why_no_majority(state),
+        "disk_error": str(disk_error),
+        "in_doubt": doubt_status(state),
+        "standing": standing_status(state),
+        "full": full,
+        "memory_full": bool(full) and not state.settings.durable,
+        **core.eviction.status(),
+        "data_dir": data_dir_of(config),
+        "durability": config.durability.value,
+        "encrypted": config.has_keys,
+        "epoch": state.epoch,
+        "clear_marks": len(state.clears),
+        "recoveries": topology.recoveries if topology else 0,
+        "partitions": topology.partitions if topology else state.settings.partitions,
+        "n": topology.n if topology else state.settings.n,
+        "replicas": topology.replicas if topology else 0,
+        "write_copies": alerts.write_copies(state),
+        "lacks_copies": alerts.lacks_copies(state),
+        "members": _with_vitals(core),
+        "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
+        "horizons": horizons(state),
+        "hints": state.hints.status(),
+        "local_reads": local_reads(core),
+        "read_leases": read_leases(core),
+        "filling": filling(core.life),
+        "cannot_give": core.state.trees.unreadable.text(),
+        "changes": changes(core.life),
+        "away": core.life.changes.removals.status(),
+        "storage": dict(storage),
+    }
+    degraded = why_degraded(found)
+    found |= {"degraded": bool(degraded), "degraded_because": degraded}
+    return found, list(verdict.healthy_at)
+
+
+def why_alone(state: NodeState) -> str:
+    """A notice for the only member of a ring, if it has no seeds; empty for any other."""
+    if state.seeds or len(state.member_ids) != 1:
+        return ""
+    return (
+        "this member has no seeds, so it is a ring of its own, and other hosts do not see its "
+        "keys. For several hosts, give all of them the same seeds and secret_file"
+    )
+
+
+def why_degraded(status: Mapping[str, Any]) -> str:
+    """Why the ring keeps fewer copies than it should, and how many; empty if it keeps all."""
+    faults, copies = member_faults(status), status.get("write_copies")
+    if copies is None or copies == status["n"] or not (faults or status["lacks_copies"]):
+        return faults
+    return ", and ".join(filter(None, (faults, alerts.copies_text(copies, status["n"]))))
+
+
+def member_faults(status: Mapping[str, Any]) -> str:
+    """Which members do not hold their copies as they should; empty if all do."""
+    full = "memory" if status.get("memory_full") else "data directory" if status.get("full") else ""
+    faults = ((it["address"], _fault(it, full)) for it in status["members"].values())
+    return ", ".join(f"{address} {fault}" for address, fault in faults if fault)
+
+
+def _fault(member: Mapping[str, Any], full: str) -> str:
+    if member["membership"] == "lost":
+        return "is lost"
+    if member["state"] != "up":
+        return f"is {member['state']}"
+    if member.get("in_doubt"):
+        return "is in doubt"
+    if member.get("clock_ahead"):
+        return f"has a clock that is {member['clock_ahead']:.1f} s ahead"
+    if member.get("disk_full"):
+        return "has a full disk"
+    if full and member["self"]:
+        return f"refuses puts, because its {full} is full"
+    return "refuses puts, because it is full" if member.get("full") else ""
+
+
+def health(status: Mapping[str, Any]) -> str:
+    """``well``, ``degraded`` (a member is out of order, or copies are missing) or ``not well``."""
+    if not status["healthy"]:
+        return "not well"
+    return "degraded" if why_degraded(status) else "well"

@@ -1,0 +1,1 @@
+"""The stop of a member: what starts its hand-over, and who waits for it."""

@@ -1,0 +1,49 @@
+"""The hand-over of a member whose application ends, as its process or one of its workers calls it.
+``membership/leaving/hand_over.py`` has the rules, and ends a call that makes no progress."""
+
+from __future__ import annotations
+
+from dynamokv.errors import ChangeRefused, DynamoKVError
+from dynamokv.logs import get_logger
+from dynamokv.ring.record_plan import depends_on
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.management import manage
+from dynamokv.wire.messages import Management
+
+log = get_logger("dynamokv.ring")
+
+
+def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
+    """Whether ``hand_over`` may have something to do. The last member of a ring may have to wait
+    for a host that has left by mistake."""
+    state, record = runtime.state, runtime.state.topology
+    if record is None or not state.is_member(runtime.node_id):
+        return False
+    if for_good:
+        return len(state.member_ids) > 1 or record.epoch > 1
+    return depends_on(record, runtime.node_id, or_soon=True)
+
+
+async def hand_over(runtime: Runtime, *, for_good: bool, is_guess: bool = False) -> bool:
+    """Let the ring go on without this member, or log why it cannot. Returns whether it can.
+
+    Args:
+        for_good: the member leaves; otherwise it will return with its disk.
+        is_guess: its application may go on after all.
+    """
+    if not is_needed(runtime, for_good=for_good):
+        return True
+    action = Management.HAND_OVER if for_good else Management.STEP_ASIDE
+    if for_good and is_guess:
+        action = Management.HAND_OVER_ON_GUESS
+    try:
+        await manage(runtime, action, [runtime.node_id.hex()], None)
+    except ChangeRefused as error:
+        log.info("this member stays in the ring: %s", error)
+    except DynamoKVError as error:
+        log.warning("this member stops before its hand-over has ended: %s", error)
+    else:
+        what = "left the ring" if for_good else "stepped aside"
+        log.info("this member has %s, and the others have its data", what)
+        return True
+    return False

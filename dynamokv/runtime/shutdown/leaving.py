@@ -1,0 +1,280 @@
+"""The stop of a member: it hands over as soon as its host is known to stop, in whatever phase.
+
+Four things tell it so, and the first one counts: the command ``drain``, a signal or a server that
+shuts down, the end of a join that has not succeeded, and ``close``. For all but the first,
+``servers/`` says whether the application ends. ``shared/leaving.py`` adds the rules for a shared
+member.
+
+Rules:
+    - It serves on afterwards, as a client if it has left (``forwarding``). A join that still waits
+      returns, because a server shuts down only after its start-up.
+    - A newcomer beside others leaves, even without ``leave_on_exit``. Together they may be a
+      majority, which a scale-out that is called off would take away. That holds also if the others
+      have finished their joins meanwhile. A single one keeps its place, and resumes its copy at the
+      next start.
+    - A member whose host does not stop after all returns to the ring.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import time
+from collections.abc import Coroutine
+from contextlib import suppress
+from typing import Any, Final
+
+from dynamokv.config import NodeConfig, has_files
+from dynamokv.logs import get_logger
+from dynamokv.protocol.membership.phase import ENDED, Phase
+from dynamokv.ring.record_plan import is_joining_beside_others, stepped_aside
+from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.servers.base import PreForkServer, Program
+from dynamokv.runtime.servers.detection import detect
+from dynamokv.runtime.shutdown import hand_over, stopping
+from dynamokv.runtime.shutdown.drain_request import DrainRequest
+from dynamokv.runtime.shutdown.drained import GRACE_PERIODS
+from dynamokv.runtime.system import signals
+from dynamokv.storage.files import open_private, owner_of
+
+log = get_logger("dynamokv.ring")
+
+CALLED_OFF: Final = "CALLED_OFF.stamp"
+"""Marks the directory of a newcomer that has left without ``leave_on_exit``."""
+
+POLL_SECONDS: Final = 0.25
+"""Interval of the polls whether the host stops."""
+
+ADMISSION_SECONDS: Final = 0.5
+"""A process that has asked for a place waits this long for it, so that it can give it back."""
+
+BLOCKED_SECONDS: Final = 5.0
+"""A fatal signal does not wait for a member whose event loop has stood still for this long."""
+
+RETURNS: Final = "this host has handed over but has not stopped, so its member starts again"
+
+
+def may_hand_over(config: NodeConfig) -> bool:
+    """Whether the ring may need this member at its stop."""
+    return config.shared != "attach" and (config.leave_on_exit or has_files(config))
+
+
+def is_stop_due(program: Program, config: NodeConfig) -> bool:
+    """Whether this process is about to end. The masters of some servers signal no workers."""
+    if signals.was_heard(within=GRACE_PERIODS * config.grace_period):
+        return True
+    return isinstance(program, PreForkServer) and bool(program.is_stopping())
+
+
+def watch_stop(member: Runtime, config: NodeConfig) -> None:
+    """Let a member that is not shared hand over at its stop. Call it before the start."""
+    if not config.shared and may_hand_over(config):
+        program = detect(config.server)
+        program.observe()
+        member.before_close = MemberStop(member, config, program)
+
+
+class MemberStop:
+    """The stop of one run of a member, and the ``BeforeClose`` of one that is not shared.
+
+    Attributes:
+        returns_at: when it joins again after it has left for a stop, in monotonic seconds.
+    """
+
+    def __init__(self, member: Runtime, config: NodeConfig, program: Program) -> None:
+        self.returns_at: float | None = None
+        self._member, self._config, self._program = member, config, program
+        self._request = DrainRequest(config.data_dir)
+        self._for_good = config.leave_on_exit
+        stored = member.member.life.stored_topology
+        self._was_new = not stored or member.node_id not in stepped_aside(stored).union(
+            *stored.owners
+        )
+        self._task: asyncio.Task[None] | None = None
+        self._call: asyncio.Task[bool] | None = None
+        self._has_acted = self._is_closing = self._has_company = False
+        self._polled_at, self._weighed_at = time.monotonic(), -math.inf
+        self._mark = config.data_dir and config.data_dir.resolve() / CALLED_OFF
+        self._was_called_off = self._mark is not None and owner_of(self._mark) is not None
+        if self._was_called_off:
+            # As under that setting, it takes its departure back, or joins as a new member.
+            member.state.settings = member.state.settings._replace(leave_on_exit=True)
+        member.member.state.topology_listeners.append(self._note_company)
+        member.after_failed_start = self._after_failed_start
+        member.background.every("stop", POLL_SECONDS, self._poll)
+        signals.delay_for(self)
+
+    # --- the close --------------------------------------------------------------------------------
+
+    def takes_long(self) -> bool:
+        return stopping.has_begun(self._member.loop) or self._is_needed()
+
+    async def run(self) -> None:
+        if self._is_needed():
+            stopping.note_begin(self._member.loop)
+            if await application_ends(self._program):
+                await self._hand_over(is_guess=self._program.may_go_on())
+        await self.finish()
+
+    async def finish(self) -> None:
+        """Wait for a hand-over that has begun, and begin no other. The member is about to close."""
+        self._is_closing = True
+        if self._call is not None:
+            await asyncio.wait([self._call])
+        if self._task is not None:
+            await asyncio.sleep(0)  # it may have an answer for ``drain``
+            self._task.cancel()
+
+    async def _after_failed_start(self, error: BaseException) -> None:
+        is_cancelled = isinstance(error, asyncio.CancelledError)
+        if is_cancelled or (self._was_new and not stopping.is_retried.get()()):
+            await self.hand_over_if_it_ends()
+        await self.finish()
+
+    # --- before the close -------------------------------------------------------------------------
+
+    def delays(self, heard_at: float) -> bool:
+        is_running = time.monotonic() - self._polled_at < BLOCKED_SECONDS
+        has_finished = self._weighed_at >= heard_at and not self._is_handing_over()
+        return is_running and not self._member.closed and not has_finished
+
+    def _poll(self) -> None:
+        self._polled_at = time.monotonic()
+        is_drained = self._request.acknowledge()
+        if is_drained:
+            self._on_drain()
+        if self._is_closing or (self._task is not None and not self._task.done()):
+            return
+        if is_drained:
+            self._begin(self._drain())
+        elif is_stop_due(self._program, self._config):
+            self._begin(self._at_signal())
+        else:
+            self._has_acted = False
+            self._go_on()
+
+    def _begin(self, steps: Coroutine[Any, Any, None]) -> None:
+        self._task = asyncio.create_task(steps)
+
+    async def _drain(self) -> None:
+        await self._await_admission()
+        result = "not_needed"
+        if self._is_needed():
+            if await self._hand_over(is_guess=False):
+                result = "left" if self._for_good else "stepped_aside"
+            elif len(self._member.state.member_ids) > 1:
+                result = "failed"
+            self._end_join()
+        self._request.answer(result)
+
+    async def _at_signal(self) -> None:
+        """Repeated until it has handed over: it may get a place, or its last user may end."""
+        began = time.monotonic()
+        if not self._has_acted:
+            self._has_acted = await self.hand_over_if_it_ends()
+        self._weighed_at = began
+        if not signals.is_fatal():
+            self._end_join()
+
+    def _end_join(self) -> None:
+        life = self._member.member.life
+        if life.phase is Phase.LEFT or (self._was_new and life.could_serve):
+            self._member.on_ready()
+
+    def _go_on(self) -> None:
+        """Nothing says that the host stops."""
+        member = self._member
+        if member.member.life.phase is Phase.LEFT:
+            if self.returns_at is not None and time.monotonic() > self.returns_at:
+                self._return()
+        elif self._was_called_off and member.startup.over and self._mark is not None:
+            self._was_called_off = False
+            with suppress(OSError):
+                self._mark.unlink()
+
+    # --- the hand-over ----------------------------------------------------------------------------
+
+    async def hand_over_if_it_ends(self) -> bool:
+        """This process ends: hand over if the application does. Returns whether it has tried."""
+        await self._await_admission()
+        if not self._is_needed():
+            return False
+        stopping.note_begin(self._member.loop)
+        if not await self._application_ends():
+            return False
+        await self._hand_over(is_guess=self._program.may_go_on())
+        return True
+
+    async def _await_admission(self) -> None:
+        member = self._member
+        until = member.loop.time() + ADMISSION_SECONDS
+        while member.state.topology is None and member.transport.has_link():
+            if member.startup.done or member.loop.time() > until:
+                return
+            await asyncio.sleep(ADMISSION_SECONDS / 10)
+
+    def _is_needed(self) -> bool:
+        member = self._member
+        if member.member.life.phase in ENDED:
+            return False
+        return hand_over.is_needed(member, for_good=self._leaves())
+
+    def _leaves(self) -> bool:
+        return self._for_good or (self._has_company and not self._member.startup.over)
+
+    def _note_company(self, _: frozenset[int]) -> None:
+        """Remember that others have joined or left during this member's first join."""
+        member, record = self._member, self._member.state.topology
+        if record is not None and self._was_new and not member.startup.over:
+            self._has_company |= is_joining_beside_others(record, member.node_id)
+
+    def _is_handing_over(self) -> bool:
+        """Also at the request of another process."""
+        stop = self._member.member.life.hand_over.stop
+        return bool(stop and stop.callers) or (self._call is not None and not self._call.done())
+
+    async def _hand_over(self, *, is_guess: bool) -> bool:
+        """Hand over, or wait for the hand-over that has begun."""
+        if self._call is None or self._call.done():
+            self._call = asyncio.create_task(self._call_member(is_guess=is_guess))
+        return await asyncio.shield(self._call)
+
+    async def _call_member(self, *, is_guess: bool) -> bool:
+        if self._leaves() and not self._for_good:
+            self._call_off()
+        self.returns_at = math.inf if self._for_good else None
+        stopping.note_begin(self._member.loop)
+        try:
+            member, for_good = self._member, self._for_good
+            return await hand_over.hand_over(member, for_good=for_good, is_guess=is_guess)
+        finally:
+            if self._for_good:
+                self.returns_at = time.monotonic() + GRACE_PERIODS * self._config.grace_period
+
+    def _call_off(self) -> None:
+        self._for_good, self._was_called_off = True, False
+        if self._mark is not None:
+            with suppress(OSError):  # the next start then asks for an empty directory
+                os.close(open_private(self._mark, os.O_WRONLY))
+
+    # --- what differs for a shared member ---------------------------------------------------------
+
+    async def _application_ends(self) -> bool:
+        return not await self._program.goes_on()
+
+    def _on_drain(self) -> None:
+        """``drain`` waits for this member."""
+
+    def _return(self) -> None:
+        if self._member.on_place_lost is not None:
+            log.warning(RETURNS)
+            self.returns_at = None
+            self._member.on_place_lost()
+
+
+async def application_ends(program: Program) -> bool:
+    """Whether to hand over, for the last process that has the member open."""
+    if goes_on := await program.goes_on():
+        log.info("this member stays in the ring, because its server (%s) goes on", program.name)
+    return not goes_on

@@ -1,0 +1,102 @@
+"""Opening a member's store with the engine that its settings choose."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from dynamokv.config import NodeConfig
+from dynamokv.config.engines import LSM, MEMORY, ROCKSDB, name_of
+from dynamokv.ports import Row, StorageEngine
+from dynamokv.protocol.eviction.candidates import candidate_of
+from dynamokv.runtime.engines.interface import check_interface
+from dynamokv.runtime.engines.ownership import EngineClaim, check_mark
+from dynamokv.runtime.startup.access import close_to_others
+from dynamokv.runtime.startup.set_aside import set_aside
+from dynamokv.runtime.system.path_lock import PathLock
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.lsm.options import LSMOptions
+from dynamokv.storage.lsm.space import SMALL_DISK_BYTES, Room, volume_bytes_at
+from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
+from dynamokv.wire import keys as row_keys
+
+
+def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:
+    """Open the store of a member. It may read a lot, so call it off the event loop.
+    ``in_memory``: the directory is dynamokv's own, and is lost with the host.
+
+    Raises:
+        StorageError: the directory cannot be used, or belongs to another engine.
+        ConfigError: the engine lacks a part of the interface.
+    """
+    directory = config.data_dir
+    if directory is None:
+        return _memory_engine(config)
+    if in_memory:
+        return _lsm_engine(config, directory, in_memory=True)
+    name = name_of(config.engine)
+    # First, because the engine decides which files an unfinished move takes.
+    check_mark(directory, name)
+    set_aside(config)
+    claim = EngineClaim(directory, name)
+    engine = create_engine(config, directory)
+    try:
+        check_interface(engine)
+        claim.confirm(engine, name or name_of(type(engine)) or "")
+    except BaseException:
+        with suppress(Exception):  # it may lack this method too
+            engine.close()
+        raise
+    if config.engine not in (None, LSM):
+        close_to_others(directory)
+    return engine
+
+
+def create_engine(config: NodeConfig, directory: Path) -> StorageEngine:
+    """The chosen engine on this directory, without any check."""
+    if callable(config.engine):
+        return config.engine(directory)
+    if config.engine == MEMORY:
+        return _memory_engine(config)
+    if config.engine == ROCKSDB:
+        from dynamokv.storage.rocksdb import RocksDBEngine  # it imports an optional package
+
+        return RocksDBEngine(
+            directory, cache_bytes=config.cache_bytes, memtable_bytes=config.memtable_bytes
+        )
+    return _lsm_engine(config, directory, in_memory=False)
+
+
+def _memory_engine(config: NodeConfig) -> MemoryEngine:
+    bound = config.memory_bytes_max
+    return MemoryEngine() if bound is None else BoundedMemoryEngine(bound, _is_bookkeeping)
+
+
+def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSMEngine:
+    bound = config.memory_bytes_max or config.data_bytes_max
+    options = LSMOptions(memtable_bytes=config.memtable_bytes, cache_bytes=config.cache_bytes)
+    room = Room(is_evictable=_is_evictable, start_key=row_keys.IDENTITY_ROW)
+    if in_memory or bound is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:
+        from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it
+
+        return SmallSpaceEngine(
+            directory,
+            options,
+            _is_bookkeeping,
+            bound,
+            in_memory=in_memory,
+            room=room,
+            lock=PathLock,
+        )
+    return LSMEngine(directory, options, lock=PathLock, room=room)
+
+
+def _is_evictable(row: Row) -> bool:
+    key, record = row
+    found = candidate_of(key, record) if record and key < row_keys.END_OF_DATA else None
+    return found is not None and found.is_marked
+
+
+def _is_bookkeeping(key: bytes) -> bool:
+    """Whether a member needs this row to serve at all, or to collect deleted and expired rows."""
+    return key >= row_keys.TERMS and not key.startswith(row_keys.HINTS)

@@ -1,0 +1,85 @@
+"""A lock on the path of a data directory. The lock inside a directory goes wherever the directory
+goes, so a second member could start at the same path while the first still serves.
+
+Rules:
+    - A path is one byte of a file in the user's private folder, so locks leave no files behind. The
+      kernel releases it however the process ends (an open file description lock of Linux).
+    - The same path in another mount namespace is another one: containers may share ``/dev/shm``.
+    - Where this lock cannot be had, the member starts with the lock of its directory alone.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+from struct import Struct
+from typing import Final
+
+from xxhash import xxh3_64_intdigest
+
+from dynamokv import forks
+from dynamokv.errors import ConfigError, DataDirLocked
+from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
+from dynamokv.storage.files import DirectoryLock, open_private, owner_of
+from dynamokv.system import fcntl
+
+_FLOCK: Final = Struct("hhqqi4x")
+_F_OFD_GETLK, _F_OFD_SETLK = 36, 37
+
+_descriptors: Final[dict[PathLock, int]] = {}
+
+
+class PathLock:
+    """A ``DirectoryLock``, and the lock on its real path. Raises as the former does."""
+
+    def __init__(self, directory: Path) -> None:
+        self._inner = DirectoryLock(directory)
+        try:
+            _descriptors[self] = _open(directory)
+            fcntl.fcntl(_descriptors[self], _F_OFD_SETLK, _byte_of(directory))
+        except BlockingIOError:
+            self.release()
+            raise DataDirLocked(
+                f"data directory {directory} was deleted, emptied, moved or mounted over, and its "
+                "member still runs: stop that process first"
+            ) from None
+        except (OSError, ConfigError):
+            pass
+
+    def release(self) -> None:
+        if (descriptor := _descriptors.pop(self, None)) is not None:
+            with suppress(OSError):  # explicitly, because a child may just have got a copy
+                fcntl.fcntl(descriptor, _F_OFD_SETLK, _FLOCK.pack(fcntl.F_UNLCK, 0, 0, 0, 0))
+            os.close(descriptor)
+        self._inner.release()
+
+
+def is_path_locked(directory: Path) -> bool:
+    """Whether a member is known to run that has opened this real path."""
+    with suppress(OSError, ConfigError), os.fdopen(_open(directory), "rb", 0) as file:
+        found = fcntl.fcntl(file, _F_OFD_GETLK, _byte_of(directory))
+        return bool(_FLOCK.unpack(found)[0] != fcntl.F_UNLCK)
+    return False
+
+
+def _open(directory: Path) -> int:
+    """Root uses the file of the user in whose directory the data directory is."""
+    if sys.platform != "linux":
+        raise OSError("only Linux has these locks")
+    owners = (owner for owner in map(owner_of, directory.parents) if owner is not None)
+    folder = folder_of_user(IN_MEMORY, os.geteuid() or next(owners, 0))
+    return open_private(folder / "paths", os.O_RDWR | os.O_NOFOLLOW)
+
+
+def _byte_of(directory: Path) -> bytes:
+    namespace = Path("/proc/self/ns/mnt").stat().st_ino
+    offset = xxh3_64_intdigest(os.fsencode(directory), namespace) >> 2
+    return _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, 1, 0)
+
+
+@forks.in_child
+def _close_copies() -> None:
+    while _descriptors:
+        os.close(_descriptors.popitem()[1])

@@ -1,0 +1,349 @@
+"""Threads: the event loop of the blocking API, calls from other threads into it, and blocking jobs.
+
+Rules:
+    - A calling thread takes no shared lock. A signal handler, a ``__del__`` method or a resolver
+      may interrupt any call, and call again or raise. It would wait for a lock that its own thread
+      holds, or leave the lock taken. So calls reach the loop only through ``call_soon_threadsafe``,
+      which is reentrant, and each waiting thread makes a lock of its own.
+    - A callback that is posted before the loop ends still runs. A later one is refused with
+      ``ClosedError``. To decide this without a lock, each side first publishes its own step and
+      then checks the other side's.
+    - The loop is made on its own thread, where no signal handler runs. Ctrl-C in asyncio's
+      constructor leaves half a loop behind, which cannot be closed.
+    - A blocking job gets a daemon thread of its own, never one of asyncio's pool. The pool refuses
+      work once the interpreter shuts down, which is when a member that was left open closes. And
+      ``asyncio.run`` of the application would wait for the pool as long as a disk is stuck.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, TypeVar
+
+from dynamokv import forks, limits, resources
+from dynamokv.errors import ClosedError
+from dynamokv.interrupts import raise_interrupt
+from dynamokv.logs import get_logger
+from dynamokv.runtime.servers import uwsgi
+from dynamokv.runtime.threads.greenlets import new_event_loop
+from dynamokv.threads import OwnThread, check_may_wait, on_own_thread
+
+T = TypeVar("T")
+
+log = get_logger("dynamokv.runtime")
+
+CLOSED = "this handle was closed: open a new one"
+BLOCKED = "closing continues in the background: the event loop or GIL is blocked"
+
+TIDY_SECONDS = 0.1
+"""Time for a thread to exit once its work is done."""
+
+SIGNAL_SECONDS = 0.5
+"""A wait for a lock misses a signal that arrives just before it, or at another thread. Python runs
+the handler only when the wait ends, so a long wait is made of waits of this length."""
+
+
+class ThreadFuture:
+    """The result of a call, for one thread that waits for it."""
+
+    __slots__ = ("_error", "_lock", "_result", "ticket")
+
+    def __init__(self) -> None:
+        self.ticket = 0
+        self._lock = threading.Lock()
+        self._lock.acquire()
+        self._result: Any = None
+        self._error: BaseException | None = None
+
+    def done(self) -> bool:
+        return not self._lock.locked()
+
+    def set_result(self, result: Any, /) -> None:
+        """Called on the loop's thread."""
+        self._result = result
+        self._lock.release()
+
+    def set_exception(self, exception: BaseException, /) -> None:
+        """Called on the loop's thread."""
+        self._error = exception
+        self._lock.release()
+
+    def end_as(self, task: asyncio.Task[object], if_cancelled: ClosedError) -> None:
+        """Take the result or the error of a task that has ended."""
+        error = if_cancelled if task.cancelled() else task.exception()
+        if error is not None:
+            self.set_exception(error)
+        else:
+            self.set_result(task.result())
+
+    def wait(self, seconds: float | None = None) -> Any:
+        """Block until the result is set, on the waiting thread. Raises ``TimeoutError`` after
+        ``seconds``."""
+        left = math.inf if seconds is None else seconds
+        deadline = time.monotonic() + left
+        while not self._lock.acquire(timeout=SIGNAL_SECONDS if left > SIGNAL_SECONDS else left):
+            # The clock alone would never end the wait where a test has frozen it.
+            left = min(left - SIGNAL_SECONDS, deadline - time.monotonic())
+            if left <= 0:
+                raise TimeoutError
+        self._lock.release()
+        if self._error is not None:
+            raise self._error
+        return self._result
+
+
+class LoopThread:
+    """A daemon thread that runs one event loop until ``end``.
+
+    Raises:
+        ResourceExhausted: there are too few descriptors, or no more threads.
+    """
+
+    loop: asyncio.AbstractEventLoop
+
+    def __init__(self, name: str) -> None:
+        uwsgi.before_thread()
+        resources.require(resources.START)
+        self._origin = forks.origin()
+        self._abandoned = False
+        self._ending = False
+        self._ended = False
+        self._closed = False
+        self._failure: BaseException | None = None
+        self._enders: deque[ThreadFuture] = deque()
+        started = ThreadFuture()
+        self._thread = OwnThread(name, self._run, started)
+        try:
+            resources.start_thread(self._thread)
+            started.wait()
+        except BaseException as error:
+            # Interrupted by a signal handler, the thread may still have been started.
+            self._abandoned = True
+            if hasattr(self, "loop"):
+                with contextlib.suppress(ClosedError):
+                    self.post(self._finish, None)
+            raise_interrupt(error)
+            raise
+
+    @property
+    def alive(self) -> bool:
+        """Whether the loop still takes calls. False in a forked child, which has no copy of the
+        thread."""
+        return not self._closed and not self._origin.is_inherited
+
+    def post(self, callback: Callable[..., object], *arguments: Any) -> None:
+        """Schedule a callback on the loop. Raises ``ClosedError`` if the loop is ending. The
+        callback may still have run then, which makes no difference, because everything is closed by
+        then."""
+        try:
+            self.loop.call_soon_threadsafe(callback, *arguments)
+        except RuntimeError as error:  # the loop is closed
+            raise_interrupt(error)
+            raise ClosedError(CLOSED) from None
+        if self._ended:
+            raise ClosedError(CLOSED)
+
+    def wait(self, future: ThreadFuture, seconds: float | None) -> Any:
+        """The result of a future that the loop sets. Raises ``TimeoutError`` after ``seconds``."""
+        return future.wait(seconds)
+
+    def run(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Run a coroutine function on the loop, and wait for it. If the wait is interrupted
+        (Ctrl-C), the coroutine continues until ``end``."""
+        check_may_wait()
+        future = ThreadFuture()
+        self.post(self._start, future, function)
+        result: T = future.wait()
+        return result
+
+    def call(self, function: Callable[..., T], *arguments: Any, seconds: float | None = None) -> T:
+        """Call a plain function on the loop, and wait for it. Raises ``TimeoutError`` after
+        ``seconds``."""
+        check_may_wait()
+        future = ThreadFuture()
+        self.post(_call, future, function, arguments)
+        result: T = future.wait(seconds)
+        return result
+
+    def end(
+        self,
+        last: Callable[[], Coroutine[Any, Any, None]] | None = None,
+        *,
+        patient: Callable[[], bool] = bool,
+    ) -> None:
+        """Run a last coroutine on the loop, cancel all other tasks, and end the thread. Every
+        caller waits for that, for at most ``CLOSE_SECONDS_MAX`` unless it is ``patient`` by then.
+        On a thread of this library the call returns at once."""
+        with contextlib.suppress(ClosedError):  # it ends already
+            self.post(self._finish, last)
+        if on_own_thread():
+            return
+        end = ThreadFuture()
+        self._enders.append(end)
+        if not self._closed:
+            try:
+                end.wait(limits.CLOSE_SECONDS_MAX)
+            except TimeoutError as error:
+                raise_interrupt(error)
+                if not patient():
+                    log.warning(BLOCKED)
+                    return
+                end.wait()
+        self._thread.join(TIDY_SECONDS)
+        if self._failure is not None:
+            raise self._failure
+
+    def _start(
+        self, future: ThreadFuture, function: Callable[[], Coroutine[Any, Any, object]]
+    ) -> None:
+        if self._ended:
+            future.set_exception(ClosedError(CLOSED))
+        else:
+            task = self.loop.create_task(function())
+            task.add_done_callback(partial(future.end_as, if_cancelled=ClosedError(CLOSED)))
+
+    def _finish(self, last: Callable[[], Coroutine[Any, Any, None]] | None) -> None:
+        if self._ending:
+            return
+        self._ending = True
+        if last is None:
+            self.loop.stop()
+        else:
+            self.loop.create_task(last()).add_done_callback(self._finished)
+
+    def _finished(self, last: asyncio.Task[None]) -> None:
+        if not last.cancelled():
+            self._failure = last.exception()
+        self.loop.stop()
+
+    def _serve(self) -> None:
+        while True:
+            try:
+                self.loop.run_forever()
+                return
+            except (SystemExit, KeyboardInterrupt):
+                # Raised by a logging handler, for example. Only the application ends its process.
+                log.exception("an attempt to end the process on a dynamokv thread was ignored")
+
+    def _run(self, started: ThreadFuture) -> None:
+        try:
+            with resources.explained():
+                self.loop = new_event_loop()
+        except BaseException as error:  # the constructor raises it
+            started.set_exception(error)
+            return
+        started.set_result(None)
+        if self._abandoned:
+            self._finish(None)
+        asyncio.set_event_loop(self.loop)
+        # asyncio's own handler logs directly, and an error of a logging handler would end the loop.
+        self.loop.set_exception_handler(_report)
+        try:
+            self._serve()
+        finally:
+            try:
+                self._ended = True
+                left = asyncio.all_tasks(self.loop)
+                for task in left:
+                    if not task.cancelling():
+                        task.cancel()
+                self.loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
+                # This is also the last round for callbacks that were posted before the end.
+                self.loop.run_until_complete(self.loop.shutdown_asyncgens())
+                self.loop.close()
+            finally:
+                self._closed = True
+                while self._enders:
+                    self._enders.popleft().set_result(None)
+
+
+def _report(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    log.error("%s", context["message"], exc_info=context.get("exception"))
+
+
+def _call(
+    future: ThreadFuture, function: Callable[..., object], arguments: tuple[Any, ...]
+) -> None:
+    try:
+        result = function(*arguments)
+    except Exception as error:  # the waiting thread gets it
+        future.set_exception(error)
+    else:
+        future.set_result(result)
+
+
+async def in_thread(
+    name: str,
+    job: Callable[[], T],
+    abandoned: Callable[[T], None] = lambda _: None,
+    *,
+    cleanup_seconds: float = 0.0,
+) -> T:
+    """Run a blocking job in a thread of its own, and wait for its result.
+
+    If this call is cancelled, the job continues, and ``abandoned`` gets its result. The
+    cancellation waits for that, for up to ``cleanup_seconds`` seconds.
+    """
+    loop = asyncio.get_running_loop()
+    done: asyncio.Future[T] = loop.create_future()
+    abandoned_done = asyncio.Event()
+
+    def clean_up(result: T) -> None:
+        try:
+            abandoned(result)
+        finally:
+            with contextlib.suppress(RuntimeError):  # the loop is closed by now
+                loop.call_soon_threadsafe(abandoned_done.set)
+
+    def settle(result: T | None, error: BaseException | None) -> None:
+        if done.done():
+            if error is None:
+                _start("dynamokv-abandoned", lambda: clean_up(result))  # type: ignore[arg-type]
+            else:
+                abandoned_done.set()
+        elif error is not None:
+            done.set_exception(error)
+        else:
+            done.set_result(result)  # type: ignore[arg-type]
+
+    def work() -> None:
+        result: T | None = None
+        error: BaseException | None = None
+        try:
+            result = job()
+        except BaseException as raised:  # the waiting caller gets it
+            error = raised
+        try:
+            loop.call_soon_threadsafe(settle, result, error)
+        except RuntimeError:  # the loop is closed, and the waiting caller with it
+            if error is None:
+                abandoned(result)  # type: ignore[arg-type]
+
+    _start(name, work)
+    try:
+        return await done
+    except asyncio.CancelledError:
+        if done.done() and not done.cancelled() and done.exception() is None:
+            # The result arrived at the moment of the cancellation.
+            _start("dynamokv-abandoned", lambda: clean_up(done.result()))
+        if cleanup_seconds:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(cleanup_seconds):
+                    await abandoned_done.wait()
+        raise
+
+
+def _start(name: str, job: Callable[[], None]) -> None:
+    try:
+        OwnThread(name, job).start()
+    except RuntimeError:
+        # From Python 3.12 on, an interpreter that shuts down starts no more threads.
+        with contextlib.suppress(Exception):
+            job()

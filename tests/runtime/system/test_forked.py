@@ -1,0 +1,212 @@
+"""Children of a process that has handles open: they hold nothing of it, end as they should, and do
+not disturb it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[3]
+
+BEGIN = """
+import asyncio, gc, multiprocessing, os, socket, subprocess, sys, tempfile, threading, time
+import dynamokv
+
+def held():
+    "What leads to a member: sockets by their ports, files by their folder."
+    found = []
+    for name in os.listdir("/proc/self/fd"):
+        try:
+            path = os.readlink(f"/proc/self/fd/{name}")
+            if path.startswith("socket:"):
+                with socket.socket(fileno=os.dup(int(name))) as one:
+                    if one.family == socket.AF_UNIX:
+                        continue
+                    path = f"{one.getsockname()[1]}"
+        except OSError:
+            continue
+        if path == port or os.path.dirname(path) == folder:
+            found.append(path)
+    return found
+
+def child(life):
+    "Its exit code; it ends as an interpreter does."
+    pid = os.fork()
+    if pid == 0:
+        life()
+        gc.collect()
+        sys.exit(0)
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+folder = os.path.realpath(tempfile.mkdtemp())
+kv = dynamokv.join(data_dir=folder)
+client = dynamokv.connect([kv.address])
+port = kv.address.rpartition(":")[2]
+kv.put("k", 1)
+"""
+
+SCRIPTS = {
+    "holds nothing": """
+        assert len(held()) > 4, held()
+        own = open(folder + "/app.log", "w")
+        listener = socket.create_server(("127.0.0.1", 0))
+        def life():
+            assert held() == [folder + "/app.log"], held()
+            own.write("still here")
+            own.close()
+            socket.create_connection(listener.getsockname()).close()
+            listener.accept()[0].close()
+        assert child(life) == 0
+        assert open(folder + "/app.log").read() == "still here"
+        assert client.put("k", 2).acks == 1 and kv.get("k") == 2
+    """,
+    "closes its copy of the handles": """
+        def life():
+            with kv, client:
+                try:
+                    kv.get("k")
+                except dynamokv.ForkedError:
+                    pass
+                else:
+                    raise SystemExit("it was not refused")
+        for _ in range(5):
+            assert child(life) == 0
+            assert client.put("k", 2).acks == 1 and kv.get("k") == 2
+    """,
+    "opens handles of its own": """
+        def life():
+            with dynamokv.connect([kv_address]) as own:
+                own.put("k", 3)
+            with dynamokv.join(data_dir=folder + "-child") as own:
+                own.put("k", 4)
+        kv_address = kv.address
+        assert child(life) == 0
+        assert kv.get("k") == 3
+    """,
+    "outlives a close": """
+        address = kv.address
+        ended = os.pipe()
+        pid = os.fork()
+        if pid == 0:
+            os.close(ended[1])
+            os.read(ended[0], 1)
+            sys.exit(0)
+        client.close()
+        kv.close()
+        with dynamokv.join(address, data_dir=folder) as again:
+            assert again.get("k") == 1
+        os.close(ended[1])
+        assert os.waitpid(pid, 0)[1] == 0
+    """,
+    "is forked by busy threads": """
+        def busy():
+            while not ended:
+                kv.put("k", 5)
+        ended = []
+        threads = [threading.Thread(target=busy) for _ in range(3)]
+        for thread in threads:
+            thread.start()
+        for _ in range(20):
+            assert child(lambda: None) == 0
+        ended.append(1)
+        for thread in threads:
+            thread.join()
+        assert kv.get("k") == 5
+    """,
+    "is forked beside an asyncio member": """
+        async def main():
+            async with dynamokv.AsyncNode() as node:
+                global port
+                port = node.address.rpartition(":")[2]
+                assert held()
+                work = multiprocessing.get_context("fork").Process(target=life)
+                work.start()
+                await asyncio.to_thread(work.join)
+                assert work.exitcode == 0
+                await node.put("k", 6)
+        def life():
+            assert not held(), held()
+            async def own():
+                async with dynamokv.AsyncNode() as node:
+                    await node.put("k", 7)
+            asyncio.run(own())
+        asyncio.run(main())
+    """,
+    "is forked while calls wait for their turn": """
+        async def main():
+            async with dynamokv.DistributedKVStore([kv.address]) as store:
+                calls = [asyncio.ensure_future(store.put(f"k{n}", n)) for n in range(500)]
+                await asyncio.sleep(0)
+                assert len(store._session.running().calls) > 300
+                pid = os.fork()
+                if pid == 0:
+                    try:
+                        store.get("k").send(None)
+                    except dynamokv.ForkedError:
+                        os._exit(0)
+                    os._exit(1)
+                assert os.waitpid(pid, 0)[1] == 0
+                await asyncio.gather(*calls)
+        asyncio.run(main())
+        assert [*kv.batch_get(f"k{n}" for n in range(500)).values()] == [*range(500)]
+    """,
+    "is another program": """
+        code = "import os; print(sorted(os.listdir('/proc/self/fd')))"
+        command = [sys.executable, "-c", code]
+        assert subprocess.check_output(command, close_fds=False).count(b",") == 3
+        reader, writer = os.pipe()
+        actions = [(os.POSIX_SPAWN_DUP2, writer, 1)]
+        pid = os.posix_spawn(sys.executable, command, os.environ, file_actions=actions)
+        assert os.waitpid(pid, 0)[1] == 0
+        assert os.read(reader, 1000).count(b",") == 3
+    """,
+}  # fmt: skip
+
+
+# From Python 3.12 on, every fork beside a thread is warned of.
+QUIET = ("-W", "ignore::DeprecationWarning")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_a_child(name: str) -> None:
+    body = "\n".join(line[8:] for line in SCRIPTS[name].strip("\n").split("\n"))
+    script = f"{BEGIN}\n{body}\nclient.close()\nkv.close()\nprint('end')"
+    ended = subprocess.run(
+        [sys.executable, *QUIET, "-c", script],
+        cwd=ROOT, capture_output=True, text=True, timeout=50, check=False,
+    )  # fmt: skip
+    assert (ended.stdout, ended.stderr) == ("end\n", "")
+
+
+POOL = """
+import multiprocessing, sys, dynamokv
+
+def work(address):
+    with dynamokv.connect([address]) as client, dynamokv.join() as kv:
+        kv.put("k", client.get("k"))
+        return kv.get("k")
+
+if __name__ == "__main__":
+    with dynamokv.join() as kv:
+        kv.put("k", "seen")
+        with multiprocessing.get_context(sys.argv[1]).Pool(2) as pool:
+            print(*pool.map(work, [kv.address] * 3))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["fork", "forkserver", "spawn"])
+def test_workers_open_their_own(way: str, tmp_path: Path) -> None:
+    (tmp_path / "pool.py").write_text(POOL)
+    ended = subprocess.run(
+        [sys.executable, *QUIET, "pool.py", way],
+        cwd=tmp_path, env=os.environ | {"PYTHONPATH": str(ROOT)},
+        capture_output=True, text=True, timeout=50, check=False,
+    )  # fmt: skip
+    assert (ended.stdout, ended.stderr) == ("seen seen seen\n", "")
