@@ -39,7 +39,7 @@ from dynamokv.wire.keys import (
     ROW_PREFIX_BYTES,
     atomic_name,
     is_atomic_name,
-    is_lease_row,
+    is_lock_row,
     partition_of,
     partition_range,
 )
@@ -117,7 +117,7 @@ class RingRows:
                     self.fingerprints[partition] = UNKNOWN
             self.done = min(1.0, partition_of(page.following) / self.partitions)
             rows = zip(page.keys, heads, strict=True)
-            yield [it for it in rows if is_shown(self.scope, it[1]) and not is_lease_row(it[0])]
+            yield [it for it in rows if is_shown(self.scope, it[1]) and not is_lock_row(it[0])]
 
     def records(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         """The records of some listed rows, by row key and in their order. Those that were deleted

@@ -27,10 +27,10 @@ from dynamokv.protocol.atomic.replica import on_claim_stored
 from dynamokv.protocol.clearing.dispatch import Clearing
 from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath
 from dynamokv.protocol.coordinator.get import GetOp
-from dynamokv.protocol.coordinator.handover import Handover
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.request_drain import RequestDrain
 from dynamokv.protocol.coordinator.retransmission import Retransmission
 from dynamokv.protocol.coordinator.retries import FailedCall
 from dynamokv.protocol.coordinator.scan import Scans
@@ -106,7 +106,7 @@ class MemberNode:
     Attributes:
         why_not_ready: what this member waits for, for error texts.
         gate: holds back requests that name other owners.
-        handover: what comes before a clean shutdown.
+        request_drain: what comes before a clean shutdown.
         forwards: whether the runtime carries out ``Forward``.
     """
 
@@ -137,16 +137,16 @@ class MemberNode:
         self.builder = TreeBuilder(state)
         self.scans = Scans(state)
         self.anti_entropy = anti_entropy = AntiEntropyScheduler(
-            state, life.copies.on_equal, life.copies.on_step, self._is_streamed
+            state, life.transfers.on_equal, life.transfers.on_step, self._is_streamed
         )
         self.hint_delivery = hint_delivery = HintDelivery(state)
         reach.on_return += [anti_entropy.on_return, hint_delivery.on_return]
         self.gate = RequestGate(state)
         self.feeds = FeedServer(state, reach, self._why_no_feeds)
-        self.stream_source = StreamSource(state, life.copies)
+        self.stream_source = StreamSource(state, life.transfers)
         self.streams = streams = StreamReceiver(
             state,
-            life.copies,
+            life.transfers,
             on_ended=anti_entropy.on_stream_ended,
             on_caught_up=anti_entropy.wake,
             may_write=lambda: life.identity.is_durable,
@@ -174,7 +174,9 @@ class MemberNode:
         self._handlers = self._event_handlers()
         self._messages = confirmations.guarded(state, self._message_handlers())
         handlers = self.fast_path.messages, self._guarded, self._messages
-        self.handover = Handover(state, pending, shutdown.refuse, read_leases.close, *handlers)
+        self.request_drain = RequestDrain(
+            state, pending, shutdown.refuse, read_leases.close, *handlers
+        )
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
         state, pending, life = self.state, self.pending, self.life
@@ -197,7 +199,7 @@ class MemberNode:
             e.Voted: lambda event: life.on_vote_answer(state.node_id, event.answer),
             e.IdentityStored: life.on_identity_stored,
             e.OwnRowsStored: life.own_rows.on_stored,
-            e.CopiesStored: life.copies.on_stored,
+            e.CopiesStored: life.transfers.on_stored,
             e.Manage: lambda event: life.manager.begin(
                 Origin(e.LOCAL, event.ticket), event.request
             ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dynamokv.ring.consistent_hashing import partition_shift, position_of
-from dynamokv.ring.record import ClearMark, JointOwners, MemberState, RingRecord, holders_of
+from dynamokv.ring.record import ClearMark, JointOwners, MemberState, RingRecord, replicas_of
 from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 
@@ -121,10 +121,10 @@ class Ownership:
             return []
         return [o for o in self.owners[partition] if o != self.node_id and o in self.member_ids]
 
-    def holders(self, partition: int) -> tuple[NodeId, ...]:
+    def replicas(self, partition: int) -> tuple[NodeId, ...]:
         """The members that take the writes of a partition: its owners, and in a joint move the next
         owners."""
-        return holders_of(self._owners[partition])
+        return replicas_of(self._owners[partition])
 
     def groups(self, partition: int) -> tuple[tuple[NodeId, ...], ...]:
         """The groups of members in each of which a request has to reach its level."""
@@ -162,7 +162,7 @@ class Ownership:
     def counts_without_copy(self, partition: int) -> bool:
         """Whether this node counts for a partition, and has not begun its copy. A write that it
         took now would be deleted with what an earlier copy has left."""
-        return self.node_id in self.holders(partition) and not self.holds(partition)
+        return self.node_id in self.replicas(partition) and not self.holds(partition)
 
     def is_member(self, peer: bytes) -> bool:
         """Whether the topology has this peer, and it is not lost."""

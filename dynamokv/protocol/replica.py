@@ -181,7 +181,7 @@ def _is_below_floor(held: bytes, incoming: bytes) -> bool:
 def _keeps(state: NodeState, peer: bytes, key: bytes) -> bool:
     """Whether a peer has a copy of a key. A fallback replica that delivers a hint has none, and
     nothing would ever delete a record that it is sent."""
-    return peer in state.holders(partition_of(key))
+    return peer in state.replicas(partition_of(key))
 
 
 def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:
@@ -222,7 +222,7 @@ def read_rows(state: NodeState, message: Scan) -> Scanned:
     Raises:
         StorageError: a partition cannot be read.
     """
-    held = (it for it in message.partitions if state.node_id in state.holders(it))
+    held = (it for it in message.partitions if state.node_id in state.replicas(it))
     return read_partitions(state, message, held, 1, records.without_values)[0]
 
 

@@ -137,5 +137,5 @@ def why_not(state: _State, use: Use, partitions: Iterable[int] = ()) -> Conditio
 
 def standing_status(state: _State) -> dict[str, str]:
     """The uses for which some partition of this member is not fit, each with the reason."""
-    own = [it for it in range(len(state.owners)) if state.node_id in state.holders(it)]
+    own = [it for it in range(len(state.owners)) if state.node_id in state.replicas(it)]
     return {name: why.text for name, use in USES.items() if (why := why_not(state, use, own))}

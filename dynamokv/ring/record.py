@@ -136,7 +136,7 @@ class JointOwners(tuple[NodeId, ...]):
         return super().__hash__()
 
 
-def holders_of(owners: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
+def replicas_of(owners: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
     """All members that take the writes of a partition with these owners, each once."""
     if type(owners) is not JointOwners:
         return owners

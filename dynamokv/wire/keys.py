@@ -194,7 +194,7 @@ def is_lease_name(name: bytes) -> bool:
     return name.startswith(_LEASES)
 
 
-def is_lease_row(key: bytes) -> bool:
+def is_lock_row(key: bytes) -> bool:
     """Whether this is the key of the row of a lock or an election."""
     return key.startswith(_LEASES, ROW_PREFIX_BYTES)
 

@@ -46,7 +46,7 @@ def is_refused(client, reason):
 
 @pytest.mark.slow
 def test_a_client_key_may_borrow_and_close_returns_the_loan(tmp_path, monkeypatch):
-    monkeypatch.setattr(lender, "GAP_TERMS", 1000)  # so that it is not just forgotten
+    monkeypatch.setattr(lender, "GAP_LEASES", 1000)  # so that it is not just forgotten
     files = {it: secret_file(tmp_path / it, dynamokv.new_secret()) for it in ("member", "client")}
     keys = tmp_path / "authorized_keys"
     keys.write_text("".join(f"{it} {dynamokv.public_key(file)}\n" for it, file in files.items()))

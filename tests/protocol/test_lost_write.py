@@ -264,7 +264,7 @@ def test_a_put_outlives_a_coordinator_that_stops():
     cluster.run_until(lambda: any(it.core.pending.operations for it in owners))
     *others, first = sorted(owners, key=lambda it: len(it.core.pending.operations))
     machines = [*map(cluster.kill, others)]
-    first.do(lambda: first.executor.perform(first.core.handover.begin()))
+    first.do(lambda: first.executor.perform(first.core.request_drain.begin()))
     cluster.run(0.1)
     machines.append(cluster.stop(first))
     cluster.run(1.0)

@@ -19,8 +19,8 @@ from dynamokv.ring.record import (
     RingRecord,
     Step,
     addresses_of,
-    holders_of,
     named,
+    replicas_of,
 )
 from tests.ring.records import counted, ids, newcomer, random_history, settled_record
 from tests.ring.rings import CONTEXT_KEY, node_id
@@ -469,8 +469,8 @@ def test_joint_owners_equal_no_plain_owners() -> None:
 
 
 def test_writes_go_to_the_owners_and_the_next_owners_once() -> None:
-    assert holders_of(OLD) is OLD
-    holders = holders_of(JointOwners(OLD, NEXT))
+    assert replicas_of(OLD) is OLD
+    holders = replicas_of(JointOwners(OLD, NEXT))
     assert (len(holders), set(holders)) == (4, {*OLD, *NEXT})
 
 

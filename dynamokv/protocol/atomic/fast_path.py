@@ -24,7 +24,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import READ, AtomicDone, AtomicRequest, Claim, ClaimAll, Propose, Register
-from dynamokv.wire.keys import is_lease_row, partition_of
+from dynamokv.wire.keys import is_lock_row, partition_of
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
 from dynamokv.wire.messages import Replicated, Same
 from dynamokv.wire.registers import latest
@@ -62,7 +62,7 @@ class FastProposal(FastOperation):
     outcome: Outcome
 
     def finish(self, state: NodeState, message: Any) -> list[Effect]:
-        keys = () if is_lease_row(self.keys[0]) else self.keys
+        keys = () if is_lock_row(self.keys[0]) else self.keys
         shown = _new(Shown, (keys, self.proposal.records, self.yes, self.owners, False, True))
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *self.outcome)), shown)
 
@@ -189,7 +189,7 @@ class AtomicFastPath:
     def _read(self, operation: FastRead, others: tuple[NodeId, ...]) -> list[Effect] | None:
         state, [key], id = self._state, operation.keys, self._state.last_id + 1
         found = may_be_decided(state, key)
-        if found is None or found[0] != promised_for(state, key) or is_lease_row(key):
+        if found is None or found[0] != promised_for(state, key) or is_lock_row(key):
             return None
         term, record, _ = operation.found = found
         head, digests = (id, state.version, operation.request.budget_ms), [records.digest(record)]

@@ -39,7 +39,7 @@ from dynamokv.wire.atomic import (
     Register,
 )
 from dynamokv.wire.features import Feature
-from dynamokv.wire.keys import is_lease_row, partition_of
+from dynamokv.wire.keys import is_lock_row, partition_of
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.record import ENTRY_COUNT, SHORT
 from dynamokv.wire.registers import latest
@@ -112,7 +112,7 @@ class AtomicSteps(QuorumOperation):
         """Answer once the holders of read leases have these records. ``is_covered``: an owner that
         has agreed to the present step has them all."""
         self.done = True
-        keys = [*filterfalse(is_lease_row, shown)]
+        keys = [*filterfalse(is_lock_row, shown)]
         quorum, asked = self.quorum, self.quorum.owners
         if quorum.failed or self.spare:
             unasked = [*quorum.failed, *[claim.peer for claim in self.spare]]
@@ -155,8 +155,8 @@ def settle(
 ) -> tuple[Outcome, bytes]:
     """What comes of a request for a key with this record, and the record to propose for that;
     nothing if the record stands as it is. Raises what ``decide`` raises."""
-    wall_ms, is_lease = state.clock.wall_ms(), is_lease_row(key)
-    if is_lease:
+    wall_ms, is_lock = state.clock.wall_ms(), is_lock_row(key)
+    if is_lock:
         request = lock_timers.with_ttl_as_value(request)
         if register is not None:
             own = _is_sole_writer(state, key, register, term)
@@ -185,7 +185,7 @@ def settle(
         change = _new(Register, (term, *change[1:]))
     # Without a value, it is collected like a tombstone.
     expires_ms = change.expires_ms if change.content else wall_ms
-    if is_lease:
+    if is_lock:
         atomic.lock_timers.start(key, change, change.expires_ms - wall_ms)
         if change.expires_ms:
             expires_ms = lock_timers.kept_until_ms(change, time, state.hybrid.drift_max_ms)
@@ -226,7 +226,7 @@ def may_stand(state: NodeState, key: bytes, register: Register | None, term: byt
         return False
     owners, lacks = state.owners[partition_of(key)], state.features.lacks
     are_fit = state.up.issuperset(owners) and not any(lacks(it, Feature.SUMMARIES) for it in owners)
-    return are_fit and not (state.clears or is_lease_row(key))
+    return are_fit and not (state.clears or is_lock_row(key))
 
 
 def _is_sole_writer(state: NodeState, key: bytes, register: Register, term: bytes) -> bool:

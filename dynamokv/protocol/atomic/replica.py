@@ -25,7 +25,7 @@ from dynamokv.wire.atomic import (
     ProposeAll,
     mark_of,
 )
-from dynamokv.wire.keys import is_lease_row, partition_of
+from dynamokv.wire.keys import is_lock_row, partition_of
 from dynamokv.wire.messages import CALL, Message, Refused, RefusedReason, Replicate, Same
 from dynamokv.wire.registers import latest
 
@@ -91,7 +91,7 @@ def serve_propose(
     if term < promised:
         catch_up_soon(state, message)
         return [Send(peer, Outbid(id, promised))]
-    if state.memory_full or is_lease_row(keys[0]):
+    if state.memory_full or is_lock_row(keys[0]):
         return _accept(timers, state, peer, message)
     return supersede(state, peer, id, keys, found, CALL) or _accept(timers, state, peer, message)
 
@@ -167,7 +167,7 @@ def _accept(
     # Records that are written are valid.
     if effects and type(effects[0]) is Write:
         for key, record in effects[0].rows:
-            if is_lease_row(key) and (register := latest(record or records.ABSENT)) is not None:
+            if is_lock_row(key) and (register := latest(record or records.ABSENT)) is not None:
                 timers.start(key, register, ttl_ms_of(register))
     else:
         catch_up_soon(state, message)

@@ -43,7 +43,7 @@ def roots_of(state: NodeState, partitions: Iterable[int]) -> dict[int, bytes]:
     roots = {}
     for partition in partitions:
         root = state.trees.root(partition)
-        if root is None or state.node_id not in state.holders(partition):
+        if root is None or state.node_id not in state.replicas(partition):
             break
         roots[partition] = root
     return roots
@@ -61,7 +61,7 @@ class Comparison:
     def question(self, peer: NodeId, id: int) -> CompareRoots:
         """The question for an owner of some of the partitions."""
         state = self._state
-        asked = self._asked[peer] = [it for it in self._roots if peer in state.holders(it)]
+        asked = self._asked[peer] = [it for it in self._roots if peer in state.replicas(it)]
         return CompareRoots(id, state.version, asked, [self._roots[it] for it in asked])
 
     def on_answer(self, peer: NodeId, answer: SameRoots) -> None:

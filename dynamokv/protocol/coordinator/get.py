@@ -196,7 +196,7 @@ class GetOp(QuorumOperation):
         """An owner's records, without those of keys that only others own. It may have left their
         partitions, and still hold values that were deleted since."""
         return [
-            record if owner in state.holders(partition_of(key)) else records.ABSENT
+            record if owner in state.replicas(partition_of(key)) else records.ABSENT
             for key, record in zip(self.keys, found, strict=False)
         ]
 

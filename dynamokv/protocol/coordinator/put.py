@@ -69,7 +69,7 @@ from dynamokv.protocol.hinted_handoff.delivery import fallback_replicas
 from dynamokv.protocol.lease_state.answers import NOTHING, Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import NotAsked
-from dynamokv.ring.record import holders_of
+from dynamokv.ring.record import replicas_of
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.features import Feature
@@ -248,7 +248,7 @@ class PutOp(QuorumOperation):
         has_left = not all(state.node_id in owners for owners in owner_sets)
         if has_left and meets_quorum_reads(self.request.level, *owner_sets):
             self.sloppy, self.must_invalidate = False, True
-            asked = state.up.intersection(chain.from_iterable(map(holders_of, owner_sets)))
+            asked = state.up.intersection(chain.from_iterable(map(replicas_of, owner_sets)))
             for owner in asked - {state.node_id}:
                 if not state.features.supports(owner, Feature.INVALIDATION):
                     return Consistency.ALL

@@ -199,7 +199,7 @@ class Quorum:
 
 def is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:
     """Whether a member takes the writes of this key."""
-    return owner in state.holders(partition_of(key))
+    return owner in state.replicas(partition_of(key))
 
 
 def why_not_here(state: NodeState, keys: Sequence[bytes]) -> NotAsked | None:

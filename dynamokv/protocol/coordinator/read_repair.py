@@ -30,7 +30,7 @@ def repair(
         stale = [
             (key, whole)
             for key, whole, held in zip(keys_read, joined, answered, strict=False)
-            if whole != held and owner in state.holders(partition_of(key))
+            if whole != held and owner in state.replicas(partition_of(key))
         ]
         if not stale:
             continue

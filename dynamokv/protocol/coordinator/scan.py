@@ -313,7 +313,7 @@ class Scans:
                     if key >= following or record == merged.get(key):
                         continue
                     records.check(record)
-                    if here and me in state.holders(partition_of(key)):
+                    if here and me in state.replicas(partition_of(key)):
                         record = state.horizons.believe(key, record, rows.get(key, records.ABSENT))
                     if record:
                         merged[key] = records.join_records(merged.get(key), record)

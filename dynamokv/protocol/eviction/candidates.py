@@ -14,7 +14,7 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.classes import NamedTuple
 from dynamokv.wire import evictable
 from dynamokv.wire import record as records
-from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lease_row
+from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lock_row
 from dynamokv.wire.registers import latest
 from dynamokv.wire.set_values import SET_HEADER
 
@@ -54,7 +54,7 @@ class Candidate(NamedTuple):
 
 def candidate_of(key: bytes, record: bytes) -> Candidate | None:
     """What can be removed from a row, if anything."""
-    if is_lease_row(key):
+    if is_lock_row(key):
         return None
     found = _atomic(key, record) if is_atomic_row(key) else _ordinary(key, record)
     if found is None or found.is_marked:

@@ -49,13 +49,13 @@ def fallback_replicas(
     assert state.topology is not None
     partition, table = row_keys.partition_of(row), state.owners
     move = state.topology.moves[partition]
-    taking = {*state.holders(partition), *(move.next_owners if move is not None else ())}
+    taking = {*state.replicas(partition), *(move.next_owners if move is not None else ())}
     # A member without credit (``overload``) cannot be asked.
     able = {node for node in state.up if not state.why_not(node)} - taking - {state.node_id}
     if not able:
         return {}
     following = chain.from_iterable(table[partition + 1 :] + table[:partition])
-    down = [owner for owner in state.holders(partition) if owner in unreachable]
+    down = [owner for owner in state.replicas(partition) if owner in unreachable]
     down.sort(key=state.is_member, reverse=True)  # lost owners last
     fallbacks: dict[NodeId, None] = {}
     for owner in filter(able.__contains__, following):
@@ -299,7 +299,7 @@ class HintDelivery:
         return self._store(rows)
 
     def _count_hints(self) -> list[Effect]:
-        strays = self.state.hints.count([*map(self.state.holders, range(len(self.state.owners)))])
+        strays = self.state.hints.count([*map(self.state.replicas, range(len(self.state.owners)))])
         return self._reassign(strays) if strays else []
 
     def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:
@@ -315,7 +315,7 @@ class HintDelivery:
         state.load.background_rate.spend(state.clock.monotonic(), 0, len(strays))
         for key, record in kept.items():
             state.counters["hints_rehomed"] += 1
-            for owner in state.holders(row_keys.partition_of(key)):
+            for owner in state.replicas(row_keys.partition_of(key)):
                 if owner != state.node_id:
                     rows += hints.add_data(owner, [key], [record], whatever_size=True) or []
                     continue

@@ -7,7 +7,8 @@ next read then asks a quorum, and finds the value.
 Rules:
     - The leases that count are those at the moment of the quorum, not those at the start. A lease
       of a later generation begins without copies.
-    - A holder for which an answer has waited a tenth of the term gets no renewal, so the wait ends.
+    - A holder for which an answer has waited a tenth of the lease time gets no renewal, so the
+      wait ends.
     - An answer also waits for this member's own recalls of its keys, as if for one more holder.
     - If the request's time is over first, it fails as if the quorum had not answered.
     - A coordinator that has lost the key does not know its holders. The owners wait for them in its
@@ -40,8 +41,8 @@ from dynamokv.wire.read_leases import CopiesDropped, DropCopies, Invalidate
 from dynamokv.wire.schema import code_without_answer
 
 LATE_SHARE: Final = 1 / 25
-"""After this share of the term, a holder that has not answered is asked to drop its copies. That
-needs no disk."""
+"""After this share of the lease time, a holder that has not answered is asked to drop its copies.
+That needs no disk."""
 
 OVERDUE_SHARE: Final = 1 / 10
 """After this share, its lease is not renewed."""

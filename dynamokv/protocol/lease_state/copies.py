@@ -36,7 +36,7 @@ from dynamokv.wire.keys import (
     ROW_PREFIX_BYTES,
     is_atomic_row,
     is_barrier_row,
-    is_lease_row,
+    is_lock_row,
     partition_of,
 )
 from dynamokv.wire.registers import latest
@@ -216,7 +216,7 @@ class LeasedCopies:
     def _cache(self, key: bytes, record: bytes) -> None:
         assert self.table is not None
         self.dropped.discard(key)
-        if partition_of(key) in self.partitions and not is_lease_row(key):
+        if partition_of(key) in self.partitions and not is_lock_row(key):
             self.table.put(key[ROW_PREFIX_BYTES:], self._copy_of(key, record))
 
     def _copy_of(self, key: bytes, record: bytes) -> bytes:

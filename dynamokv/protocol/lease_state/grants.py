@@ -39,14 +39,14 @@ MARGIN: Final = 1.15
 """A grantor counts a lease so much longer than its holder, whose clock may run slower."""
 
 SLOW_SHARE: Final = 1 / 50
-"""A holder is slow if answers wait for it for this share of the term, on average."""
+"""A holder is slow if answers wait for it for this share of the lease time, on average."""
 
 STRIKES_MAX: Final = 4
 """A holder is refused once it was slow between so many more renewals than it was quick."""
 
 STALLS_SHARE: Final = 1 / 20
 """A holder may stall answers for this share of the time. It is refused once it has exceeded that by
-a term."""
+a lease time."""
 
 PAUSE_SECONDS: Final = 2.0
 """The first pause of a slow holder."""
@@ -58,7 +58,7 @@ ASSUMED: Final = 0
 
 
 def assumed_until(state: ProcessState) -> float:
-    """When all has ended that the earlier run has granted, also if that had the default term."""
+    """When all has ended that the earlier run has granted, even with the default lease time."""
     return (
         state.clock.monotonic() + max(state.settings.read_lease, limits.READ_LEASE_SECONDS) * MARGIN
     )
@@ -207,15 +207,15 @@ class Grants:
 
     def _judge(self, holder: NodeId, lease: GrantedLease, now: float) -> None:
         """Pause a holder that was slow again and again."""
-        term = self._state.settings.read_lease
-        is_slow = sum(lease.waits) > len(lease.waits) * term * SLOW_SHARE
+        lease_seconds = self._state.settings.read_lease
+        is_slow = sum(lease.waits) > len(lease.waits) * lease_seconds * SLOW_SHARE
         lease.strikes = max(0, lease.strikes + (1 if is_slow else -bool(lease.waits)))
         lease.stalled = max(0, lease.stalled - (now - lease.judged) * STALLS_SHARE)
         if is_slow:
             lease.stalled += max(lease.waits)
         lease.waits, lease.judged = [], now
         lease.excused = {id: until for id, until in lease.excused.items() if now < until}
-        if lease.strikes >= STRIKES_MAX or lease.stalled > term:
+        if lease.strikes >= STRIKES_MAX or lease.stalled > lease_seconds:
             lease.strikes, lease.stalled = 0, 0.0
             self.pause(holder, now)
 

@@ -12,7 +12,7 @@ Rules:
       notices them by a timer that comes late.
     - If one borrower after the other is outwaited, new ones are paused: they may be one process
       that is killed again and again. One that was paused before does not count for that.
-    - A member that starts with the lending row takes all keys for recalled, for one term.
+    - A member that starts with the lending row takes all keys for recalled, for one lease time.
 """
 
 from __future__ import annotations
@@ -32,16 +32,17 @@ from dynamokv.wire.loans import Recall, Recalled
 LENDING: Final = b"\x01"
 
 QUICK_SHARE: Final = 1 / 25
-"""A recall that takes longer than this share of the term has stalled a write by the rest."""
+"""A recall that takes longer than this share of the lease time has stalled a write by the rest."""
 
 STALLS_SHARE: Final = 1 / 50
 STALLED_SHARE_MAX: Final = 1 / 5
-"""A borrower may stall writes for the first share of the time, plus the second share of a term."""
+"""A borrower may stall writes for the first share of the time, plus the second share of a lease
+time."""
 
 PAUSE_SECONDS: Final = 5.0
 """The first pause of a slow borrower."""
 
-SERIES_TERMS: Final = (2, 120)
+SERIES_LEASES: Final = (2, 120)
 """Loans that are outwaited this far apart are a series. Closer ones had one cause."""
 
 NEWCOMERS: Final = -1
@@ -94,7 +95,7 @@ class Loans:
         self.unsent: list[Effect] = []
         self.pauses = Pauses[int](PAUSE_SECONDS, state.settings.lease_time_scale)
         self.due = inf
-        self._state, self._term = state, state.settings.read_lease
+        self._state, self._lease_seconds = state, state.settings.read_lease
         self._waiting: list[tuple[set[int], Callable[[], list[Effect]]]] = []
         self._outwaited, self._own_stalls = -inf, 0.0
 
@@ -152,7 +153,9 @@ class Loans:
         effects, self.unsent = self.unsent, []
         self._note_own_stall(now := self._state.clock.monotonic())
         ends = [recall.loan.until for recall in self.recalls.values()]
-        self.due = max(now, min(now + self._term * QUICK_SHARE / 2, *ends)) if ends else inf
+        self.due = (
+            max(now, min(now + self._lease_seconds * QUICK_SHARE / 2, *ends)) if ends else inf
+        )
         return effects
 
     def _note_own_stall(self, now: float) -> None:
@@ -162,7 +165,9 @@ class Loans:
 
     def _late_from(self, recall: _Recall) -> float:
         """From when the borrower is to blame that a recall has not ended."""
-        return recall.since + self._term * QUICK_SHARE + self._own_stalls - recall.own_stalls
+        return (
+            recall.since + self._lease_seconds * QUICK_SHARE + self._own_stalls - recall.own_stalls
+        )
 
     def awaited(self, keys: Collection[bytes]) -> set[int]:
         """The recalls of these rows; without rows, all."""
@@ -202,7 +207,7 @@ class Loans:
         stall = max(0, now - max(self._late_from(recall), loan.judged))
         loan.stalled = max(0, loan.stalled - (now - loan.judged) * STALLS_SHARE) + stall
         loan.judged = now
-        if loan.stalled > self._term * STALLED_SHARE_MAX:
+        if loan.stalled > self._lease_seconds * STALLED_SHARE_MAX:
             self._state.counters["loan_pauses"] += self.pauses.begin(loan.run, now)
             if loan.keys:
                 self._ask(loan, self.take_back(loan, loan.keys), [])
@@ -234,10 +239,10 @@ class Loans:
         return effects
 
     def _on_outwaited(self, loan: Loan, now: float) -> None:
-        counters, (least, most) = self._state.counters, SERIES_TERMS
+        counters, (least, most) = self._state.counters, SERIES_LEASES
         counters["loan_waits"] += 1
         if loan.run not in self.pauses:
-            if least < (now - self._outwaited) / self._term < most:
+            if least < (now - self._outwaited) / self._lease_seconds < most:
                 self.pauses.begin(NEWCOMERS, now)
             self._outwaited = now
         counters["loan_pauses"] += self.pauses.begin(loan.run, now)

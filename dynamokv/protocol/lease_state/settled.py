@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from dynamokv.merkle.tree import FAN_OUT, branch_of
-from dynamokv.wire.keys import END_OF_DATA, is_atomic_row, is_lease_row, partition_of
+from dynamokv.wire.keys import END_OF_DATA, is_atomic_row, is_lock_row, partition_of
 
 ALL_BRANCHES: Final = (1 << FAN_OUT) - 1
 
@@ -50,7 +50,7 @@ class SettledKeys:
         if not branches or key in self.unsettled:
             return False
         if is_atomic_row(key):
-            branches &= 0 if is_lease_row(key) else self.decided.get(partition, 0)
+            branches &= 0 if is_lock_row(key) else self.decided.get(partition, 0)
         return branches == ALL_BRANCHES or bool(branches >> branch_of(key, self.seed) & 1)
 
     def knows(self, partition: int) -> bool:
@@ -100,7 +100,7 @@ class SettledKeys:
 
     def prune(self) -> None:
         """Keep the unsettled keys within their bound, and drop those that have no copies."""
-        for key in [key for key in self.unsettled if key >= END_OF_DATA or is_lease_row(key)]:
+        for key in [key for key in self.unsettled if key >= END_OF_DATA or is_lock_row(key)]:
             self.settle(key)
         if len(self.unsettled) > UNSETTLED_MAX:
             self.forget({*map(partition_of, self.unsettled)})

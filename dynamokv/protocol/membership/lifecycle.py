@@ -168,13 +168,13 @@ class Lifecycle:
         self.state = state
         self.reach = reach
         self.seeker: Seeker | None = None
-        self.copies = PartitionCopies(state)
+        self.transfers = PartitionCopies(state)
         self.move_rate = MoveRate(state)
         self.ballots = Ballots(state, votes)
         self.changes = Changes(state, self.ballots, reach)
         self.join_server = JoinServer(state, self.changes)
         self.recovery = Recovery(state, self.changes, self.decided)
-        self.manager = Manager(state, self.join_server, self.recovery, self.copies)
+        self.manager = Manager(state, self.join_server, self.recovery, self.transfers)
         self.hand_over = self.manager.hand_over
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state, greet)
@@ -183,12 +183,12 @@ class Lifecycle:
         self.move = AddressChange(self.join_server, self.meetings)
         self.identity = IdentityRows(state)
         self.own_rows = OwnRowRepair(
-            state, marks, self.ballots, self.copies.leftovers, self.identity.write
+            state, marks, self.ballots, self.transfers.leftovers, self.identity.write
         )
         self.phase = Phase.SEEKING if stored_topology is None else Phase.CHECKING
         self.successors: tuple[str, ...] = ()
         self.stored_topology = stored_topology
-        for part in (self.copies, self.move_rate, self.changes, self.manager):
+        for part in (self.transfers, self.move_rate, self.changes, self.manager):
             state.topology_listeners.append(part.on_topology_changed)
         reach.on_return += [self.changes.removals.on_return, self.changes.attendance.on_return]
 
@@ -197,7 +197,7 @@ class Lifecycle:
         one."""
         effects: list[Effect] = [self.identity.write()]
         stored = self.stored_topology
-        self.copies.leftovers.load()
+        self.transfers.leftovers.load()
         self.ballots.forgot = _is_lost(self.state, row_keys.VOTES_ROW)
         if _is_lost(self.state, row_keys.TOPOLOGY_ROW):
             others = [at for peer, at in addresses_of(stored).items() if peer != self.state.node_id]
@@ -259,7 +259,14 @@ class Lifecycle:
         and an outranked ring would admit the members that have just left it."""
         if self.state.refusal or self.phase is Phase.CHECKING or not self.identity.is_durable:
             return self.manager, self.hand_over
-        return self.copies, self.ballots, self.changes, self.manager, self.hand_over, self.recovery
+        return (
+            self.transfers,
+            self.ballots,
+            self.changes,
+            self.manager,
+            self.hand_over,
+            self.recovery,
+        )
 
     @property
     def due(self) -> float:
@@ -400,7 +407,7 @@ class Lifecycle:
         """Switch to this topology, and connect to its members."""
         state = self.state
         old, effects = addresses_of(state.topology), losses(state.topology, topology)
-        effects += self.copies.leftovers.carry_over(topology)
+        effects += self.transfers.leftovers.carry_over(topology)
         state.adopt(topology)
         self.ballots.adopt(topology.epoch)
         self.reach.adopt(state.member_ids)

@@ -13,7 +13,7 @@ safe substitute:
     copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
     doubt      all partitions are in doubt (``stored/doubt.py``)
     marks      none; a witness that remembers one puts the member in doubt (``doubt/marks.py``)
-    lending    loans of all keys, for one term (``lease_state/loans.py``)
+    lending    loans of all keys, for one lease time (``lease_state/loans.py``)
     trees      built from the data
     hints      given up; anti-entropy brings their targets what any owner has
 

@@ -26,7 +26,7 @@ from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest, calls_of
 from dynamokv.wire.context import open_token, own_dot
-from dynamokv.wire.keys import is_lease_row
+from dynamokv.wire.keys import is_lock_row
 from dynamokv.wire.messages import PutRequest
 from dynamokv.wire.registers import latest
 from dynamokv.wire.set_values import is_removal
@@ -72,7 +72,7 @@ def atomic_grows(
 ) -> bool:
     """Whether a full coordinator refuses this request for these rows."""
     return any(
-        call.content and not is_lease_row(key) and _content_grows(call, held(key))
+        call.content and not is_lock_row(key) and _content_grows(call, held(key))
         for call, key in zip(calls_of(request), keys, strict=True)
     )
 
@@ -90,6 +90,6 @@ def any_grows(
 ) -> bool:
     """Whether a full replica refuses these records."""
     return any(
-        len(record) - len(held(key) or b"") > limits.ROW_SLACK_BYTES and not is_lease_row(key)
+        len(record) - len(held(key) or b"") > limits.ROW_SLACK_BYTES and not is_lock_row(key)
         for key, record in zip(keys, records, strict=False)
     )

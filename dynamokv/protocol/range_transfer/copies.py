@@ -245,7 +245,7 @@ class PartitionCopies:
         """Whether this copy is compared with all owners that are up. An owner that stays leaves
         that to a new one, if there is one."""
         owners = self.state.owners[partition]
-        is_shrinking = len(self.state.holders(partition)) == len(owners)
+        is_shrinking = len(self.state.replicas(partition)) == len(owners)
         return copy.joint and (is_shrinking or self.state.node_id not in owners)
 
     def _is_proved(self, partition: int, copy: PartitionCopy) -> bool:

@@ -268,8 +268,10 @@ class Borrower:
 
     def distrust(self, name: bytes) -> None:
         """A watch has shown a write of this key, which its lender may not have yet."""
-        term = self._state.settings.read_lease or 4 * self._period  # a client has no such setting
-        self.demand.ignore(name, self._state.clock.monotonic() + 2 * term)
+        lease_seconds = (
+            self._state.settings.read_lease or 4 * self._period
+        )  # a client has no such setting
+        self.demand.ignore(name, self._state.clock.monotonic() + 2 * lease_seconds)
         for loan in self.loans.values():
             loan.wanted.pop(name, None)
             self._drop(loan, [name])

@@ -33,7 +33,7 @@ PARTITIONS_AT_ONCE: Final = 64
 QUESTIONS_AT_ONCE: Final = 4
 """Of one step, for an only owner, which waits for nobody."""
 
-PAUSE_TERMS: Final = (1 / 8, 16)
+PAUSE_LEASES: Final = (1 / 8, 16)
 """The least and the most time between two passes. It doubles with each, until knowledge is lost."""
 
 
@@ -59,19 +59,19 @@ class Comparisons:
 
     def tick(self, now: float) -> list[Effect]:
         """Begin a pass, or go on with one. Call it with each renewal."""
-        settled, term = self._settled, self._state.settings.read_lease
+        settled, lease_seconds = self._settled, self._state.settings.read_lease
         if len(settled.unsettled) > UNSETTLED_MAX:
             settled.prune()
         if self._losses != settled.losses:
             self._losses, self._question = settled.losses, None
-            self._pause, self._next_pass = PAUSE_TERMS[0], now
+            self._pause, self._next_pass = PAUSE_LEASES[0], now
             self._queue.clear()
-        if self._question is not None and now < self._question.began + term:
+        if self._question is not None and now < self._question.began + lease_seconds:
             return []
         if not self._queue and now >= self._next_pass and self._state.copies.partitions:
-            self._next_pass = now + self._pause * term
-            self._pause = min(2 * self._pause, PAUSE_TERMS[1])
-            self._plan(now - term)
+            self._next_pass = now + self._pause * lease_seconds
+            self._pause = min(2 * self._pause, PAUSE_LEASES[1])
+            self._plan(now - lease_seconds)
         return self._ask(now)
 
     def _plan(self, overdue: float) -> None:

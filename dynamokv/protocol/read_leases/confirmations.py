@@ -22,7 +22,7 @@ from dynamokv.protocol.effects import ClaimStored, Confirm, Effect, Send, Write
 from dynamokv.protocol.lease_state.answers import CONFIRMING
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.atomic import Claim, ClaimAll, Propose, ProposeAll
-from dynamokv.wire.keys import is_lease_row
+from dynamokv.wire.keys import is_lock_row
 from dynamokv.wire.messages import CALL, Replicate
 
 _QUESTIONS: Final = (Replicate, Propose, ProposeAll, Claim, ClaimAll)
@@ -44,7 +44,7 @@ def _serve(
     effects: list[Effect] | None = handler(peer, request)
     if not effects or not (peer in state.grants.left_out or state.loans.recalls):
         return effects
-    if getattr(request, "purpose", CALL) is not CALL or all(map(is_lease_row, request.keys)):
+    if getattr(request, "purpose", CALL) is not CALL or all(map(is_lock_row, request.keys)):
         return effects
     diverted = state.loans.flush()
     for effect in effects:

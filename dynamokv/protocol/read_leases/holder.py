@@ -3,11 +3,11 @@
 Rules:
     - The table is open until the first lease ends, by the monotonic and by the wall clock, because
       the first stands still while a machine is suspended. Without other owners it is open for a
-      term, since workers go on reading the table of a member that was killed.
+      lease time, since workers go on reading the table of a member that was killed.
     - A holder asks only owners whose leases complete those of some partition. Any other lease would
       delay writes for nothing.
-    - It goes without an owner that is down, or has granted nothing for a term, where the others are
-      a majority together with it. It never goes without one that refuses.
+    - It goes without an owner that is down, or has granted nothing for a lease time, where the
+      others are a majority together with it. It never goes without one that refuses.
     - A grant counts only if it was asked for under the present topology, without the owners that
       are left out now, and after the holder has heard of the grantor's present run.
     - No lease is asked for while a member runs an earlier release. It may coordinate a write of
@@ -43,9 +43,9 @@ from dynamokv.wire.read_leases import (
 )
 
 RENEWALS: Final = 4
-"""Requests to each grantor in a term."""
+"""Requests to each grantor in a lease time."""
 
-PROBATION_TERMS: Final = 2
+PROBATION_LEASES: Final = 2
 """A late grantor is left out until it has been in time for this long."""
 
 NOT_READ: Final = "this member's keys are not being read"
@@ -66,17 +66,17 @@ class _Grantor:
         after: grants for requests up to this number do not count.
         generation: the grantor's run and generation; ``None`` before a grant.
         until, until_ms: the end of the lease, by the monotonic and the wall clock.
-        term: of its last grant, in seconds.
+        lease_seconds: the duration of its last grant.
         late_until: it is asked, but left out until then.
     """
 
-    __slots__ = ("after", "generation", "late_until", "term", "until", "until_ms")
+    __slots__ = ("after", "generation", "late_until", "lease_seconds", "until", "until_ms")
 
     def __init__(self, after: int, late_until: float = -inf) -> None:
         self.after, self.late_until = after, late_until
         self.generation: tuple[int, int] | None = None
         self.until, self.until_ms = -inf, 0
-        self.term = inf
+        self.lease_seconds = inf
 
 
 class LeaseHolder:
@@ -99,9 +99,9 @@ class LeaseHolder:
         self._gate, self._table = gate, gate.table
         self._run = run
         self._on_due = on_due
-        self._term = state.settings.read_lease
+        self._lease_seconds = state.settings.read_lease
         self._balance = Balance(state.settings.lease_reads_min)
-        self._copies_per_renewal = ceil(COPIES_PER_SECOND * self._term / RENEWALS)
+        self._copies_per_renewal = ceil(COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
         self._grantors: dict[NodeId, _Grantor] = {}
         self._runs: dict[NodeId, int] = {}
         self._refusals: dict[NodeId, tuple[float, str]] = {}
@@ -138,8 +138,10 @@ class LeaseHolder:
         if now < self.due:
             return []
         state = self._state
-        term = min([self._term, *(grantor.term for grantor in self._grantors.values())])
-        self.due = now + term / RENEWALS
+        lease_seconds = min(
+            [self._lease_seconds, *(grantor.lease_seconds for grantor in self._grantors.values())]
+        )
+        self.due = now + lease_seconds / RENEWALS
         self._account(now)
         idle_seconds = limits.READ_LEASE_IDLE_SECONDS * state.settings.lease_time_scale
         if now - self._last_read >= idle_seconds:
@@ -194,7 +196,7 @@ class LeaseHolder:
 
     def _why_none(self) -> str:
         state = self._state
-        if state.settings.request_timeout < 2 * self._term:
+        if state.settings.request_timeout < 2 * self._lease_seconds:
             return f"this member {_REFUSALS[RefusalReason.SHORT_TIMEOUT]}"
         if unfit := standing.why_not(state, standing.HOLD_LEASE):
             return unfit.text
@@ -212,7 +214,7 @@ class LeaseHolder:
         """Requests count, and not seconds, so a stall of the holder itself makes nobody late."""
         grantor = self._grantors.get(peer) or _Grantor(self._number)
         if self._number - grantor.after >= RENEWALS:
-            grantor.late_until = now + PROBATION_TERMS * self._term
+            grantor.late_until = now + PROBATION_LEASES * self._lease_seconds
         is_returning = peer in self._state.copies.without and not grantor.generation
         return is_returning or now < grantor.late_until
 
@@ -250,7 +252,7 @@ class LeaseHolder:
         self._number += 1
         self._sent[self._number] = now, state.clock.wall_ms()
         self._sent.pop(self._number - RENEWALS, None)
-        term_ms = round(self._term * 1000)
+        term_ms = round(self._lease_seconds * 1000)
         request = LeaseRequest(self._run, self._number, state.epoch, 0, term_ms)
         partial = PartialLeaseRequest(*request, sorted(without))
         for peer in wanted:
@@ -276,11 +278,11 @@ class LeaseHolder:
     def _open(self, now: float) -> None:
         """Let the table be read until the first lease ends."""
         granted = self._granted().values()
-        term = self._term if self._state.copies.partitions else 0
+        seconds = self._lease_seconds if self._state.copies.partitions else 0
         wall_ms = self._state.clock.wall_ms()
         self._state.copies.until = until = (
-            min([now + term, *(grantor.until for grantor in granted)]),
-            min([wall_ms + round(term * 1000), *(grantor.until_ms for grantor in granted)]),
+            min([now + seconds, *(grantor.until for grantor in granted)]),
+            min([wall_ms + round(seconds * 1000), *(grantor.until_ms for grantor in granted)]),
         )
         self._gate.set(self._state.node_id, until if self._state.copies.partitions else None)
 
@@ -296,8 +298,8 @@ class LeaseHolder:
             grantor.generation = generation
             if peer not in self._state.copies.without:
                 self._reset()
-        grantor.term = message.term_ms / 1000
-        grantor.until = sent[0] + grantor.term
+        grantor.lease_seconds = message.term_ms / 1000
+        grantor.until = sent[0] + grantor.lease_seconds
         grantor.until_ms = sent[1] + message.term_ms
         self._open(self._state.clock.monotonic())
         return []

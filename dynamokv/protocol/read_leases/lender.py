@@ -39,7 +39,7 @@ GRANT_BYTES: Final = 512 * 1024
 
 REFUSAL_MS: Final = 30_000
 
-GAP_TERMS: Final = 4
+GAP_LEASES: Final = 4
 """A loan that has run out can be renewed for this long, unless a key was recalled meanwhile."""
 
 
@@ -47,7 +47,11 @@ class Lender:
     """Answers the borrowers of one member."""
 
     def __init__(self, state: NodeState, holder: LeaseHolder | None) -> None:
-        self._state, self._loans, self._term = state, state.loans, state.settings.read_lease
+        self._state, self._loans, self._lease_seconds = (
+            state,
+            state.loans,
+            state.settings.read_lease,
+        )
         self._holder = holder if state.settings.read_loans else None
         self._has_row = False
 
@@ -76,7 +80,7 @@ class Lender:
                 return self._write_row()
             loan = loans.running[request.run] = Loan(request.run, state.new_id(), now)
         if request.number <= loan.number or loans.is_overdue(
-            loan, now - self._term * OVERDUE_SHARE
+            loan, now - self._lease_seconds * OVERDUE_SHARE
         ):
             return []
         loan.peer, loan.number = peer, request.number
@@ -85,7 +89,7 @@ class Lender:
         if state.note_reads is not None:
             state.note_reads(request.used)
         lent = self._lend(loan, request) if request.wanted else {}
-        times_ms = int(left / MARGIN * 1000), round(self._term / RENEWALS * 1000)
+        times_ms = int(left / MARGIN * 1000), round(self._lease_seconds / RENEWALS * 1000)
         grant = LoanGranted(*request[:2], loan.generation, *times_ms, [*lent], [*lent.values()])
         return [Send(peer, grant)]
 
@@ -131,10 +135,10 @@ class Lender:
     def upkeep(self, now: float) -> list[Effect]:
         """Forget the loans that nobody renews, and delete the lending row once nobody reads. That
         waits until the disk is in use anyway: a row that is left over only makes the run after a
-        crash wait for one term."""
+        crash wait for one lease time."""
         state, loans, effects = self._state, self._loans, list[Effect]()
         for loan in [
-            it for it in loans.running.values() if it.until < now - GAP_TERMS * self._term
+            it for it in loans.running.values() if it.until < now - GAP_LEASES * self._lease_seconds
         ]:
             effects += loans.end(loan)
         is_resting = state.clock.wall_ms() > wall_ms_of(state.hybrid.ceiling)

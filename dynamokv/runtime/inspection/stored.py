@@ -21,7 +21,7 @@ from dynamokv.protocol.cleared import has_cleared_value
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.stored.hint_store import StoredHint
-from dynamokv.ring.record import holders_of
+from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.reports.local_reads import local_read_of
 from dynamokv.wire import codec, evictable
 from dynamokv.wire import keys as row_keys
@@ -76,7 +76,7 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
     clock = records.context_of(record) if record else {}
     return {
         "partition": partition,
-        "owners": [*dict.fromkeys((*state.owners[partition], *holders_of(owners)))],
+        "owners": [*dict.fromkeys((*state.owners[partition], *replicas_of(owners)))],
         "digest": records.digest(record),
         "hints": _hints(state, key),
         "hinted": [*state.hints.by_target],

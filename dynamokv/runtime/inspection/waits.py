@@ -25,7 +25,7 @@ from dynamokv.classes import NamedTuple
 from dynamokv.gil import HAS_GIL
 from dynamokv.protocol.coordinator.pending import FastOperation
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import holders_of
+from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.calls.observer import SHARE_MIN, SLOW_SECONDS, names_of
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire.keys import ROW_PREFIX_BYTES
@@ -192,5 +192,5 @@ def _awaited(state: NodeState, operation: Any) -> tuple[bytes, ...]:
         return tuple([it for it in (state.node_id, *operation.asked) if it not in operation.yes])
     if operation.replied:
         return ()
-    owners = holders_of(state.locate(names_of(operation.request)[0])[1])
+    owners = replicas_of(state.locate(names_of(operation.request)[0])[1])
     return tuple(filter(operation.waits_for, owners))

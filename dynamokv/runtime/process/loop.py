@@ -198,11 +198,11 @@ class Runtime:
 
     async def _hand_over(self, deadline: float) -> None:
         """Let other members take over, for a moment at most."""
-        handover = self.member.handover
-        self.executor.perform(handover.begin())
+        drain = self.member.request_drain
+        self.executor.perform(drain.begin())
         self.flush()
         for _ in range(HANDOVER_POLLS):
-            if handover.poll_done() or self.loop.time() > deadline:
+            if drain.poll_done() or self.loop.time() > deadline:
                 return
             await asyncio.sleep(HANDOVER_POLL_SECONDS)
 

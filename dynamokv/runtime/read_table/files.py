@@ -8,8 +8,8 @@ has the stamp of the table's run.
 
 Rules:
     - The file of the stamp is overwritten in place, and never deleted or shortened.
-    - A run that cannot overwrite the stamp of an earlier one waits for a term. So every shared
-      member writes one, also if it has no table.
+    - A run that cannot overwrite the stamp of an earlier one waits for a lease time. So every
+      shared member writes one, also if it has no table.
     - Without these files the table is private, and workers ask the member. Without memory for it,
       the member holds no leases.
 """

@@ -15,7 +15,7 @@ from dynamokv.protocol.lease_state.loans import NEWCOMERS
 from dynamokv.protocol.read_leases.borrower import Borrower
 from dynamokv.protocol.read_leases.replies import MISS_CAUSES
 from dynamokv.runtime.reports.owners import RunningProcess
-from dynamokv.wire.keys import END_OF_DATA, is_lease_row, partition_of
+from dynamokv.wire.keys import END_OF_DATA, is_lock_row, partition_of
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
@@ -59,7 +59,7 @@ def local_read_of(core: MemberNode, name: bytes) -> dict[str, Any]:
     key, owners = state.locate(name)
     if [*owners] == [state.node_id]:
         return {"local": True, "why": "this member is the only owner"}
-    if is_lease_row(key):
+    if is_lock_row(key):
         why = "locks always ask a majority"
     elif copies.table is None or core.read_leases.holder is None:
         why = _why_no_leases(core)
@@ -120,7 +120,7 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
         "without": sorted(peer.hex() for peer in state.copies.without),
         "why_not": _why_no_leases(core),
         "settled_share": _settled_share(state),
-        "unsettled_keys": sum(key < END_OF_DATA and not is_lease_row(key) for key in unsettled),
+        "unsettled_keys": sum(key < END_OF_DATA and not is_lock_row(key) for key in unsettled),
         "granted_to": sorted(
             peer.hex() for peer, it in grants.leases.items() if it.until > now and not it.is_assumed
         ),

@@ -187,7 +187,7 @@ async def _member(
     runtime.member_table, runtime.table = copies, copies.table and copies.table.reader()
     runtime.observer = MemberObserver(runtime)
     copied = runtime.startup.progress
-    runtime.startup.progress = lambda: (copied(), node.life.copies.steps)
+    runtime.startup.progress = lambda: (copied(), node.life.transfers.steps)
     _follow_space(runtime, committer, is_new=known.topology is None)
     _start_disk_jobs(runtime, committer, config)
     apply_limits(runtime, config)

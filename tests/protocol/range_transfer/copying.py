@@ -49,7 +49,7 @@ class Copying(Bench):
 
     @property
     def copies(self) -> PartitionCopies:
-        return self.node.life.copies
+        return self.node.life.transfers
 
     def settle(self, seconds: float = 0.1) -> list[e.Effect]:
         """Let it work for so long, on a disk that takes everything. Returns all effects."""

@@ -194,7 +194,7 @@ def test_only_a_readable_copy_becomes_the_only_one(is_damaged: bool) -> None:
         lone.state.damaged_read([partition_of(lone.row)])
     lone.learn(joint_with(pair, *ids(0)))
     lone.after(UPKEEP_SECONDS)
-    assert lone.node.life.copies.moving[partition_of(lone.row)].done != is_damaged
+    assert lone.node.life.transfers.moving[partition_of(lone.row)].done != is_damaged
 
 
 # --- A new owner skips an owner that makes no progress, but not one that it is slow to ask.

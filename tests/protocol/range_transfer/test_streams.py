@@ -250,7 +250,7 @@ def test_a_move_that_is_aborted_and_begun_again_leaves_the_other_streams_running
     ring.on(m.TopologyReply, lost)
     for each in (without, again):
         ring.new.feed(e.Received(source, m.Announce(encode(each))))
-    ring.new.core.life.copies.due = ring.new.clock.monotonic() + 0.1
+    ring.new.core.life.transfers.due = ring.new.clock.monotonic() + 0.1
     ring.until(e.InstallTable)
     ring.cluster.run(0.05)
     assert ring.seen["new", e.DiscardTable] == 1
@@ -276,7 +276,7 @@ def test_a_stream_that_ends_in_a_joint_move_proves_nothing():
     ring.new.feed(e.Received(ring.owners[0].state.node_id, m.Announce(encode(joint))))
     ring.cluster.run(1.0)
     assert ring.counters["streamed_rows"]
-    assert not any(copy.equal for copy in ring.new.core.life.copies.moving.values())
+    assert not any(copy.equal for copy in ring.new.core.life.transfers.moving.values())
 
 
 def test_markers_of_an_earlier_copy_hide_no_streamed_row():

@@ -130,9 +130,9 @@ def test_a_member_that_closes_waits_for_the_held_answers_of_clients(lone):
     id = sent(m.Replicate, lone.receive(CLIENT, put_request(id=3)))[lone.other].id
     lone.durable()
     lone.receive(lone.other, m.Replicated(id))
-    assert not lone.node.handover.poll_done()
+    assert not lone.node.request_drain.poll_done()
     assert set(sent(m.PutDone, lone.receive(lone.holder_id, LeaseReturned(RUN, 9)))) == {CLIENT}
-    assert lone.node.handover.poll_done()
+    assert lone.node.request_drain.poll_done()
 
 
 def test_a_barrier_makes_all_holders_drop_all_copies():

@@ -62,7 +62,7 @@ def test_borrowed_copies_end_with_their_topology(lone):
 
 
 def test_a_member_that_closes_returns_its_loans(lone):
-    assert sent(LoanReturned, lone.node.handover.begin())
+    assert sent(LoanReturned, lone.node.request_drain.begin())
     assert not lone.has_copy(lone.foreign)
 
 

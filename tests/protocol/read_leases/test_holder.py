@@ -231,7 +231,7 @@ def test_leases_go_on_for_a_minute_after_the_last_read():
 
 def test_a_member_that_closes_first_closes_its_table():
     lone = holding()
-    effects = lone.node.handover.begin()
+    effects = lone.node.request_drain.begin()
     assert (set(sent(LeaseReturned, effects)), lone.has_copy()) == (set(lone.peers), False)
     lone.read()
     assert lone.renew() == {}

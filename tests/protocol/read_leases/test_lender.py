@@ -163,10 +163,10 @@ def test_a_member_that_starts_with_the_row_confirms_and_answers_nothing_for_a_te
 
 def test_a_member_that_closes_recalls_then_returns_its_leases_and_deletes_the_row():
     lone = lending()
-    effects = lone.node.handover.begin()
+    effects = lone.node.request_drain.begin()
     assert (sent(LeaseReturned, effects), of(e.Write, effects)) == ({}, [])
-    assert not any(lone.node.handover.poll_done() for _ in range(99))
+    assert not any(lone.node.request_drain.poll_done() for _ in range(99))
     assert set(sent(LeaseReturned, lone.give_back(effects))) == set(lone.peers)
-    assert lone.node.handover.poll_done()
+    assert lone.node.request_drain.poll_done()
     lone.step(e.Stop())
     assert lone.store.newest(LENDING_ROW) is None

@@ -316,7 +316,7 @@ def _copies(world: ProcessManager, key: bytes, done: m.PutDone) -> list[tuple[st
             continue
         if record.versions[partition] > done.epoch:
             continue  # it may be no owner any more
-        there = member.state.holders(partition)
+        there = member.state.replicas(partition)
         if len(done.contexts) > 1 and not done.sloppy and member.state.node_id not in there:
             continue  # it owns others of these names, whose owners have parted meanwhile
         if not done.sloppy or member.state.node_id in there:

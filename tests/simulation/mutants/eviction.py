@@ -76,7 +76,7 @@ EVICTION: Final = (
     Mutant(
         "a lock is freed by the wall clock",
         "a lock ends by its owners' timers",
-        (Edit(candidates.candidate_of, "is_lease_row(key)", "False"),),
+        (Edit(candidates.candidate_of, "is_lock_row(key)", "False"),),
         trial=shown_by(_all_candidates),
     ),
     Mutant(

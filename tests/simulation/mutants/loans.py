@@ -40,7 +40,7 @@ LOANS: Final = (
     Mutant(
         "a loan runs for a whole term",
         "a loan ends with the leases of its lender",
-        (Edit(Lender.on_request, "left / MARGIN", "self._term / MARGIN"),),
+        (Edit(Lender.on_request, "left / MARGIN", "self._lease_seconds / MARGIN"),),
         trial=when(scenarios.a_lender_is_cut_off_from_its_grantors),
     ),
     Mutant(

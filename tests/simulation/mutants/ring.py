@@ -203,7 +203,7 @@ REQUESTS: Final = (
         (
             Edit(
                 delivery.fallback_replicas,
-                "{*state.holders(partition), *(move.next_owners if move is not None else ())}",
+                "{*state.replicas(partition), *(move.next_owners if move is not None else ())}",
                 "set(state.owners[partition])",
             ),
         ),

@@ -181,7 +181,7 @@ class Server:
                 lambda: not member.calls, server.POLLS_MAX * server.QUIET_SECONDS
             )
         if member.alive and member.ready:
-            requests = member.core.handover
+            requests = member.core.request_drain
             member.do(lambda: member.executor.perform(requests.begin()))
             every = loop.HANDOVER_POLL_SECONDS
             yield from self._until(requests.poll_done, loop.HANDOVER_POLLS * every, every)

@@ -98,7 +98,7 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
 def filling(life: Lifecycle) -> dict[str, Any] | None:
     """Progress of this member's copies: what was copied, how fast, and from which members. None
     when it has none to make."""
-    state, copies = life.state, life.copies
+    state, copies = life.state, life.transfers
     new = [p for p in copies.moving if state.node_id not in state.owners[p]]
     if not new:
         return None

@@ -1,5 +1,5 @@
 """Clean shutdown: from the request to stop until the clean-shutdown record is written. Before it,
-the node has handed its requests over (``coordinator/handover.py``).
+the node has drained its requests (``coordinator/request_drain.py``).
 
 Rules:
     - The node accepts no request, record or answer any more. Anything accepted now might not be

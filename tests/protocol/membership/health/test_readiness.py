@@ -76,7 +76,7 @@ def test_one_that_copies() -> None:
     bench.receive(LINK, m.TopologyReply(0, encode(ring)))
     bench.step(e.PeerUp(first))
     bench.step(e.PeerUp(second))
-    for copy in bench.node.life.copies.moving.values():
+    for copy in bench.node.life.transfers.moving.values():
         copy.equal.add(first)
     said = bench.node.why_not_ready()
     for node_id, state in (

@@ -72,8 +72,8 @@ def restored(ring, count, seconds=15.0):
 def stall_copies(*members):
     """These members begin no new copy, as behind a slow link. Returns what ends that."""
     for member in members:
-        core_of(member).life.copies._delete_leftovers = lambda _: []
-    return lambda: [vars(core_of(it).life.copies).pop("_delete_leftovers") for it in members]
+        core_of(member).life.transfers._delete_leftovers = lambda _: []
+    return lambda: [vars(core_of(it).life.transfers).pop("_delete_leftovers") for it in members]
 
 
 def recycle(ring, member):
@@ -199,7 +199,7 @@ def test_a_hand_over_goes_on_while_copies_advance_and_ends_when_they_do_not():
     stall_copies(staying)
     calls = begin(ring, HAND_OVER, leaving)
     for _ in range(8):
-        core_of(staying).life.copies.steps += 1
+        core_of(staying).life.transfers.steps += 1
         ring.cluster.run(0.5)
     assert calls[leaving] not in leaving.replies
     assert "still owns 4 partitions" in finish(ring, calls, 1.5)[0]

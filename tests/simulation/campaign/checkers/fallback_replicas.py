@@ -7,7 +7,7 @@ are gone. That they do go is looked at by ``quiet_phase.py``.
 
 from __future__ import annotations
 
-from dynamokv.ring.record import holders_of
+from dynamokv.ring.record import replicas_of
 from dynamokv.types import Consistency, NodeId
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.history import Acknowledged, Checker
@@ -22,7 +22,7 @@ class StandInsAreTold(Checker):
         asked, done = told.asked, told.done
         if not told.owners:
             return
-        holders = holders_of(told.owners)
+        holders = replicas_of(told.owners)
         owners = [replica for replica in done.replicas if replica in holders]
         others = len(done.replicas) - len(owners)
         if not done.sloppy:

@@ -1,4 +1,4 @@
-"""Handover: before a member closes, clients turn to other members.
+"""Request draining: before a member closes, clients turn to other members.
 
 The member notifies its clients, finishes the requests that it coordinates for them, and refuses new
 ones. Otherwise a client could not know whether a write took effect before its coordinator stopped.
@@ -25,8 +25,8 @@ QUIET_POLLS: Final = 10
 because a loop that stalls hears nothing meanwhile."""
 
 
-class Handover:
-    """How one node hands over what it coordinates for others.
+class RequestDrain:
+    """How one node finishes what it coordinates for others.
 
     Args:
         refuse: tells a sender that its request was not started.

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol.coordinator.handover import QUIET_POLLS
+from dynamokv.protocol.coordinator.request_drain import QUIET_POLLS
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import AtomicRequest
 from dynamokv.wire.keys import atomic_name
@@ -24,21 +24,21 @@ from tests.protocol.single_node import (
 
 def looks(lone: SingleNode, count: int = QUIET_POLLS) -> list[bool]:
     """What so many looks say."""
-    return [lone.node.handover.poll_done() for _ in range(count)]
+    return [lone.node.request_drain.poll_done() for _ in range(count)]
 
 
 @pytest.mark.parametrize("fast_path", [True, False])
 def test_the_last_write_of_a_client_is_answered(fast_path: bool) -> None:
     lone = SingleNode(3, fast_path=fast_path)
-    handover = lone.node.handover
-    assert handover.poll_done(), "before it begins, there is nothing to wait for"
+    drain = lone.node.request_drain
+    assert drain.poll_done(), "before it begins, there is nothing to wait for"
     copies = sent(m.Replicate, lone.receive(CLIENT, put_request(id=7)))
-    handover.begin()
+    drain.begin()
     assert not any(looks(lone, 2 * QUIET_POLLS))
     lone.durable()
     peer, copy = next(iter(copies.items()))
     assert only(m.PutDone, lone.receive(peer, m.Replicated(copy.id))).id == 7
-    assert handover.poll_done()
+    assert drain.poll_done()
 
 
 def atomic_read(**fields: Any) -> AtomicRequest:
@@ -52,27 +52,27 @@ def touch(id: int) -> m.Touch:
 @pytest.mark.parametrize("request_of", [get_request, put_request, atomic_read, touch])
 def test_new_requests_are_refused_until_no_client_asks_any_more(request_of) -> None:
     lone = SingleNode(3)
-    lone.node.handover.begin()
+    lone.node.request_drain.begin()
     assert not any(looks(lone, QUIET_POLLS - 1))
     refused = only(m.Refused, lone.receive(CLIENT, request_of(id=7)))
     assert (refused.id, refused.detail) == (7, "closing")
     assert not any(looks(lone))
-    assert lone.node.handover.poll_done()
+    assert lone.node.request_drain.poll_done()
 
 
 def test_a_loop_that_stalls_has_not_heard_that_no_client_asks() -> None:
     """After a pause of the event loop the member closed at once, and what had arrived meanwhile was
     lost: the writes in it ended as ``Indeterminate``."""
     lone = SingleNode(3)
-    lone.node.handover.begin()
+    lone.node.request_drain.begin()
     lone.wait(10)
-    assert not lone.node.handover.poll_done()
+    assert not lone.node.request_drain.poll_done()
 
 
 def test_all_that_have_asked_are_told() -> None:
     lone = SingleNode(3)
     lone.state.load.queue_delay.stamped(CLIENT, 1, 0, 0)
-    told = sent(m.Refused, lone.node.handover.begin())
+    told = sent(m.Refused, lone.node.request_drain.begin())
     assert {peer: (notice.id, notice.detail) for peer, notice in told.items()} == {
         CLIENT: (0, "closing")
     }
@@ -80,7 +80,7 @@ def test_all_that_have_asked_are_told() -> None:
 
 def test_a_lone_member_serves_to_the_end() -> None:
     lone = SingleNode(1)
-    assert lone.node.handover.begin() == []
-    assert lone.node.handover.poll_done()
+    assert lone.node.request_drain.begin() == []
+    assert lone.node.request_drain.poll_done()
     assert no_reply(lone.receive(CLIENT, put_request(id=7)))
     assert only(m.PutDone, lone.durable()).id == 7
