@@ -16,7 +16,6 @@ from typing import Final
 
 from dynamokv import AsyncBucket, AsyncNode, DistributedKVStore, Overloaded
 from dynamokv.limits import VALUE_BYTES_MAX
-from dynamokv.runtime.latency import percentile
 
 VALUE_BYTES: Final = 1000
 VALUE: Final = random.Random(0).randbytes(VALUE_BYTES)
@@ -135,6 +134,12 @@ def thread_throughput(call: Callable[[str], object], parts: Sequence[Sequence[st
     with ThreadPoolExecutor(len(parts)) as pool:
         list(pool.map(caller, parts))
     return sum(map(len, parts)) / (time.perf_counter() - started)
+
+
+def percentile(samples: Iterable[float], fraction: float) -> float:
+    """By nearest rank; 0.0 for no samples."""
+    ordered = sorted(samples) or [0.0]
+    return ordered[min(len(ordered) - 1, int(fraction * len(ordered)))]
 
 
 def p50_p99(durations: Sequence[float]) -> tuple[float, float]:

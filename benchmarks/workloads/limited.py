@@ -12,11 +12,10 @@ import time
 from dataclasses import dataclass
 from typing import Final
 
-from benchmarks.harness.calls import MILLISECONDS
+from benchmarks.harness.calls import MILLISECONDS, percentile
 from benchmarks.harness.cluster import cluster
 from benchmarks.harness.figures import Figure, Results, Target, rounds
 from dynamokv import Client, RateLimited, connect
-from dynamokv.runtime.latency import percentile
 
 LIMIT: Final = 100
 GROUP: Final = f"each client limited to {LIMIT} calls per second"

@@ -37,14 +37,13 @@ from typing import Any, Final
 
 import dynamokv
 from benchmarks.harness import servers, stores
-from benchmarks.harness.calls import MILLISECONDS
+from benchmarks.harness.calls import MILLISECONDS, percentile
 from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.cluster import free_ports
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.workloads import services
 from benchmarks.workloads.pages import web
 from benchmarks.workloads.pages.web import Site, Turn
-from dynamokv.runtime.latency import percentile
 
 PAGES: Final = {
     "read": "read page: a session and ten fragments",

@@ -18,11 +18,10 @@ from typing import Final
 
 from xxhash import xxh3_128_digest
 
-from benchmarks.harness.calls import MILLISECONDS, check
+from benchmarks.harness.calls import MILLISECONDS, check, percentile
 from benchmarks.harness.figures import PERCENTILES
 from benchmarks.workloads.storage.engines import ENGINES, Budget, Engine, settle
 from dynamokv.limits import MiB
-from dynamokv.runtime.latency import percentile
 
 PARTITIONS: Final = 512
 KEYSPACE: Final = b"\0"
