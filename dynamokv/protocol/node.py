@@ -183,7 +183,7 @@ class MemberNode:
         return {
             e.Forget: lambda event: [
                 *pending.forget(event.ticket),
-                *state.answers.forget(event.ticket),
+                *self.read_leases.forget(event.ticket),
                 *life.manager.forget(event.ticket),
                 *self.scans.forget(event.ticket),
                 *self.eviction.forget(event.ticket),
@@ -214,7 +214,7 @@ class MemberNode:
             e.ClaimStored: lambda event: on_claim_stored(state, event, self._on_reply),
             e.TermsStored: partial(summaries.on_terms_stored, state),
             e.Confirm: partial(confirmations.on_confirm, state),
-            e.GrantDue: state.grants.on_due,
+            e.GrantDue: self.read_leases.on_grant_due,
             e.WriteBarrier: self.collector.on_write_barrier,
             e.SeedResolved: lambda event: on_seed_resolved(state, life.seeker, event),
             e.Tick: self._on_tick,
@@ -233,7 +233,7 @@ class MemberNode:
             m.Replicate: serve(serve_replicate),
             m.Fetch: serve(serve_fetch),
             m.Hint: serve(serve_hint),
-            Invalidate: serve(lambda _, *it: state.answers.invalidate(*it)),
+            Invalidate: serve(lambda _, *it: self.read_leases.invalidate(*it)),
             m.CopyReport: serve(lambda _, *received: life.changes.on_report(*received)),
             m.SlowDown: partial(on_slow_down, state),
             m.ChangeRequest: lambda peer, message: life.join_server.on_change_request(
@@ -436,9 +436,7 @@ class MemberNode:
                 self.eviction.due,
                 self.clearing.due,
             )
-        due = min(
-            self._background_due, self.pending.next_deadline(), state.answers.due, state.loans.due
-        )
+        due = min(self._background_due, self.pending.next_deadline(), state.leases.due)
         state.idle_until = -inf if state.trees.unknown else due
         return due
 
@@ -550,8 +548,7 @@ class MemberNode:
         state.doubt.begin(range(len(state.owners)), cause)
         state.take_new_actor(regained=True)
         state.terms.doubt(state.next_ceiling())
-        state.copies.clear()
-        state.copies.settled.forget(range(len(state.owners)))
+        state.leases.on_loss()
         self.anti_entropy.schedule_doubted()
         return self.pending.restart_coordinated()
 
@@ -582,11 +579,8 @@ class MemberNode:
         return effects + self.read_leases.on_features(NodeId(peer), level)
 
     def _on_mark(self, peer: bytes, message: marks.Mark) -> list[Effect]:
-        self.read_leases.on_run(NodeId(peer), message.run)
-        # The answer ends the lease that a new run assumes, and with it the wait for its loans.
-        if recalls := self.state.loans.total():
-            return self.state.loans.after(recalls, lambda: [e.Requeue(e.Received(peer, message))])
-        return self.witnesses.on_mark(peer, message)
+        waits = self.read_leases.on_mark(NodeId(peer), message)
+        return self.witnesses.on_mark(peer, message) if waits is None else waits
 
     # --- messages ---------------------------------------------------------------------------------
 

@@ -21,9 +21,7 @@ from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
 from dynamokv.protocol import standing
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.identity import new_actor
-from dynamokv.protocol.lease_state.answers import HeldAnswers
-from dynamokv.protocol.lease_state.copies import LeasedCopies
-from dynamokv.protocol.lease_state.grants import Grants
+from dynamokv.protocol.lease_state.leases import Leases
 from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.protocol.stored.doubt import Cause, PartitionsInDoubt
 from dynamokv.protocol.stored.hint_store import HintStore
@@ -76,9 +74,7 @@ class NodeState(ProcessState):
             lacks copies.
         refusal: why this member serves nothing: it is in no ring any more, or a rival outranks it.
         closing: a clean shutdown is in progress, and nothing new is accepted.
-        grants, copies, answers: the read leases that it has granted, what it may show under those
-            that it holds, and the answers that wait for holders (``lease_state/``).
-        loans: the copies that it has lent.
+        leases: the read leases that it holds and has granted, and the copies that it has lent.
         calls: handlers of answers, by message id; requests have their own table.
         subscriptions: to channels, of the processes that this member serves.
         watched: the rows whose changes the runtime reports, each with those who watch it.
@@ -126,10 +122,7 @@ class NodeState(ProcessState):
         self.trees = MerkleTrees(reader)
         self.horizons = HorizonTable(reader, clock, self.counters)
         self.terms = NodeTerms(reader)
-        self.grants = Grants(self)
-        self.copies = LeasedCopies(self, reader, table)
-        self.loans = self.copies.loans
-        self.answers = HeldAnswers(self, self.grants, self.copies)
+        self.leases = Leases(self, reader, table)
         self.calls: dict[int, Answered] = {}
         self.subscriptions = 0
         self.watched: dict[bytes, dict[Any, None]] = {}
@@ -169,11 +162,6 @@ class NodeState(ProcessState):
         self.clears = self.owners = ()
         for on_change in self.topology_listeners:
             on_change(frozenset())
-
-    @property
-    def has_outdated_copies(self) -> bool:
-        """Whether a holder or a borrower may still read under an earlier topology."""
-        return bool(self.grants.outdated or self.loans.total())
 
     def next_upkeep(self, now: float) -> float:
         """When the jobs that run once a second are due next. They share one tick with a probe, so
@@ -236,13 +224,13 @@ class NodeState(ProcessState):
             return None
 
     def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
-        if not self.copies.partitions:
+        if not self.leases.leased:
             return
         key = self.locate(request.names[0])[0]
         if request.action == READ:
-            self.copies.after_forwarded_read(began, key, done)
+            self.leases.after_forwarded_read(began, key, done)
         else:
-            self.copies.after_forward(key, done)
+            self.leases.after_forwarded_write(key, done)
 
     def readable(self, key: bytes) -> bytes | None:
         """As ``held``, for a write that may still be refused: damage has no consequences yet."""
@@ -278,8 +266,7 @@ class NodeState(ProcessState):
         if news := [partition for partition in damaged if self.trees.cannot_read(partition)]:
             # The other owners may restore an older record than this node has accepted.
             self.terms.doubt(self.next_ceiling())
-        if news or any(map(self.copies.settled.knows, damaged)):
-            self.copies.settled.forget(damaged)
+        self.leases.on_damage(damaged, is_new=bool(news))
         self.idle_until = -inf  # their trees are built again
 
     def under_way(self, key: bytes) -> bytes | None:

@@ -206,7 +206,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
 
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     """Return the first of the rows."""
-    if state.clears and state.has_outdated_copies:
+    if state.clears and state.leases.has_outdated_copies:
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:

@@ -57,7 +57,9 @@ def test_a_client_key_may_borrow_and_close_returns_the_loan(tmp_path, monkeypatc
                 borrow(kv, reader, None)
                 writer.put("key", 1)
                 borrow(kv, reader, 1)
-        until(lambda: not node._session.running().state.loans.running, "the loan is returned")
+        until(
+            lambda: not node._session.running().state.leases.loans.running, "the loan is returned"
+        )
         assert node.metrics()["counters"]["refused_to_clients"] == 0
 
 

@@ -70,7 +70,7 @@ class Ring:
         self.bucket = AtomicBucket(self._run, scope, ProcessSession(None, ""))
         for _ in range(3 * leases):
             self._ask_for_leases()
-        assert all(len(it.state.grants.leases) == 2 * leases for it in self.members)
+        assert all(len(it.state.leases.grants.leases) == 2 * leases for it in self.members)
 
     def _member(self, number, leases):
         disk, options = Disk(self), {"table": DictTable(self.clock), "read_lease": TERM * leases}

@@ -21,7 +21,7 @@ def _without_the_first_owner(**options: Any) -> tuple[Any, ...]:
     ring, absent, grantor, holder = with_a_settled_key(**options)
     ring.hold(holder, absent, but=(m.Fetch,))
     ring.hold(absent, holder, but=(m.Same,))
-    ring.run_until(lambda: holder.state.copies.without and ring.read_locally(holder))
+    ring.run_until(lambda: holder.state.leases.copies.without and ring.read_locally(holder))
     return ring, absent, grantor, holder
 
 
@@ -67,7 +67,7 @@ def the_grantor_does_not_hear_who_is_left_out() -> None:
     ring, absent, grantor, holder = with_a_settled_key()
     ring.cut(absent, holder)
     ring.hold(holder, grantor, PartialLeaseRequest)
-    ring.run_until(lambda: holder.state.copies.without)
+    ring.run_until(lambda: holder.state.leases.copies.without)
     ring.run(MOMENT)
     ring.write(absent)
 

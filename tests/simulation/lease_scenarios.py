@@ -43,7 +43,7 @@ def with_a_copy(members: int = 3, **options: Any) -> tuple[LeasedRing, ...]:
     ring = LeasedRing(members, **options)
     holder = ring.owners[-1]
     ring.ask_for_leases(holder)
-    ring.run_until(lambda: not holder.state.copies.without)
+    ring.run_until(lambda: not holder.state.leases.copies.without)
     ring.make_copy(holder)
     return ring, *ring.owners
 

@@ -211,7 +211,7 @@ class LeasedRing:
         name = next(filter(holder.state.owns, OTHER_NAMES))
         for _ in range(8):
             holder.request(m.GetRequest(0, 0, 5_000, Consistency.QUORUM, False, [name]))
-            if self.run(self._term / 8, lambda: holder.state.copies.partitions):
+            if self.run(self._term / 8, lambda: holder.state.leases.copies.partitions):
                 self.run(MOMENT)
                 return True
         return False

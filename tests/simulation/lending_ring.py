@@ -46,7 +46,7 @@ class LendingRing(LeasedRing):
 
     def compare(self, holder: Process) -> None:
         """Let a holder drop its copies, as at a barrier, and compare its store again."""
-        holder.do(holder.state.copies.clear)
+        holder.do(holder.state.leases.copies.clear)
         self.renew(holder)
 
     def client(self) -> Process:

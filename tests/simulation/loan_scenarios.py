@@ -46,7 +46,7 @@ def a_lender_is_cut_off_from_its_grantors() -> None:
     ring, client, lender, *others = _with_a_loan()
     for other in others:
         ring.cut(lender, other)
-    ring.run(lender.state.copies.seconds_left() - MOMENT)
+    ring.run(lender.state.leases.copies.seconds_left() - MOMENT)
     ring.cluster.pause(client)
     ring.write(others[0])
 
@@ -137,7 +137,7 @@ def a_recall_overtakes_a_copy(*, of_all_keys: bool = False) -> None:
     ring.want(client)
     ring.run_until(lambda: late.messages)
     if of_all_keys:
-        lender.do(lender.state.copies.clear)
+        lender.do(lender.state.leases.copies.clear)
     ring.write(lender)
     late.deliver()
     ring.run(MOMENT)

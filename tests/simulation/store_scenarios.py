@@ -123,7 +123,7 @@ def two_owners_have_a_write_that_waits_for_the_third(*, both_hold_leases: bool =
     ring, writer, other, holder = with_a_settled_key(is_atomic=True)
     ring.hold(writer, holder, LeaseRequest, PartialLeaseRequest, Propose, DropCopies)
     ring.keep_leases(writer)
-    ring.run_until(lambda: writer.state.copies.partitions)
+    ring.run_until(lambda: writer.state.leases.copies.partitions)
     if both_hold_leases:
         ring.settle(other)
     ring.begin_write(writer)

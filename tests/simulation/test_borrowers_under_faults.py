@@ -18,8 +18,8 @@ class Site:
         self.bucket = kind(self.client)
         self.bucket.put(self.key, "old")
         self.read(4)
-        (self.lender,) = [it for it in ring if self.state(it).loans.lent]
-        self.loans = self.state(self.lender).loans
+        (self.lender,) = [it for it in ring if self.state(it).leases.loans.lent]
+        self.loans = self.state(self.lender).leases.loans
 
     def process(self, handle):
         return self.ring.cluster.running[handle.name]
@@ -70,7 +70,7 @@ def test_an_atomic_watch_does_not_take_a_copy_for_the_change_that_woke_it(ring):
 def test_a_lender_does_not_blame_borrowers_for_its_own_stall(ring):
     site = Site(ring)
     for seconds in (0.2, 1):
-        site.process(site.lender).do(site.state(site.lender).copies.clear)
+        site.process(site.lender).do(site.state(site.lender).leases.copies.clear)
         assert site.loans.recalls
         ring.pause(site.lender)
         ring.advance(seconds)
@@ -94,6 +94,6 @@ def test_a_loan_is_not_renewed_with_copies_of_earlier_leases(ring):
     """A write may have ended without the lender, so nothing waits for this recall."""
     site = Site(ring)
     (loan,) = site.loans.running.values()
-    site.state(site.lender).copies.clear()
+    site.state(site.lender).leases.copies.clear()
     renewal = LoanRequest(loan.run, loan.number + 1, [], [], [], 0, [])
     assert site.process(site.lender).core.receive(loan.peer, renewal) == []

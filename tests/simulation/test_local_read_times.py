@@ -95,7 +95,7 @@ def test_without_an_owner_a_write_waits_once_and_reads_are_soon_local_again(faul
     """It has held leases, and has lent keys to a client and to a member."""
     site = Site(4)
     writer, *others = site.owners
-    victim = next(it for it in others if it.state.loans.lent)
+    victim = next(it for it in others if it.state.leases.loans.lent)
     site.readers.remove(victim)
     fault(site.cluster, victim)
     waited = site.write(writer)

@@ -158,7 +158,7 @@ class AtomicBatchOp(AtomicSteps):
         others = state.read_order(others, self.id, state.clock.monotonic())
         claims = [Send(owner, message) for owner in others]
         needed = max(0, self.quorum.missing((), others))
-        if needed and state.grants.leases and not is_write(self.request):
+        if needed and state.leases.granted and not is_write(self.request):
             # The answer needs the holders of read leases.
             needed = len(others)
         self.spare = claims[needed:]

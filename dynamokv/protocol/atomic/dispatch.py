@@ -94,11 +94,7 @@ class AtomicCoordinator:
             kind = AtomicReadsOp
         else:
             leads = not is_own or _leads(state, request.names[0])
-            if (
-                not leads
-                and kind is AtomicBatchOp
-                and not (state.grants.left_out or state.loans.recalls)
-            ):
+            if not leads and kind is AtomicBatchOp and not state.leases.delays_confirmations:
                 # This confirms the records in advance, so nothing may have to wait for that.
                 request = request._replace(confirmed=marks(state, request.names))
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:

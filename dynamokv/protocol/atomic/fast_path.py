@@ -39,8 +39,8 @@ class FastForward(FastOperation):
     version: int
 
     def finish(self, state: NodeState, message: Any) -> list[Effect]:
-        if state.copies.dropped:
-            state.copies.after_forward(self.keys[0], message)
+        if state.leases.dropped:
+            state.leases.after_forwarded_write(self.keys[0], message)
         _, ticket = self.origin
         return [_new(Reply, (ticket, _new(AtomicDone, (ticket, *message[1:]))))]
 
@@ -200,7 +200,7 @@ class AtomicFastPath:
         else:
             return None
         asked = state.read_order(others, id, operation.began)
-        if not state.grants.leases:
+        if not state.leases.granted:
             del asked[1:]
         operation.atomic, operation.yes = self._atomic, [state.node_id]
         operation.turn = min(operation.deadline, operation.began + state.load.hedging.delay)

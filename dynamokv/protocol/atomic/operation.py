@@ -119,7 +119,7 @@ class AtomicSteps(QuorumOperation):
             asked = [owner for owner in asked if owner not in unasked]
         yes, asked = (quorum.yes, asked) if is_covered else ((state.node_id,), ())
         found = [*map(shown.__getitem__, keys)]
-        reads = not is_write(self.request) and (is_covered or not state.copies.without)
+        reads = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
         return acknowledge(state, self, done, Shown(keys, found, yes, asked, reads, self.proposed))
 
 
@@ -357,7 +357,7 @@ class AtomicOp(AtomicSteps):
         if state.terms.stored.get(partition_of(self.key)) != self.term:
             # An owner can read the partition only if it has promised the term.
             missing = len(others)
-        elif self.awaits_all or (state.grants.leases and self.request.action == READ):
+        elif self.awaits_all or (state.leases.granted and self.request.action == READ):
             # The answer needs the holders of read leases.
             missing = len(others)
         self.spare = [Send(owner, message) for owner in others[missing:]]

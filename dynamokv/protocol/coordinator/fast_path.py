@@ -78,8 +78,8 @@ class FastGet(FastOperation):
         found, seals = self.found, []
         if self.origin.peer and len(found) > 1:
             found = records.fitting(found)
-        if state.copies.partitions:
-            state.copies.after_read(self.began, self.keys, found, self.yes)
+        if state.leases.leased:
+            state.leases.after_read(self.began, self.keys, found, self.yes)
         if self.request.sealed:
             seals = seals_of(state, self.keys, found)
         fields = (self.origin.id, self.epoch, MAJORITY, self.yes, found, seals)
@@ -239,8 +239,8 @@ class FastPath:
             return None
         else:
             state.counters["late_replies"] += 1
-            if id in state.answers.held:
-                effects = state.answers.on_reply(peer, message)
+            if id in state.leases.held:
+                effects = state.leases.on_reply(peer, message)
         if (asked := state.load.credit.give_back(peer, id, now)) is not None:
             state.load.answer_times.answered(peer, type(message), now - asked, now)
         return effects

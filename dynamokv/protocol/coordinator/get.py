@@ -327,8 +327,8 @@ class GetOp(QuorumOperation):
         if self.origin.peer != LOCAL:
             joined = records.fitting(joined)
         self.replied = True
-        if state.copies.partitions and self.quorum.is_majority:
-            state.copies.after_read(self.began, self.keys, joined, self.quorum.yes)
+        if state.leases.leased and self.quorum.is_majority:
+            state.leases.after_read(self.began, self.keys, joined, self.quorum.yes)
         seals = seals_of(state, self.keys, joined) if self.request.sealed else []
         replicas: list[bytes] = list(self.quorum.yes)
         done = GetDone(self.origin.id, self.epoch, self.quorum.needed, replicas, joined, seals)

@@ -66,9 +66,9 @@ class RequestDrain:
         if self._polls_left:
             self._polls_left -= 1
             return False
-        if self._state.loans.recalls:
+        if self._state.leases.recalls:
             return False
-        held = [it.operation for it in self._state.answers.held.values()]
+        held = [operation for operation, _ in self._state.leases.waiting()]
         operations = [*self._pending.operations.values(), *held]
         return all(o.origin.peer == e.LOCAL or getattr(o, "replied", False) for o in operations)
 

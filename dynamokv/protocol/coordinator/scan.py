@@ -187,7 +187,7 @@ class Scans:
 
     def _has_turn(self, page: _Page, now: float) -> bool:
         """Whether the background rate allows an attempt now. If so, the attempt is paid for."""
-        if self._state.clears and self._state.has_outdated_copies:
+        if self._state.clears and self._state.leases.has_outdated_copies:
             return False  # It would leave out keys that a holder of a read lease still shows.
         rate = self._state.load.background_rate
         if page.content != Content.RECORDS:

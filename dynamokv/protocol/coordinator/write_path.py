@@ -58,9 +58,9 @@ def replicate(
         effects.append(_new(Write, (state.reader.stage(rows), written, failed, False)))
     for peer in peers:
         effects.append(_new(Send, (peer, message)))
-    if state.loans.unsent:
-        effects += state.loans.flush()
-    return effects + state.grants.notices(peers) if state.grants.untold else effects
+    if state.leases.unsent or state.leases.untold:
+        effects += state.leases.messages_with_write(peers)
+    return effects
 
 
 def acknowledge(
@@ -68,6 +68,7 @@ def acknowledge(
 ) -> list[Effect]:
     """Answer a request that has its quorum, once no holder of a read lease can show anything older
     than ``shown``. Without keys, it waits for none."""
-    if (state.grants.leases or state.copies.partitions or state.loans.recalls) and shown.keys:
-        return state.answers.answer(operation, done, shown)
+    leases = state.leases
+    if (leases.granted or leases.leased or leases.recalls) and shown.keys:
+        return leases.hold_answer(operation, done, shown)
     return [answer(operation.origin, done)]

@@ -205,6 +205,6 @@ class Eviction:
         state = self._state
         if self.uses is None:
             slots = int(max(SLOTS_MIN, min(room_bytes / BYTES_PER_SLOT, SLOTS_MAX)))
-            self.uses = UseTimes(state.clock, state.copies.table, slots)
+            self.uses = UseTimes(state.clock, state.leases.table, slots)
             state.note_reads = self.uses.note
         return self.uses

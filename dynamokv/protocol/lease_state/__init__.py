@@ -1,4 +1,5 @@
 """The state of read leases, which every read, write and move has to respect.
 
-``read_leases/`` has the rules, and exchanges the messages that begin and end a lease.
+Others use it through ``leases.py``. ``read_leases/`` has the rules, and exchanges the messages
+that begin and end a lease.
 """

@@ -18,7 +18,7 @@ Rules:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence, Set
 from math import inf
 from typing import Final
 
@@ -55,7 +55,7 @@ class LeasedCopies:
         partitions: those that have all the leases they need, though these may have run out.
         until: when the first of these leases ends, by the monotonic and by the wall clock.
         without: the owners whose leases it goes without.
-        since: when earlier reads lost their worth, in the clock's monotonic seconds.
+        since: reads that began before this time settle no key; in the clock's monotonic seconds.
         writes: rows that were staged while it followed them.
         table_reads, store_reads: copies that ``get`` has found in the table, and in the store.
         dropped: keys that return to the table when their write has ended.
@@ -67,7 +67,7 @@ class LeasedCopies:
         self.table = table
         self.settled, self.loans = SettledKeys(), Loans(state)
         self.distrust_borrowed: Callable[[bytes], None] = lambda _: None
-        self.partitions: frozenset[int] = frozenset()
+        self.partitions: set[int] = set()
         self.until = -inf, 0
         self.without: frozenset[NodeId] = frozenset()
         self.since = inf
@@ -112,11 +112,12 @@ class LeasedCopies:
 
     # --- what unsettles ---------------------------------------------------------------------------
 
-    def reset(self, partitions: frozenset[int]) -> None:
+    def reset(self, partitions: Set[int]) -> None:
         """Drop all copies. New ones are made in these partitions."""
         if self.table is not None and self.partitions:
             self.table.clear()
-        self.partitions = partitions
+        self.partitions &= partitions  # in place, because it is a flag of ``Leases``
+        self.partitions |= partitions
         self.dropped.clear()
         self.settled.distrust()
         self.loans.recall_all()

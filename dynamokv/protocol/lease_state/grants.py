@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import NO_ROWS, Effect, GrantDue, Send, Write
-from dynamokv.protocol.lease_state.pauses import Pauses
+from dynamokv.protocol.lease_state.pauses import Pauses, StallBudget
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.keys import partition_of
@@ -64,7 +64,7 @@ def assumed_until(state: ProcessState) -> float:
     )
 
 
-class GrantedLease:
+class GrantedLease(StallBudget):
     """One generation of a holder's leases. Times are the clock's monotonic seconds.
 
     Attributes:
@@ -74,7 +74,6 @@ class GrantedLease:
         barrier: the request that has last added to them, until its grant is sent; then 0.
         waits: the seconds that each answer has waited for the holder since ``judged``.
         excused: by request id, until when the holder may wait for its borrowers.
-        stalled: by how many seconds its stalls exceeded their share at ``judged``.
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
@@ -82,7 +81,6 @@ class GrantedLease:
         self.number = self.strikes = self.barrier = 0
         self.without: frozenset[bytes] = frozenset()
         self.takes_notices = False
-        self.stalled = self.judged = 0.0
         self.waits: list[float] = []
         self.excused: dict[int, float] = {}
 
@@ -119,7 +117,7 @@ class Grants:
     def assume(self, holders: Iterable[NodeId]) -> None:
         """These members may hold leases of the earlier run, also without any other owner."""
         until = assumed_until(self._state)
-        self.leases = {holder: GrantedLease(ASSUMED, 0, until) for holder in holders}
+        self.leases |= {holder: GrantedLease(ASSUMED, 0, until) for holder in holders}
         for holder, lease in self.leases.items():
             lease.without = frozenset(self.leases) - {holder}
         self._find_left_out()
@@ -210,10 +208,8 @@ class Grants:
         lease_seconds = self._state.settings.read_lease
         is_slow = sum(lease.waits) > len(lease.waits) * lease_seconds * SLOW_SHARE
         lease.strikes = max(0, lease.strikes + (1 if is_slow else -bool(lease.waits)))
-        lease.stalled = max(0, lease.stalled - (now - lease.judged) * STALLS_SHARE)
-        if is_slow:
-            lease.stalled += max(lease.waits)
-        lease.waits, lease.judged = [], now
+        lease.add_stall(max(lease.waits) if is_slow else 0, STALLS_SHARE, now)
+        lease.waits = []
         lease.excused = {id: until for id, until in lease.excused.items() if now < until}
         if lease.strikes >= STRIKES_MAX or lease.stalled > lease_seconds:
             lease.strikes, lease.stalled = 0, 0.0

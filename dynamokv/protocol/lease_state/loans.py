@@ -24,7 +24,7 @@ from typing import Final
 from dynamokv.classes import NamedTuple
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.lease_state.pauses import Pauses
+from dynamokv.protocol.lease_state.pauses import Pauses, StallBudget
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.wire.keys import LENDING_ROW, ROW_PREFIX_BYTES
 from dynamokv.wire.loans import Recall, Recalled
@@ -49,20 +49,18 @@ NEWCOMERS: Final = -1
 """Stands for the runs of all borrowers without a loan."""
 
 
-class Loan:
+class Loan(StallBudget):
     """One generation of a borrower's loans. Times are the clock's monotonic seconds.
 
     Attributes:
         peer, number: of the last request that was granted.
         keys: the rows that the borrower may have, and that are not being recalled.
-        stalled: by how many seconds its stalls exceeded their share at ``judged``.
     """
 
     def __init__(self, run: int, generation: int, until: float) -> None:
         self.run, self.generation, self.until = run, generation, until
         self.peer, self.number = b"", 0
         self.keys: set[bytes] = set()
-        self.stalled = self.judged = 0.0
 
 
 class _Recall(NamedTuple):
@@ -131,7 +129,7 @@ class Loans:
             self._ask(loan, taken, [key[ROW_PREFIX_BYTES:] for key in sorted(taken)])
 
     def recall_all(self) -> None:
-        self.recalls = {id: it._replace(is_total=True) for id, it in self.recalls.items()}
+        self.recalls |= {id: it._replace(is_total=True) for id, it in self.recalls.items()}
         self.lent.clear()
         for loan in self.running.values():
             if loan.keys:
@@ -150,7 +148,7 @@ class Loans:
 
     def flush(self) -> list[Effect]:
         """The recalls to send. If no step asks for them, the next tick does."""
-        effects, self.unsent = self.unsent, []
+        effects, self.unsent[:] = self.unsent[:], ()
         self._note_own_stall(now := self._state.clock.monotonic())
         ends = [recall.loan.until for recall in self.recalls.values()]
         self.due = (
@@ -204,9 +202,7 @@ class Loans:
         """Account for the time that a recall has taken. Those that wait together count once."""
         loan = recall.loan
         self._note_own_stall(now)
-        stall = max(0, now - max(self._late_from(recall), loan.judged))
-        loan.stalled = max(0, loan.stalled - (now - loan.judged) * STALLS_SHARE) + stall
-        loan.judged = now
+        loan.add_stall(max(0, now - max(self._late_from(recall), loan.judged)), STALLS_SHARE, now)
         if loan.stalled > self._lease_seconds * STALLED_SHARE_MAX:
             self._state.counters["loan_pauses"] += self.pauses.begin(loan.run, now)
             if loan.keys:

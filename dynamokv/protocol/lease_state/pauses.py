@@ -1,4 +1,4 @@
-"""Exponential backoff for leases and loans that have cost more than they saved."""
+"""A stall budget and exponential backoff, for leases and loans that cost more than they save."""
 
 from __future__ import annotations
 
@@ -11,6 +11,21 @@ HALF_LIFE_SECONDS: Final = 45.0
 """After this time, half of a pause is forgotten."""
 
 PAUSES_MAX: Final = 1024
+
+
+class StallBudget:
+    """A leaky bucket of the time for which a holder or a borrower has delayed writes.
+
+    Attributes:
+        stalled: by how many seconds its stalls exceeded their share of the time at ``judged``.
+    """
+
+    stalled = judged = 0.0
+
+    def add_stall(self, seconds: float, share: float, now: float) -> None:
+        """Count a stall, and forgive this share of the time since the last call."""
+        self.stalled = max(0, self.stalled - (now - self.judged) * share) + seconds
+        self.judged = now
 
 
 class Pauses(dict[Key, tuple[float, float]]):

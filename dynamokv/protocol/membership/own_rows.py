@@ -120,7 +120,7 @@ class OwnRowRepair:
             *state.horizons.rows(topology.partitions),
             *state.doubt.rows(),
             *[self._marks.row(peer) for peer in state.member_ids if peer != state.node_id],
-            state.loans.row(),
+            state.leases.lending_row(),
             topology_row(topology),
             self._ballots.row(),
         ]

@@ -86,7 +86,7 @@ def has_to_wait(state: NodeState, message: Any) -> bool:
     """Whether this node has to know more, or to have it on the disk, before it can answer."""
     known = state.epoch
     if type(message) in NEED_DISK:
-        if state.has_outdated_copies:
+        if state.leases.has_outdated_copies:
             return True
         known = state.stored_epoch
     return known < message.epoch or known < state.epoch

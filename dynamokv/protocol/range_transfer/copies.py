@@ -258,6 +258,8 @@ class PartitionCopies:
                 standing.why_not(state, standing.SOURCE, (partition,))
                 and state.other_owners(partition)
             )
-            is_source = state.node_id in owners and not state.has_outdated_copies and is_whole
+            is_source = (
+                state.node_id in owners and not state.leases.has_outdated_copies and is_whole
+            )
             needed = len(owners) - quorum + 1 - is_source
         return len(copy.equal & state.horizons.heard) >= needed

@@ -51,7 +51,7 @@ class Comparisons:
     """The comparisons of one holder, one at a time."""
 
     def __init__(self, state: NodeState) -> None:
-        self._state, self._settled = state, state.copies.settled
+        self._state, self._settled = state, state.leases.copies.settled
         self._queue: deque[tuple[frozenset[NodeId], list[int]]] = deque()
         self._question: _OpenQuestion | None = None
         self._losses = -1
@@ -68,7 +68,7 @@ class Comparisons:
             self._queue.clear()
         if self._question is not None and now < self._question.began + lease_seconds:
             return []
-        if not self._queue and now >= self._next_pass and self._state.copies.partitions:
+        if not self._queue and now >= self._next_pass and self._state.leases.leased:
             self._next_pass = now + self._pause * lease_seconds
             self._pause = min(2 * self._pause, PAUSE_LEASES[1])
             self._plan(now - lease_seconds)
@@ -80,10 +80,10 @@ class Comparisons:
         settled.prune()
         lingering = {partition_of(key) for key, it in settled.unsettled.items() if it < overdue}
         absent, groups = (
-            {state.node_id, *state.copies.without},
+            {state.node_id, *state.leases.copies.without},
             dict[frozenset[NodeId], list[int]](),
         )
-        for partition in sorted(state.copies.partitions):
+        for partition in sorted(state.leases.copies.partitions):
             if partition in lingering or not settled.is_whole(partition):
                 groups.setdefault(frozenset(state.owners[partition]) - absent, []).append(partition)
         for grantors, partitions in groups.items():

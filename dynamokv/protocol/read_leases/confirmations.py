@@ -30,7 +30,7 @@ _QUESTIONS: Final = (Replicate, Propose, ProposeAll, Claim, ClaimAll)
 
 def is_needed(state: NodeState) -> bool:
     """Whether a confirmation of this member may have to wait."""
-    return bool(state.grants.left_out or state.loans.running)
+    return bool(state.leases.grants.left_out or state.leases.loans.running)
 
 
 def guarded(state: NodeState, handlers: dict[type[Any], Any]) -> dict[type[Any], Any]:
@@ -42,11 +42,11 @@ def _serve(
     state: NodeState, handler: Callable[[bytes, Any], Any], peer: bytes, request: Any
 ) -> list[Effect] | None:
     effects: list[Effect] | None = handler(peer, request)
-    if not effects or not (peer in state.grants.left_out or state.loans.recalls):
+    if not effects or not (peer in state.leases.grants.left_out or state.leases.recalls):
         return effects
     if getattr(request, "purpose", CALL) is not CALL or all(map(is_lock_row, request.keys)):
         return effects
-    diverted = state.loans.flush()
+    diverted = state.leases.loans.flush()
     for effect in effects:
         if type(effect) is Send:
             diverted += on_confirm(state, Confirm(request, effect))
@@ -65,4 +65,4 @@ def on_confirm(state: NodeState, event: Confirm) -> list[Effect]:
         answer = Send(answer.peer, answer.answer)
     if type(answer.message) not in CONFIRMING:
         return [answer]
-    return state.answers.confirm(request, *answer)
+    return state.leases.answers.confirm(request, *answer)

@@ -8,7 +8,7 @@ from functools import partial
 from math import inf
 from typing import Any
 
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.effects import LOCAL, Effect, Origin, Received, Requeue, Send, answer
 from dynamokv.protocol.lease_state.gate import TableGate
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases import summaries
@@ -20,6 +20,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire import loans
 from dynamokv.wire import read_leases as wire
 from dynamokv.wire.keys import partition_of
+from dynamokv.wire.marks import Mark
 
 
 class ReadLeases:
@@ -41,9 +42,13 @@ class ReadLeases:
 
     def __init__(self, state: NodeState, on_due: Callable[[], None]) -> None:
         self._state = state
-        self._on_due = on_due
+        self._on_due, leases = on_due, state.leases
+        self._grants, self._copies = leases.grants, leases.copies
+        self._loans, self._answers = leases.loans, leases.answers
+        self.forget, self.invalidate = self._answers.forget, self._answers.invalidate
+        self.on_grant_due = self._grants.on_due
         self._run = state.load.queue_delay.life
-        table = state.copies.table if state.settings.read_lease else None
+        table = self._copies.table if state.settings.read_lease else None
         self._gate = gate = None if table is None else TableGate(table)
         self.holder = holder = LeaseHolder(state, gate, self._run, on_due) if gate else None
         self.borrower = Borrower(state, gate) if gate and state.settings.read_loans else None
@@ -62,8 +67,8 @@ class ReadLeases:
             wire.PromiseTerms: partial(summaries.promise_terms, state),
             loans.LoanRequest: self.lender.on_request,
             loans.LoanReturned: self.lender.on_returned,
-            loans.Recalled: state.loans.on_recalled,
-            loans.Recalling: state.answers.on_recalling,
+            loans.Recalled: self._loans.on_recalled,
+            loans.Recalling: self._answers.on_recalling,
         }
         if holder is not None:
             self.handlers[wire.LeaseGranted] = holder.on_granted
@@ -71,7 +76,7 @@ class ReadLeases:
             self.handlers[wire.StoreSummary] = holder.comparisons.on_summary
         if self.borrower is not None:
             self.handlers |= self.borrower.handlers
-            state.copies.distrust_borrowed = self.borrower.distrust
+            self._copies.distrust_borrowed = self.borrower.distrust
         self.fast_handlers = self.handlers | {loans.LoanRequest: self.lender.on_renewal}
         self.fast_handlers.pop(loans.LoanRefused, None)  # it may change ``due``
         self.handlers[wire.PartialLeaseRequest] = self._on_request
@@ -82,28 +87,26 @@ class ReadLeases:
         self.lender.start()
         if state.settings.has_witnesses:
             shared = [owners for owners in set(state.owners) if state.node_id in owners]
-            state.grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))
+            self._grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))
 
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, besides what the held answers need."""
-        grants = self._state.grants
-        due = grants.due if grants.outdated else inf
+        due = self._grants.due if self._grants.outdated else inf
         return min([due, *[it.due for it in (self.holder, self.borrower) if it is not None]])
 
     def tick(self, now: float) -> list[Effect]:
-        state = self._state
-        effects = state.loans.tick(now) + state.answers.tick(now)
-        for holder in sorted(state.grants.outdated):
-            if state.grants.leases[holder].until <= now:
-                effects += state.answers.on_lease_ended(holder, now)
+        effects = self._loans.tick(now) + self._answers.tick(now)
+        for holder in sorted(self._grants.outdated):
+            if self._grants.leases[holder].until <= now:
+                effects += self._answers.on_lease_ended(holder, now)
         if self.borrower is not None:
             effects += self.borrower.tick(now)
         return effects if self.holder is None else effects + self.holder.tick(now)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        self._state.copies.settled.forget(changed)
-        self._state.grants.on_topology_changed()
+        self._copies.settled.forget(changed)
+        self._grants.on_topology_changed()
         if self.borrower is not None:
             self.borrower.on_topology_changed()
         if self.holder is not None:
@@ -115,10 +118,14 @@ class ReadLeases:
             self.holder.on_features(peer, level)
         return self.on_witness(peer)
 
-    def on_run(self, peer: NodeId, run: int) -> None:
-        """A member names its run. Call it before that is answered."""
+    def on_mark(self, peer: NodeId, message: Mark) -> list[Effect] | None:
+        """A member names its run. ``None`` if that may be answered now; else it comes again."""
         if self.holder is not None:
-            self.holder.on_run(peer, run)
+            self.holder.on_run(peer, message.run)
+        # The answer ends the lease that a new run assumes, and with it the wait for its loans.
+        if recalls := self._loans.total():
+            return self._loans.after(recalls, lambda: [Requeue(Received(peer, message))])
+        return None
 
     def on_peer_down(self, peer: NodeId) -> None:
         if self.holder is not None:
@@ -137,7 +144,7 @@ class ReadLeases:
         assert self.holder is not None
         assert self._gate is not None
         if self._gate.ends:
-            reply = reply_from(state.copies, state, origin.id, request)
+            reply = reply_from(self._copies, state, origin.id, request)
             if reply is not None:
                 if origin.peer == LOCAL:
                     self.own_reads += len(names)
@@ -158,22 +165,22 @@ class ReadLeases:
         return None
 
     def _is_leased(self, name: bytes) -> bool:
-        copies, key = self._state.copies, self._state.locate(name)[0]
+        copies, key = self._copies, self._state.locate(name)[0]
         return partition_of(key) in copies.partitions and copies.seconds_left() > 0
 
     def _on_drop(self, peer: bytes, message: wire.DropCopies) -> list[Effect]:
-        state, done = self._state, list[Effect]([Send(peer, wire.CopiesDropped(message.id))])
+        done: list[Effect] = [Send(peer, wire.CopiesDropped(message.id))]
         if message.keys:
-            state.copies.drop_others(message.keys, message.record_digests)
+            self._copies.drop_others(message.keys, message.record_digests)
         else:
-            state.copies.clear()
-        if recalls := state.loans.awaited(message.keys):
-            return state.loans.after(recalls, done.copy) + state.answers.excuse(peer, message.id)
+            self._copies.clear()
+        if recalls := self._loans.awaited(message.keys):
+            return self._loans.after(recalls, done.copy) + self._answers.excuse(peer, message.id)
         return done
 
     def _on_settled(self, _: bytes, message: wire.WritesSettled) -> list[Effect]:
         if message.run == self._run:
-            self._state.copies.after_write(message.keys, message.record_digests)
+            self._copies.after_write(message.keys, message.record_digests)
         return []
 
     # --- as a grantor -----------------------------------------------------------------------------
@@ -185,34 +192,34 @@ class ReadLeases:
         now = state.clock.monotonic()
         if not request.epoch == state.epoch == state.stored_epoch or not state.is_member(holder):
             return []
-        if state.answers.is_overdue(holder, now):
+        if self._answers.is_overdue(holder, now):
             return []
-        if holder in state.grants.outdated:
+        if holder in self._grants.outdated:
             self._on_due()
-        lease, effects = state.grants.leases.get(holder), list[Effect]()
+        lease, effects = self._grants.leases.get(holder), list[Effect]()
         if lease is not None and lease.run != request.run:
             if lease.until > now:
                 return []
-            effects = state.answers.on_lease_ended(holder, now)
-        return effects + state.grants.on_request(holder, request, now)
+            effects = self._answers.on_lease_ended(holder, now)
+        return effects + self._grants.on_request(holder, request, now)
 
     def _on_returned(self, peer: bytes, message: wire.LeaseReturned) -> list[Effect]:
         state, holder = self._state, NodeId(peer)
-        if not state.grants.is_returned(holder, message):
+        if not self._grants.is_returned(holder, message):
             return []
-        if holder in state.grants.outdated:
+        if holder in self._grants.outdated:
             self._on_due()
-        return state.answers.on_lease_ended(holder, state.clock.monotonic())
+        return self._answers.on_lease_ended(holder, state.clock.monotonic())
 
     def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
         """An owner's answer, which may confirm one that is held."""
-        answers = self._state.answers
+        answers = self._answers
         return answers.on_reply(NodeId(peer), message) if message.id in answers.held else []
 
     def on_witness(self, peer: NodeId) -> list[Effect]:
         """A member has answered. If it has heard of this run, it has no lease of an earlier one."""
         state = self._state
-        lease = state.grants.leases.get(peer)
+        lease = self._grants.leases.get(peer)
         if lease and lease.is_assumed and state.is_member(peer) and peer not in state.unheard:
-            return state.answers.on_lease_ended(peer, state.clock.monotonic())
+            return self._answers.on_lease_ended(peer, state.clock.monotonic())
         return []

@@ -125,7 +125,7 @@ class LeaseHolder:
         self.misses += count
         if self.due == inf and not self._is_closed:
             self._last_read = self.due = self._state.clock.monotonic()
-            self._state.copies.follow_writes(follows=True)
+            self._state.leases.copies.follow_writes(follows=True)
             self._on_due()
 
     def on_borrowed(self, count: int) -> None:
@@ -146,7 +146,7 @@ class LeaseHolder:
         idle_seconds = limits.READ_LEASE_IDLE_SECONDS * state.settings.lease_time_scale
         if now - self._last_read >= idle_seconds:
             return self._rest()
-        state.copies.settle_ended()
+        state.leases.copies.settle_ended()
         return self._renew(now) + self.comparisons.tick(now)
 
     def _renew(self, now: float) -> list[Effect]:
@@ -180,7 +180,7 @@ class LeaseHolder:
         return self._ask(shares, now, without if shares else frozenset())
 
     def _account(self, now: float) -> None:
-        copies = self._state.copies
+        copies = self._state.leases.copies
         counted = self.misses, self._table.hits, copies.store_reads + self._borrowed, copies.writes
         misses, hits, others, writes = map(sub, counted, self._counted)
         self._counted = counted
@@ -215,7 +215,7 @@ class LeaseHolder:
         grantor = self._grantors.get(peer) or _Grantor(self._number)
         if self._number - grantor.after >= RENEWALS:
             grantor.late_until = now + PROBATION_LEASES * self._lease_seconds
-        is_returning = peer in self._state.copies.without and not grantor.generation
+        is_returning = peer in self._state.leases.copies.without and not grantor.generation
         return is_returning or now < grantor.late_until
 
     def _can_spare(self, owners: frozenset[NodeId], absent: Iterable[NodeId]) -> bool:
@@ -238,7 +238,7 @@ class LeaseHolder:
         returned = [peer for peer in self._grantors if peer not in wanted]
         had_granted = [self._grantors.pop(peer).generation for peer in returned]
         was_asking, self._is_asking = self._is_asking, bool(shares)
-        before, state.copies.without = state.copies.without, without
+        before, state.leases.copies.without = state.leases.copies.without, without
         if without - before:
             self._forget(self._grantors)
         if any(had_granted) or was_asking != self._is_asking or without != before:
@@ -258,33 +258,33 @@ class LeaseHolder:
         for peer in wanted:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
             effects.append(Send(peer, partial if is_partial else request))
-        return state.loans.after(state.loans.total(), effects.copy)
+        return state.leases.loans.after(state.leases.loans.total(), effects.copy)
 
     def _granted(self) -> dict[NodeId, _Grantor]:
         """The grantors whose leases count."""
-        without, grantors = self._state.copies.without, self._grantors.items()
+        without, grantors = self._state.leases.copies.without, self._grantors.items()
         return {peer: it for peer, it in grantors if it.generation and peer not in without}
 
     def _reset(self) -> None:
         """Drop all copies, and make new ones where enough owners have granted."""
-        granted, without = self._granted().keys(), self._state.copies.without
+        granted, without = self._granted().keys(), self._state.leases.copies.without
         complete = [
             partitions
             for owners, partitions in (self._shares.items() if self._is_asking else ())
             if owners - without <= granted and self._can_spare(owners, without)
         ]
-        self._state.copies.reset(frozenset().union(*complete))
+        self._state.leases.copies.reset(frozenset().union(*complete))
 
     def _open(self, now: float) -> None:
         """Let the table be read until the first lease ends."""
         granted = self._granted().values()
-        seconds = self._lease_seconds if self._state.copies.partitions else 0
+        seconds = self._lease_seconds if self._state.leases.leased else 0
         wall_ms = self._state.clock.wall_ms()
-        self._state.copies.until = until = (
+        self._state.leases.copies.until = until = (
             min([now + seconds, *(grantor.until for grantor in granted)]),
             min([wall_ms + round(seconds * 1000), *(grantor.until_ms for grantor in granted)]),
         )
-        self._gate.set(self._state.node_id, until if self._state.copies.partitions else None)
+        self._gate.set(self._state.node_id, until if self._state.leases.leased else None)
 
     def on_granted(self, peer: bytes, message: LeaseGranted) -> list[Effect]:
         grantor, sent = self._grantors.get(NodeId(peer)), self._sent.get(message.number)
@@ -296,7 +296,7 @@ class LeaseHolder:
         grantor.after = message.number
         if generation != grantor.generation:
             grantor.generation = generation
-            if peer not in self._state.copies.without:
+            if peer not in self._state.leases.copies.without:
                 self._reset()
         grantor.lease_seconds = message.term_ms / 1000
         grantor.until = sent[0] + grantor.lease_seconds
@@ -360,7 +360,7 @@ class LeaseHolder:
         effects = self._ask((), self._state.clock.monotonic())
         self.due, self.why_not = inf, NOT_READ
         self._balance = Balance(self._state.settings.lease_reads_min)
-        self._state.copies.follow_writes(follows=False)
+        self._state.leases.copies.follow_writes(follows=False)
         return effects
 
     def close(self) -> list[Effect]:

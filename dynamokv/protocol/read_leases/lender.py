@@ -47,18 +47,15 @@ class Lender:
     """Answers the borrowers of one member."""
 
     def __init__(self, state: NodeState, holder: LeaseHolder | None) -> None:
-        self._state, self._loans, self._lease_seconds = (
-            state,
-            state.loans,
-            state.settings.read_lease,
-        )
+        self._state, self._loans = state, state.leases.loans
+        self._lease_seconds = state.settings.read_lease
         self._holder = holder if state.settings.read_loans else None
         self._has_row = False
 
     def start(self) -> None:
         """Honour what the earlier run may have lent."""
         state = self._state
-        self._has_row = state.copies.durable(LENDING_ROW) != b""
+        self._has_row = state.leases.copies.durable(LENDING_ROW) != b""
         if self._has_row or (state.store_damaged and self._holder is not None):
             self._loans.assume(assumed_until(state))
 
@@ -72,11 +69,11 @@ class Lender:
             return [Send(peer, refusal)]
         assert self._holder is not None
         self._holder.on_borrowed(request.hits + len(request.wanted))
-        left = state.copies.seconds_left()
-        if left <= 0 or not state.copies.partitions:
+        left = state.leases.copies.seconds_left()
+        if left <= 0 or not state.leases.leased:
             return [Send(peer, LoanRefused(NoLoan.NO_LEASES, 0))]
         if (loan := loans.running.get(request.run)) is None:
-            if state.copies.durable(LENDING_ROW) != LENDING:
+            if state.leases.copies.durable(LENDING_ROW) != LENDING:
                 return self._write_row()
             loan = loans.running[request.run] = Loan(request.run, state.new_id(), now)
         if request.number <= loan.number or loans.is_overdue(
@@ -84,7 +81,7 @@ class Lender:
         ):
             return []
         loan.peer, loan.number = peer, request.number
-        loan.until = max(loan.until, state.copies.until[0])
+        loan.until = max(loan.until, state.leases.copies.until[0])
         loans.take_back(loan, [state.locate(name)[0] for name in request.unused])
         if state.note_reads is not None:
             state.note_reads(request.used)
@@ -111,7 +108,7 @@ class Lender:
 
     def _lend(self, loan: Loan, request: LoanRequest) -> dict[bytes, bytes]:
         """The copies of those wanted keys that are worth lending, by name."""
-        state, copies, lent = self._state, self._state.copies, dict[bytes, bytes]()
+        state, copies, lent = self._state, self._state.leases.copies, dict[bytes, bytes]()
         in_all = sum(len(it.keys) for it in self._loans.running.values())
         room, size = min(LENT_MAX - in_all, limits.LOAN_KEYS_MAX - len(loan.keys)), 0
         wall_ms = max(state.clock.wall_ms(), wall_ms_of(state.hybrid.last))
@@ -142,7 +139,7 @@ class Lender:
         ]:
             effects += loans.end(loan)
         is_resting = state.clock.wall_ms() > wall_ms_of(state.hybrid.ceiling)
-        is_kept = loans.running or state.copies.partitions or is_resting
+        is_kept = loans.running or state.leases.leased or is_resting
         return effects if is_kept else effects + self.close()
 
     def _write_row(self) -> list[Effect]:

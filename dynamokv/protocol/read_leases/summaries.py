@@ -25,10 +25,10 @@ from dynamokv.wire.read_leases import AskSummary, Promised, PromiseTerms, StoreS
 
 
 def summary_of(state: NodeState, id: int, partitions: list[int]) -> StoreSummary:
-    settled, summary = state.copies.settled, StoreSummary(id, [], [], [], [], [])
+    settled, summary = state.leases.copies.settled, StoreSummary(id, [], [], [], [], [])
     settled.seed = state.trees.seed
-    is_unsure = state.in_grace or state.loans.total()
-    recalled = [] if is_unsure else [it.keys or () for it in state.loans.recalls.values()]
+    is_unsure = state.in_grace or state.leases.loans.total()
+    recalled = [] if is_unsure else [it.keys or () for it in state.leases.loans.recalls.values()]
     busy = settled.branches_of(chain(state.reader.staged, *recalled), partitions)
     unsettled = settled.branches_of(settled.unsettled, partitions)
     for partition in partitions:

@@ -46,9 +46,8 @@ from dynamokv.protocol.watch.agreement import (
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
 from dynamokv.wire.context import seal_of
-from dynamokv.wire.keys import ROW_PREFIX_BYTES, partition_of
+from dynamokv.wire.keys import partition_of
 from dynamokv.wire.polls import Feed, News, Poll
-from dynamokv.wire.record import digest
 
 WATCHED_BYTES_MAX: Final = 256 * limits.MiB
 """A member keeps the state of each key that it watches. Above this sum it takes no more keys."""
@@ -262,10 +261,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         self._bytes += len(record) - len(watch.record or b"")
         watch.record, watch.confirmed = record, confirmed
         # A get that follows must not show less, though the write may not have ended yet.
-        if self.state.node_id not in self.state.owners_of(partition_of(watch.key)):
-            self.state.copies.distrust_borrowed(watch.key[ROW_PREFIX_BYTES:])
-        elif self.state.copies.partitions:
-            self.state.copies.drop_others([watch.key], [digest(record)])
+        self.state.leases.show_no_older(watch.key, record)
         if self._unsettled.pop(watch, None):
             self._unsettle(watch)  # a key that makes progress needs no repair yet
         for session, handles in watch.subscribers.items():

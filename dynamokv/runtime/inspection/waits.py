@@ -170,8 +170,8 @@ def _waits(runtime: Runtime) -> Iterator[_Sighting]:
         if names_of(operation.request) and (awaited := _awaited(state, operation)):
             blame = Blame("disk", here) if state.node_id in awaited else Blame("peer", awaited)
             yield id, blame, operation.request
-    for id, held in islice(state.answers.held.items(), REQUESTS_MAX):
-        yield id, Blame("lease", tuple(held.leases)), held.operation.request
+    for held, holders in islice(state.leases.waiting(), REQUESTS_MAX):
+        yield held.id, Blame("lease", tuple(holders)), held.request
     for write in core.eviction.waiting_writes[:REQUESTS_MAX]:
         yield write.origin, Blame("room", here), write.message
     for ticket, call in islice(core.pending.retries.waiting.items(), REQUESTS_MAX):

@@ -27,7 +27,7 @@ NO_LOANS: Final = "has read_loans=False"
 def read_counters(core: MemberNode) -> dict[str, int]:
     """The keys that this member and its workers have read locally, those that they have asked other
     hosts for, and those that its copies have answered for other hosts."""
-    copies, leases = core.state.copies, core.read_leases
+    copies, leases = core.state.leases.copies, core.read_leases
     in_callers = 0 if copies.table is None else copies.table.hits - copies.table_reads
     return {
         "local_reads": max(0, in_callers) + leases.own_reads,
@@ -55,7 +55,7 @@ def with_own_reads(document: dict[str, Any], process: RunningProcess) -> dict[st
 
 def local_read_of(core: MemberNode, name: bytes) -> dict[str, Any]:
     """Whether a quorum read of one key is ``local`` at this member now, and ``why``."""
-    state, copies = core.state, core.state.copies
+    state, copies = core.state, core.state.leases.copies
     key, owners = state.locate(name)
     if [*owners] == [state.node_id]:
         return {"local": True, "why": "this member is the only owner"}
@@ -110,14 +110,16 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
     """The leases and loans of this member, and what they have saved and cost since its start.
     ``paused`` has the seconds for which each slow holder is still refused."""
     state, holder = core.state, core.read_leases.holder
-    now, grants, counted = state.clock.monotonic(), state.grants, read_counters(core)
+    now, grants, counted = state.clock.monotonic(), state.leases.grants, read_counters(core)
     waits, waited_us = (state.counters.get(name, 0) for name in ("held_answers", "held_answers_us"))
-    loans = [it for it in state.loans.running.values() if it.run != NEWCOMERS and it.until > now]
-    paused = [run for run, (end, _) in state.loans.pauses.items() if end > now]
-    unsettled = state.copies.settled.unsettled if state.copies.partitions else {}
+    loans = [
+        it for it in state.leases.loans.running.values() if it.run != NEWCOMERS and it.until > now
+    ]
+    paused = [run for run, (end, _) in state.leases.loans.pauses.items() if end > now]
+    unsettled = state.leases.copies.settled.unsettled if state.leases.copies.partitions else {}
     return {
         "held_from": sorted(peer.hex() for peer in holder.grantors) if holder else [],
-        "without": sorted(peer.hex() for peer in state.copies.without),
+        "without": sorted(peer.hex() for peer in state.leases.copies.without),
         "why_not": _why_no_leases(core),
         "settled_share": _settled_share(state),
         "unsettled_keys": sum(key < END_OF_DATA and not is_lock_row(key) for key in unsettled),
@@ -137,7 +139,7 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
 
 def _settled_share(state: NodeState) -> float:
     """Of the branches of this member's partitions: those whose keys its store may answer."""
-    settled, owned = state.copies.settled, sum(state.node_id in it for it in state.owners)
+    settled, owned = state.leases.copies.settled, sum(state.node_id in it for it in state.owners)
     branches = (bits & settled.decided.get(at, 0) for at, bits in settled.current.items())
     return sum(map(int.bit_count, branches)) / (FAN_OUT * owned) if owned else 0.0
 

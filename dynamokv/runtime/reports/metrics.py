@@ -119,8 +119,8 @@ def _hit_rate(state: NodeState, storage: Mapping[str, Stat]) -> float:
     if not (isinstance(reads, int) and isinstance(disk_reads, int)):
         rate = storage.get("cache_hit_rate")
         return float(rate) if isinstance(rate, int | float) else 0.0
-    if state.copies.table is not None:
-        reads += state.copies.table.hits
+    if state.leases.table is not None:
+        reads += state.leases.table.hits
     return 1 - disk_reads / max(1, reads, disk_reads)
 
 

@@ -143,7 +143,7 @@ def test_looking_is_no_use_of_a_key(monkeypatch):
         core = kv._session.running().member
         monkeypatch.setattr(core.eviction.uses, "note", used.extend)
         monkeypatch.setattr(core.state, "note_reads", used.extend)
-        monkeypatch.setattr(core.state.copies.table, "get", used.append)
+        monkeypatch.setattr(core.state.leases.copies.table, "get", used.append)
         assert counted(kv)["buckets"][0]["keys"] == len(cache.explain("k")["owners"]) == 1
         assert not used
         cache.get("k")

@@ -141,7 +141,7 @@ def test_no_listing_leaves_out_what_a_holder_still_shows() -> None:
     ring, leader, holder, _ = with_a_deaf_holder()
     (refusal,) = leader.core.scans.serve(leader.state, b"peer", SCAN._replace(id=1, own=True))
     assert type(refusal.message) is m.Refused
-    ring.owners[1].state.grants.outdated.clear()  # or its wait would hide a missing one here
+    ring.owners[1].state.leases.grants.outdated.clear()  # or its wait would hide a missing one here
     assert ring.listed(leader) == 0
     assert not ring.read_table(holder)
 

@@ -34,7 +34,7 @@ NEW = record((ELSE, NOW - 1, b"new"))
 class Leasing(Coordinator):
     def __init__(self, **options):
         super().__init__(**{"read_lease": TERM, "lease_reads_min": 1, **options})
-        self.table = self.state.copies.table
+        self.table = self.state.leases.copies.table
         self.holder = self.node.read_leases.holder
         self._numbers = count(1)
 
@@ -160,7 +160,7 @@ def without_one(**options):
         lone.grant(
             {other: (sent(LeaseRequest, effects) | sent(PartialLeaseRequest, effects))[other]}
         )
-    assert lone.state.copies.without == {lone.peers[0]}
+    assert lone.state.leases.copies.without == {lone.peers[0]}
     return lone
 
 

@@ -93,7 +93,7 @@ def test_an_answer_is_given_if_a_later_one_has_seen_the_end_of_the_lease_first(l
     lone.wait(TERM * MARGIN)
     assert replies(lone.write(lone.other, ticket=2)[1])
     assert type(*replies(lone.after(0))) is m.PutDone
-    assert lone.state.answers.due > lone.state.clock.monotonic()
+    assert lone.state.leases.answers.due > lone.state.clock.monotonic()
 
 
 def test_a_call_that_was_given_up_gets_no_answer(lone):
@@ -178,9 +178,9 @@ def test_a_holder_that_has_forwarded_a_batch_gets_its_notice_before_the_reply(lo
 
 def test_a_confirmed_write_needs_no_timer(lone):
     for id, _ in [lone.write(lone.other) for _ in range(2)]:
-        assert lone.state.answers.due < inf
+        assert lone.state.leases.answers.due < inf
         lone.receive(lone.holder_id, m.Replicated(id))
-    assert lone.state.answers.due == inf
+    assert lone.state.leases.answers.due == inf
 
 
 def test_holders_are_told_of_writes_in_one_notice(lone):

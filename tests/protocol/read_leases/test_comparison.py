@@ -41,7 +41,7 @@ LOW, HIGH = term_of(1, 1, ELSE), term_of(1, 2, ELSE)
 
 
 def is_local(lone, name=COLD):
-    return lone.state.copies.get(name) is not None
+    return lone.state.leases.copies.get(name) is not None
 
 
 def bit_of(lone, name):
@@ -66,7 +66,7 @@ def test_first_reads_and_misses_need_no_message_but_locks_do(lone):
 
 
 def test_only_some_first_reads_enter_the_table(lone):
-    lone.state.copies.allowance = 3
+    lone.state.leases.copies.allowance = 3
     assert all(is_local(lone, name) for name in NAMES)
     assert sum(map(lone.has_copy, NAMES)) == 3
 
@@ -97,9 +97,9 @@ def test_a_clear_mark_hides_its_values_and_no_others(lone):
 
 def test_a_new_generation_keeps_what_is_decided_and_a_loss_does_not(lone):
     lone.renew(generation=2)
-    assert (is_local(lone), lone.state.copies.settled.decided[0]) == (False, ALL_BRANCHES)
+    assert (is_local(lone), lone.state.leases.copies.settled.decided[0]) == (False, ALL_BRANCHES)
     lone.node._on_loss(Cause.OLDER_COPY)
-    assert not lone.state.copies.settled.decided
+    assert not lone.state.leases.copies.settled.decided
 
 
 # --- unsettled keys
@@ -113,7 +113,7 @@ def test_a_written_key_is_unsettled_until_a_notice_a_read_or_a_pass(lone, settle
     assert (is_local(lone, NAME), is_local(lone)) == (False, True)
     lone.wait(TERM)
     settle(lone)
-    assert not lone.state.copies.settled.unsettled
+    assert not lone.state.leases.copies.settled.unsettled
     lone.renew()
     assert reply(lone.get()).records == [NEW]
 
@@ -122,7 +122,10 @@ def test_a_written_key_is_unsettled_until_a_notice_a_read_or_a_pass(lone, settle
 def test_an_own_write_is_settled_by_its_next_read_or_the_next_renewal(lone, settle):
     lone.write(*lone.peers, names=[COLD])
     assert settle(lone)
-    assert (lone.state.copies.settled.unsettled, [*lone.state.copies.ended]) == ({}, [])
+    assert (lone.state.leases.copies.settled.unsettled, [*lone.state.leases.copies.ended]) == (
+        {},
+        [],
+    )
 
 
 def test_a_late_notice_does_not_undo_the_drop_for_a_newer_write(lone):
@@ -157,7 +160,10 @@ def test_the_unsettled_keys_are_bounded_and_locks_do_not_count(lone, monkeypatch
         lone.replicate(elsewhere(LOW, b"\0value"), lone.state.locate(name)[0])
         lone.durable()
         lone.renew()
-        assert (len(lone.state.copies.settled.unsettled), is_local(lone, name)) == (left, False)
+        assert (len(lone.state.leases.copies.settled.unsettled), is_local(lone, name)) == (
+            left,
+            False,
+        )
 
 
 # --- comparisons
@@ -216,7 +222,7 @@ def test_an_only_owner_settles_a_few_partitions_with_each_step(monkeypatch):
     lone.holder.on_miss(100)
     for whole in (4, 8):
         lone.after(TERM / 4)
-        assert sum(map(lone.state.copies.settled.is_whole, range(8))) == whole
+        assert sum(map(lone.state.leases.copies.settled.is_whole, range(8))) == whole
 
 
 # --- atomic keys

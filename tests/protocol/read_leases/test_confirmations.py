@@ -95,7 +95,7 @@ def test_a_silent_holder_is_outwaited_unless_the_coordinator_gives_up_first(lone
     effects = lone.durable() + lone.after(TERM * MARGIN - 0.01)
     assert sent(m.Replicated, effects) == sent(m.Failed, effects) == {}
     assert bool(sent(m.Replicated, lone.after(0.01))) is (budget_ms == 5000)
-    assert not lone.state.answers.held
+    assert not lone.state.leases.answers.held
 
 
 def test_grants_without_an_owner_follow_its_earlier_writes_through_the_log():
@@ -150,7 +150,7 @@ def test_a_stall_of_the_holder_makes_nobody_late():
     lone = holding()
     lone.wait(10 * TERM)
     lone.renew()
-    assert (lone.state.copies.without, lone.has_copy()) == (set(), True)
+    assert (lone.state.leases.copies.without, lone.has_copy()) == (set(), True)
 
 
 @pytest.mark.parametrize(("n", "spared"), [(2, 0), (3, 1), (4, 1), (5, 2)])
@@ -160,14 +160,14 @@ def test_the_holder_and_its_grantors_are_a_majority(n, spared):
     for down, peer in enumerate(lone.peers, 1):
         lone.step(e.PeerDown(peer))
         lone.renew()
-        assert bool(lone.state.copies.partitions) is (down <= spared)
+        assert bool(lone.state.leases.copies.partitions) is (down <= spared)
 
 
 def test_a_read_in_which_the_absent_owner_has_counted_makes_no_copy():
     lone = without_one()
     for peer, makes_copy in zip(lone.peers, [False, True], strict=True):
         now = lone.state.clock.monotonic()
-        lone.state.copies.after_read(now, [lone.row], [OLD], [lone.me, peer])
+        lone.state.leases.copies.after_read(now, [lone.row], [OLD], [lone.me, peer])
         assert lone.has_copy() is makes_copy
 
 

@@ -270,7 +270,7 @@ def test_the_expiry_of_an_atomic_key_has_to_be_decided():
 def test_a_lock_has_no_copy():
     lone = holding()
     name = atomic_name(LEASE_BUCKET.encode(), b"job")
-    lone.state.copies.after_read(
+    lone.state.leases.copies.after_read(
         lone.state.clock.monotonic(), [lone.state.locate(name)[0]], [b""], ()
     )
     assert not lone.has_copy(name)

@@ -43,7 +43,9 @@ class LendingTwins(Twins):
     def do(self, action):
         super().do(action)
         assert self.short.table.copies == self.long.table.copies
-        assert vars(self.short.state.copies.settled) == vars(self.long.state.copies.settled)
+        assert vars(self.short.state.leases.copies.settled) == vars(
+            self.long.state.leases.copies.settled
+        )
 
     def _answer_to(self, asked):
         self.usual[kind := type(asked)] += 1

@@ -139,14 +139,14 @@ def test_a_member_that_starts_assumes_a_lease_and_sends_its_holder_nothing_new()
     effects += lone.after(0.03)
     assert (replies(effects), sent(DropCopies, effects)) == ([], {})
     assert replies(lone.after(0.05))
-    assert lone.state.grants.pauses == {}
+    assert lone.state.leases.grants.pauses == {}
 
 
 def test_a_write_that_gives_up_on_an_assumed_lease_pauses_nobody():
     lone = started()
     lone.write(lone.peers[0], budget_ms=30)
     assert replies(lone.after(0.04))[0].code == m.FailedCode.INDETERMINATE
-    assert lone.state.grants.pauses == {}
+    assert lone.state.leases.grants.pauses == {}
 
 
 def test_a_member_that_has_heard_of_the_new_run_holds_no_earlier_lease():
@@ -199,7 +199,7 @@ def test_no_timer_is_left_for_an_earlier_lease_that_has_ended(is_returned, monke
     lone.durable()
     lone.after(0)
     monkeypatch.setattr(lone.state.trees, "unknown", {})
-    ends = lone.state.grants.due
+    ends = lone.state.leases.grants.due
     assert lone.node.next_deadline() == ends
     if is_returned:
         lone.receive(lone.peers[0], LeaseReturned(RUN, 9))

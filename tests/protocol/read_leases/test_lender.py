@@ -95,7 +95,7 @@ def test_a_borrowed_copy_is_not_lent_on():
 def test_a_key_that_the_borrower_has_dropped_is_not_recalled():
     lone = lending()
     lone.lend(unused=[NAME])
-    assert (sent(Recall, lone.replicate(NEW)), lone.state.loans.lent) == ({}, {})
+    assert (sent(Recall, lone.replicate(NEW)), lone.state.leases.loans.lent) == ({}, {})
 
 
 def test_a_late_request_or_return_changes_nothing():
@@ -122,7 +122,10 @@ def test_a_loan_that_nobody_renews_is_forgotten(terms, is_same):
     before = lone.lend().generation
     lone.wait(terms * TERM)
     lone.renew()
-    assert (lone.lend().generation == before, bool(lone.state.loans.lent)) == (is_same, is_same)
+    assert (lone.lend().generation == before, bool(lone.state.leases.loans.lent)) == (
+        is_same,
+        is_same,
+    )
 
 
 def test_a_renewal_does_not_revive_copies_from_before_a_missed_write():
@@ -144,7 +147,7 @@ def test_no_loan_is_granted_before_the_row_is_durable():
         assert (write.synced, lone.loan_to()) == (True, [])
         lone.durable(failing=failing)
     assert lone.lend()
-    assert lone.state.loans.row() == (LENDING_ROW, lone.store.rows[LENDING_ROW])
+    assert lone.state.leases.loans.row() == (LENDING_ROW, lone.store.rows[LENDING_ROW])
 
 
 @pytest.mark.parametrize("read_lease", [0, TERM])
@@ -158,7 +161,7 @@ def test_a_member_that_starts_with_the_row_confirms_and_answers_nothing_for_a_te
     effects = lone.after(0.002)
     assert (type(*replies(effects)), only(m.Replicated, effects).id) == (m.PutDone, 7)
     lone.after(limits.UPKEEP_SECONDS)
-    assert (store.newest(LENDING_ROW), lone.state.loans.pauses) == (None, {})
+    assert (store.newest(LENDING_ROW), lone.state.leases.loans.pauses) == (None, {})
 
 
 def test_a_member_that_closes_recalls_then_returns_its_leases_and_deletes_the_row():

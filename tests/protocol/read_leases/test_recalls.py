@@ -45,7 +45,7 @@ def ticking(lone, seconds):
     now = lone.state.clock.monotonic
     effects, end = [], now() + seconds
     while now() < end:
-        effects += lone.after(min(lone.state.loans.due, end) - now() + 1e-9)
+        effects += lone.after(min(lone.state.leases.loans.due, end) - now() + 1e-9)
     return effects
 
 
@@ -63,7 +63,7 @@ def test_a_write_waits_for_each_borrower_of_its_key_and_for_no_other(lone):
     assert lone.give_back(effects) == lone.give_back(effects) == []
     assert lone.receive(CLIENT, Recalled(recalls[SECOND].id)) == []
     assert replies(lone.give_back(effects, SECOND))
-    assert lone.state.loans.due == inf
+    assert lone.state.leases.loans.due == inf
 
 
 def test_a_second_write_waits_for_the_recall_of_the_first(lone):
@@ -97,16 +97,16 @@ def test_a_recall_that_no_step_has_sent_makes_the_timer_due(lone):
     lone.renew(generation=2)
     assert lone.node.next_deadline() <= lone.state.clock.monotonic()
     assert only(Recall, lone.after(0)).names == []
-    assert lone.state.loans.due > lone.state.clock.monotonic()
+    assert lone.state.leases.loans.due > lone.state.clock.monotonic()
 
 
 @pytest.mark.parametrize("has_begun", [False, True])
 def test_no_lease_is_asked_for_under_a_new_topology_until_all_copies_are_back(lone, has_begun):
     effects = recall(lone, NAME) if has_begun else []
     effects += lone.learn(renewed(lone.topology)) + lone.after(0)
-    assert (sent(LeaseRequest, effects), lone.state.has_outdated_copies) == ({}, True)
+    assert (sent(LeaseRequest, effects), lone.state.leases.has_outdated_copies) == ({}, True)
     assert sent(LeaseRequest, lone.give_back(effects))
-    assert not lone.state.has_outdated_copies
+    assert not lone.state.leases.has_outdated_copies
 
 
 def test_a_grantors_new_run_is_acknowledged_when_all_copies_are_back(lone):
@@ -136,7 +136,7 @@ def test_a_loan_that_had_run_out_before_its_recall_pauses_nobody(lone):
     lone.wait(TERM)
     put(lone)
     assert replies(lone.after(0))
-    assert not lone.state.loans.pauses
+    assert not lone.state.leases.loans.pauses
 
 
 @pytest.mark.parametrize(
@@ -195,9 +195,9 @@ def test_the_pauses_are_bounded():
 def test_the_pause_of_a_holder_that_is_no_member_is_forgotten():
     lone = Leasing()
     for holder in (b"has left", lone.peers[0]):
-        lone.state.grants.pause(holder, 0)
+        lone.state.leases.grants.pause(holder, 0)
     lone.learn(renewed(lone.topology))
-    assert [*lone.state.grants.pauses] == lone.peers[:1]
+    assert [*lone.state.leases.grants.pauses] == lone.peers[:1]
 
 
 # --- as the lender's grantor
@@ -229,5 +229,5 @@ def test_the_wait_for_borrowers_does_not_count_against_the_holder(budget_ms):
     assert replies(lone.after(TERM) + lone.receive(holder, m.Replicated(id)))
     lone.wait(TERM)
     assert sent(LeaseGranted, lone.lease_to(holder))
-    lease = lone.state.grants.leases[holder]
+    lease = lone.state.leases.grants.leases[holder]
     assert (lease.strikes, lease.excused) == (0, {})

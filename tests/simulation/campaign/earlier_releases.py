@@ -29,7 +29,7 @@ _SINCE_LOANS = (
 def make_earlier(member: Process, report: Callable[[str], None], level: int = 2) -> None:
     """Turn a member that has just started into one of that release. Its settings have switched off
     what that lacks."""
-    core, grants = member.core, member.state.grants
+    core, grants = member.core, member.state.leases.grants
     on_topology_request = core._messages[m.TopologyRequest]
 
     def name_level(peer: bytes, message: m.TopologyRequest) -> list[Effect]:

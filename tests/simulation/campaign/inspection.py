@@ -188,7 +188,7 @@ def local_copy(process: Process, name: bytes) -> bytes | None:
     is_armed = getattr(process.machine.disk, "crash_at", None) is not None
     if process.committer is None or not (process.alive and process.state.owners) or is_armed:
         return process.table.get(name)
-    copies = process.state.copies
+    copies = process.state.leases.copies
     allowance, copies.allowance = copies.allowance, 0
     copy = copies.get(name)
     copies.allowance = allowance

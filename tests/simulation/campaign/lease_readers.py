@@ -184,7 +184,7 @@ class LeaseReaders:
         is_owner = state.owns(name)
         world.happened["reads from a loan"] += not is_owner
         world.happened["reads from a store"] += name not in process.table.copies
-        world.happened["reads with an owner away"] += bool(is_owner and state.copies.without)
+        world.happened["reads with an owner away"] += bool(is_owner and state.leases.copies.without)
         if key is None:
             request = m.GetRequest(0, 0, 0, Consistency.QUORUM, True, [name])
             if reply := reply_from({name: copy}, state, 0, request):
@@ -205,7 +205,7 @@ class LeaseReaders:
         for member in world.members():
             if member.paused or world.resumed_ns(member) > awake_ns:
                 continue
-            for held in member.state.answers.held.values():
+            for held in member.state.leases.answers.held.values():
                 term = world.plan.read_lease
                 if any(lease.is_assumed for lease in held.leases.values()):
                     term = max(term, limits.READ_LEASE_SECONDS)

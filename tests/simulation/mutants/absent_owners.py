@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.atomic.dispatch import AtomicCoordinator
 from dynamokv.protocol.lease_state.copies import LeasedCopies
 from dynamokv.protocol.lease_state.grants import Grants
+from dynamokv.protocol.lease_state.leases import Leases
 from dynamokv.protocol.read_leases import confirmations
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from tests.protocol.read_leases import test_confirmations
@@ -18,13 +18,13 @@ ABSENT_OWNERS: Final = (
     Mutant(
         "a grantor confirms to the absent owner at once",
         "a grantor waits for the holder in the place of the absent owner",
-        (Edit(confirmations._serve, "peer in state.grants.left_out or ", ""),),
+        (Edit(confirmations._serve, "peer in state.leases.grants.left_out or ", ""),),
         trial=when(scenarios.the_absent_owner_writes, is_atomic=True),
     ),
     Mutant(
         "the fast path ignores who is left out",
         "confirmations wait on both paths",
-        (Edit(confirmations.is_needed, "state.grants.left_out or ", ""),),
+        (Edit(confirmations.is_needed, "state.leases.grants.left_out or ", ""),),
         trial=when(scenarios.the_absent_owner_writes),
     ),
     Mutant(
@@ -36,7 +36,7 @@ ABSENT_OWNERS: Final = (
     Mutant(
         "a batch confirms its records to the absent owner",
         "the marks of a batch are a confirmation that cannot wait",
-        (Edit(AtomicCoordinator._start, "state.grants.left_out or ", ""),),
+        (Edit(Leases.delays_confirmations, "self.grants.left_out or ", ""),),
         trial=when(scenarios.a_grantor_sends_a_batch_to_the_absent_owner),
     ),
     Mutant(

@@ -7,14 +7,12 @@ from contextlib import closing
 from typing import Final
 
 from dynamokv.api.atomic import watcher
-from dynamokv.protocol.atomic.dispatch import AtomicCoordinator
 from dynamokv.protocol.feeds.relay import PollRelay
 from dynamokv.protocol.lease_state.answers import HeldAnswers
 from dynamokv.protocol.lease_state.copies import LeasedCopies
 from dynamokv.protocol.lease_state.gate import TableGate
+from dynamokv.protocol.lease_state.leases import Leases
 from dynamokv.protocol.lease_state.loans import Loans
-from dynamokv.protocol.node import MemberNode
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases import confirmations, summaries
 from dynamokv.protocol.read_leases.borrower import Borrower
 from dynamokv.protocol.read_leases.demand import Demand
@@ -94,13 +92,13 @@ LOANS: Final = (
     Mutant(
         "a lender confirms before its recall has ended",
         "a confirmation waits for the recalls of its keys",
-        (Edit(confirmations._serve, " or state.loans.recalls", ""),),
+        (Edit(confirmations._serve, " or state.leases.recalls", ""),),
         trial=when(scenarios.another_owner_writes),
     ),
     Mutant(
         "the fast path ignores loans",
         "confirmations wait on both paths",
-        (Edit(confirmations.is_needed, " or state.loans.running", ""),),
+        (Edit(confirmations.is_needed, " or state.leases.loans.running", ""),),
         trial=when(scenarios.another_owner_writes),
     ),
     Mutant(
@@ -112,7 +110,7 @@ LOANS: Final = (
     Mutant(
         "a lender confirms a drop before its recall has ended",
         "a copy is dropped when the borrowers have dropped it too",
-        (Edit(ReadLeases._on_drop, "state.loans.awaited(message.keys)", "set()"),),
+        (Edit(ReadLeases._on_drop, "self._loans.awaited(message.keys)", "set()"),),
         trial=when(scenarios.another_owner_writes, is_missed=True),
     ),
     Mutant(
@@ -148,7 +146,7 @@ LOANS: Final = (
     Mutant(
         "a batch confirms its records during a recall",
         "the marks of a batch are a confirmation that cannot wait",
-        (Edit(AtomicCoordinator._start, " or state.loans.recalls", ""),),
+        (Edit(Leases.delays_confirmations, " or self.loans.recalls", ""),),
         trial=when(scenarios.a_lender_sends_a_batch_during_a_recall),
     ),
     Mutant(
@@ -178,7 +176,7 @@ LOANS: Final = (
     Mutant(
         "a lender acknowledges a new run before its recalls have ended",
         "that answer ends the lease which the new run assumes",
-        (Edit(MemberNode._on_mark, "self.state.loans.total()", "set()"),),
+        (Edit(ReadLeases.on_mark, "self._loans.total()", "set()"),),
         trial=when(scenarios.a_grantor_of_the_lender_restarts),
     ),
     Mutant(
@@ -192,7 +190,9 @@ LOANS: Final = (
         "grantors wait for a lender while its borrowers have copies",
         (
             Edit(
-                LeaseHolder._ask, "state.loans.total()", "state.loans.total() if wanted else set()"
+                LeaseHolder._ask,
+                "state.leases.loans.total()",
+                "state.leases.loans.total() if wanted else set()",
             ),
         ),
         trial=when(scenarios.a_lender_stops),
@@ -202,7 +202,9 @@ LOANS: Final = (
         "a request under a new topology says that no copy of an earlier one is left",
         (
             Edit(
-                LeaseHolder._ask, "state.loans.total()", "set() if wanted else state.loans.total()"
+                LeaseHolder._ask,
+                "state.leases.loans.total()",
+                "set() if wanted else state.leases.loans.total()",
             ),
         ),
         trial=when(scenarios.a_cache_is_cleared, members=3),
@@ -210,7 +212,7 @@ LOANS: Final = (
     Mutant(
         "a lender overlooks its own loans of an earlier topology",
         "a clear waits for borrowers as for holders",
-        (Edit(NodeState.has_outdated_copies, " or self.loans.total()", ""),),
+        (Edit(Leases.has_outdated_copies, " or self.loans.total()", ""),),
         trial=when(scenarios.a_cache_is_cleared, members=1),
     ),
     Mutant(
@@ -222,7 +224,7 @@ LOANS: Final = (
     Mutant(
         "a loan is granted without the lending row",
         "the next run knows that there may be loans",
-        (Edit(Lender.on_request, "state.copies.durable(LENDING_ROW) != LENDING", "False"),),
+        (Edit(Lender.on_request, "state.leases.copies.durable(LENDING_ROW) != LENDING", "False"),),
         trial=when(scenarios.a_lender_restarts),
     ),
     Mutant(

@@ -17,13 +17,13 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.lease_state.answers import HeldAnswers
 from dynamokv.protocol.lease_state.copies import LeasedCopies
 from dynamokv.protocol.lease_state.grants import GrantedLease, Grants
+from dynamokv.protocol.lease_state.leases import Leases
 from dynamokv.protocol.membership import request_gate
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.replies import _records, reply_from
-from dynamokv.protocol.watch.keys import KeySessions
 from dynamokv.runtime.read_table.table import TableReader
 from dynamokv.testing.simulation.cluster import Cluster
 from tests.protocol.coordinator import test_touch
@@ -115,7 +115,7 @@ _ANSWERS: Final = (
     Mutant(
         "a holder that does not confirm is renewed",
         "the wait for a holder ends with its lease",
-        (Edit(ReadLeases._on_request, "state.answers.is_overdue(holder, now)", "False"),),
+        (Edit(ReadLeases._on_request, "self._answers.is_overdue(holder, now)", "False"),),
         trial=when(scenarios.a_holder_gets_nothing_but_its_leases),
     ),
     Mutant(
@@ -262,7 +262,7 @@ _COPIES: Final = (
     Mutant(
         "a watch leaves an older copy in the table",
         "a read shows at least what a watch of the same member has shown",
-        (Edit(KeySessions._show, "if self.state.copies.partitions:", "if False:"),),
+        (Edit(Leases.show_no_older, "if self.leased:", "if False:"),),
         trial=when(scenarios.a_watch_is_ahead_of_its_member),
     ),
     Mutant(
@@ -288,7 +288,7 @@ _COPIES: Final = (
     Mutant(
         "a member that finds a loss keeps its copies",
         "a read in which a member with lost writes has counted is not given again",
-        (Edit(MemberNode._on_loss, "state.copies.clear()", "pass"),),
+        (Edit(Leases.on_loss, "self.copies.clear()", "pass"),),
         trial=_LOSS,
     ),
     Mutant(
@@ -393,13 +393,13 @@ _MOVES: Final = (
     Mutant(
         "a new owner does not wait for earlier leases",
         "a member is no source for a move while a lease of an earlier topology runs",
-        (Edit(request_gate.has_to_wait, "state.has_outdated_copies", "False"),),
+        (Edit(request_gate.has_to_wait, "state.leases.has_outdated_copies", "False"),),
         trial=when(scenarios.a_holder_freezes_and_leaves),
     ),
     Mutant(
         "an owner is its own source while earlier leases run",
         "a member is no source for a move while a lease of an earlier topology runs",
-        (Edit(PartitionCopies._is_proved, " and not state.has_outdated_copies", ""),),
+        (Edit(PartitionCopies._is_proved, " and not state.leases.has_outdated_copies", ""),),
     ),
     Mutant(
         "a lease is granted before its topology is stored",

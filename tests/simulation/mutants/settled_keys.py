@@ -104,7 +104,7 @@ SETTLED_KEYS: Final = (
     Mutant(
         "a barrier empties only the table",
         "after a barrier, no branch is current",
-        (Edit(ReadLeases._on_drop, "state.copies.clear()", "state.copies.table.clear()"),),
+        (Edit(ReadLeases._on_drop, "self._copies.clear()", "self._copies.table.clear()"),),
         trial=when(scenarios.a_barrier_stands_for_a_missed_write),
     ),
     Mutant(

@@ -1,0 +1,16 @@
+"""Outside their own folders, read leases are used only through ``state.leases``."""
+
+import re
+from pathlib import Path
+
+import dynamokv
+
+PACKAGE = Path(dynamokv.__file__).parent
+PART = re.compile(r"\bleases\.(grants|copies|loans|answers)\b")
+OWN_FOLDERS = {"lease_state", "read_leases"}
+
+
+def test_only_the_status_reads_the_parts_from_outside():
+    users = {it for it in PACKAGE.rglob("*.py") if PART.search(it.read_text(encoding="utf-8"))}
+    outside = {it for it in users if it.parent.name not in OWN_FOLDERS}
+    assert outside == {PACKAGE / "runtime" / "reports" / "local_reads.py"}
