@@ -367,7 +367,7 @@ class ClientNode:
             self._broken.add(event.peer)
         if self.state.up <= self._broken:
             self._doubt()
-        return self.pending.peer_down(event.peer) + self.feeds.on_peer_down(event.peer)
+        return self.pending.on_peer_down(event.peer) + self.feeds.on_peer_down(event.peer)
 
     def _members_for(self, name: bytes) -> list[NodeId]:
         """The members that can serve polls, the owners of this name first."""
@@ -395,7 +395,7 @@ class ClientNode:
 
     def _on_tick(self, _: e.Tick) -> list[Effect]:
         now = self.state.clock.monotonic()
-        effects = self.pending.expire(now) + self.feeds.flush()
+        effects = self.pending.tick(now) + self.feeds.flush()
         if self.borrower:
             effects += self.borrower.tick(now)
         if now < self._next_topology_request:

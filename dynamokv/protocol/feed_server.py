@@ -23,6 +23,7 @@ from dynamokv.protocol.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.features import unsupported
 from dynamokv.protocol.feeds.sessions import FeedSessions
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.watch.keys import KeySessions
 from dynamokv.protocol.watch.replicas import WatchedReplicas
@@ -35,7 +36,7 @@ OWN_MESSAGES_PER_STEP: Final = 4
 """Enough for a poll of the member's own copies, its answer, and the poll after that."""
 
 
-class FeedServer:
+class FeedServer(Mechanism):
     """The feeds of one member.
 
     Args:
@@ -68,6 +69,10 @@ class FeedServer:
         # The feeds that have sessions or deadlines. Only a poll gives a feed its first.
         self._in_use: list[FeedSessions[Any]] = []
         self._own_messages: deque[Any] = deque()
+        self.gated = {
+            Poll: lambda _, peer, it: self.on_poll(Origin(peer, it.id), it),
+            m.Publish: lambda _, peer, it: self.on_publish(Origin(peer, it.id), it),
+        }
 
     def on_poll(self, origin: Origin, poll: Poll) -> list[Effect]:
         """A poll of this process, of one of its workers or clients, or of a member."""
@@ -95,6 +100,9 @@ class FeedServer:
         self.publisher.on_peer_down(peer)
         for sessions in self._feeds.values():
             sessions.on_peer_down(peer)
+
+    def forget(self, ticket: int) -> list[Effect]:
+        return self.publisher.forget(ticket)
 
     def flush(self, effects: list[Effect]) -> list[Effect]:
         """Add to the effects of an event what follows from it for the sessions."""

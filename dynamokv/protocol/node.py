@@ -1,6 +1,8 @@
 """The protocol core of a member: wires the mechanisms together and dispatches events to them.
 
-It makes no decisions of its own. Those are in the packages beside it.
+Each mechanism has the interface of ``mechanism.py``, and its decisions are in the packages beside
+this file. The node itself chooses the path of a request, and refuses, forwards or retries those
+that it cannot serve now. It also handles the events that concern several mechanisms.
 
 Rules:
     - Deterministic: the same events on the same store, clock and random source give the same
@@ -14,10 +16,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from math import inf
+from operator import attrgetter
 from typing import Any, Final, get_args
 
 from dynamokv import limits
-from dynamokv.merkle.messages import Answer, CompareRoots, Question, SameRoots
+from dynamokv.merkle.messages import SameRoots
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
@@ -44,11 +47,11 @@ from dynamokv.protocol.eviction.dispatch import Eviction
 from dynamokv.protocol.eviction.removal import Remover
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.feed_server import FeedServer
-from dynamokv.protocol.hinted_handoff.delivery import HintDelivery, serve_hint
+from dynamokv.protocol.hinted_handoff.delivery import HintDelivery
+from dynamokv.protocol.mechanism import Mechanism, MessageHandler
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.health import readiness
 from dynamokv.protocol.membership.health.health_log import HealthLog
-from dynamokv.protocol.membership.joining.seeker import on_seed_resolved
 from dynamokv.protocol.membership.leaving import shutdown
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import ENDED, SERVING, Phase
@@ -57,24 +60,22 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
 from dynamokv.protocol.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.range_transfer.streams import StreamReceiver
-from dynamokv.protocol.read_leases import confirmations, summaries
+from dynamokv.protocol.read_leases import confirmations
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import blocks, marks, rounds, stops
+from dynamokv.wire import blocks, marks
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import READ
 from dynamokv.wire.clears import ClearRequest
 from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.inspection import Inspect, ReadSample, SlowCall
-from dynamokv.wire.introductions import Introduction
 from dynamokv.wire.probes import PROBES
-from dynamokv.wire.read_leases import Invalidate
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
-from dynamokv.wire.votes import VoteAnswer, VoteRequest
+from dynamokv.wire.votes import VoteRequest
 
 ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
 """Requests whose senders must be told if they were never sent or served."""
@@ -87,7 +88,7 @@ _OPERATIONS: Final[dict[type[Any], type[PendingOperation[NodeState]]]] = {
 
 _new: Final = tuple.__new__
 
-_MessageHandler = Callable[[bytes, Any], list[Effect]]
+_DUE: Final = attrgetter("due")
 
 _COPY_ANSWERS: Final = frozenset(
     {SameRoots, blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched}
@@ -104,6 +105,7 @@ class MemberNode:
     """The core of one member. Pass it events, and carry out the effects that it returns.
 
     Attributes:
+        mechanisms: in the order in which they get each event.
         why_not_ready: what this member waits for, for error texts.
         gate: holds back requests that name other owners.
         request_drain: what comes before a clean shutdown.
@@ -144,7 +146,7 @@ class MemberNode:
         self.gate = RequestGate(state)
         self.feeds = FeedServer(state, reach, self._why_no_feeds)
         self.stream_source = StreamSource(state, life.transfers)
-        self.streams = streams = StreamReceiver(
+        self.streams = StreamReceiver(
             state,
             life.transfers,
             on_ended=anti_entropy.on_stream_ended,
@@ -157,10 +159,6 @@ class MemberNode:
         self.fast_path.messages |= read_leases.fast_handlers
         self._guarded = confirmations.guarded(state, self.fast_path.messages)
         self._reads = read_leases.reads
-        repair = (anti_entropy, hint_delivery, collector)
-        transfer = (self.stream_source, streams, streams.catch_up)
-        for part in (pending, *repair, *transfer, self.catching_up, self.witnesses, read_leases):
-            state.topology_listeners.append(part.on_topology_changed)
         remover = partial(Remover, state, pending, self._coordinate, self._may_write)
         self.eviction = Eviction(
             state, pending, remover, self._reschedule, life.hand_over.leaving_since
@@ -168,6 +166,8 @@ class MemberNode:
         self.clearing = Clearing(
             state, pending, self.gate, life.changes, self._coordinate, self._may_write
         )
+        self.mechanisms = self._in_order()
+        state.topology_listeners += [it.on_topology_changed for it in (pending, *self.mechanisms)]
         self._steady, self._next_upkeep = False, 0.0
         self.forwards = False
         self._background_due: float | None = None
@@ -178,82 +178,46 @@ class MemberNode:
             state, pending, shutdown.refuse, read_leases.close, *handlers
         )
 
+    def _in_order(self) -> tuple[Mechanism, ...]:
+        """Who is up, and which partitions move, is settled before repair builds on it. A doubt
+        that has ended is announced to the witnesses in the same tick."""
+        ring = self.gate, self.reach, self.reach.vitals, self.builder, self.life, self.health_log
+        repair = self.anti_entropy, self.hint_delivery, self.collector
+        moves = self.stream_source, self.streams, self.streams.catch_up
+        doubt = self.catching_up, self.witnesses
+        calls = self.scans, self.feeds, self.retransmission, self.read_leases
+        return *ring, *repair, *moves, *doubt, *calls, self.eviction, self.clearing
+
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
-        state, pending, life = self.state, self.pending, self.life
+        state, pending, parts = self.state, self.pending, self.mechanisms
         return {
+            **{kind: handler for part in parts for kind, handler in part.events.items()},
             e.Forget: lambda event: [
-                *pending.forget(event.ticket),
-                *self.read_leases.forget(event.ticket),
-                *life.manager.forget(event.ticket),
-                *self.scans.forget(event.ticket),
-                *self.eviction.forget(event.ticket),
-                *self.feeds.publisher.forget(event.ticket),
+                effect for part in (pending, *parts) for effect in part.forget(event.ticket)
             ],
             e.PeerUp: self._on_peer_up,
             e.PeerDown: self._on_peer_down,
             e.Undelivered: self._on_undelivered,
             e.Written: lambda event: pending.reply(event.id, state.node_id, m.Replicated(event.id)),
             e.WriteFailed: self._on_write_failed,
-            e.TopologyStored: life.on_topology_stored,
-            e.BallotStored: life.ballots.on_ballot_stored,
-            e.Voted: lambda event: life.on_vote_answer(state.node_id, event.answer),
-            e.IdentityStored: life.on_identity_stored,
-            e.OwnRowsStored: life.own_rows.on_stored,
-            e.CopiesStored: life.transfers.on_stored,
-            e.Manage: lambda event: life.manager.begin(
-                Origin(e.LOCAL, event.ticket), event.request
-            ),
-            e.ExchangeStored: self.anti_entropy.on_stored,
-            e.BlockRead: self.stream_source.on_read,
-            e.TableBuilt: self.streams.on_built,
-            e.TableInstalled: self.streams.on_installed,
-            e.ChangesStored: self.streams.catch_up.on_stored,
-            e.HintsRefused: self.hint_delivery.on_refused,
-            e.HorizonsGone: state.horizons.on_gone,
-            e.SweepRefused: self.collector.sweeper.on_refused,
             e.ClaimStored: lambda event: on_claim_stored(state, event, self._on_reply),
-            e.TermsStored: partial(summaries.on_terms_stored, state),
-            e.Confirm: partial(confirmations.on_confirm, state),
-            e.GrantDue: self.read_leases.on_grant_due,
-            e.WriteBarrier: self.collector.on_write_barrier,
-            e.SeedResolved: lambda event: on_seed_resolved(state, life.seeker, event),
             e.Tick: self._on_tick,
-            e.Stop: lambda _: [
-                *self.read_leases.close(),
-                *self.streams.stop(),
-                *shutdown.begin(state),
-                *self.eviction.close(),
-            ],
-            e.WriteCleanShutdown: life.identity.write_clean_shutdown,
+            e.Stop: lambda _: shutdown.begin(state, parts),
         }
 
-    def _message_handlers(self) -> dict[type[Any], _MessageHandler]:
-        state, life, collector, serve = self.state, self.life, self.collector, self.gate.serve
+    def _message_handlers(self) -> dict[type[Any], MessageHandler]:
+        life, parts, serve = self.life, self.mechanisms, self.gate.serve
         return {
+            **{kind: handler for part in parts for kind, handler in part.handlers.items()},
+            **{kind: serve(handler) for part in parts for kind, handler in part.gated.items()},
             m.Replicate: serve(serve_replicate),
             m.Fetch: serve(serve_fetch),
-            m.Hint: serve(serve_hint),
-            Invalidate: serve(lambda _, *it: self.read_leases.invalidate(*it)),
-            m.CopyReport: serve(lambda _, *received: life.changes.on_report(*received)),
-            m.SlowDown: partial(on_slow_down, state),
-            m.ChangeRequest: lambda peer, message: life.join_server.on_change_request(
-                Origin(peer, message.id), message
-            ),
-            m.ManageRequest: lambda peer, it: life.manager.begin(Origin(peer, it.id), it),
-            stops.StopNotice: life.hand_over.on_notice,
-            stops.CopyProgress: life.hand_over.on_progress,
-            stops.Absence: life.changes.removals.on_absence,
-            **self.reach.vitals.handlers,
-            m.RecoverRequest: life.recovery.on_request,
-            m.RecoverState: life.recovery.on_state,
             **dict.fromkeys((*_OPERATIONS, *REQUESTS), serve(self._coordinate_for)),
             **{kind: serve(handler) for kind, handler in self.atomic.questions.items()},
-            m.Scan: serve(self.scans.serve),
-            m.ReadPage: serve(lambda _, peer, it: self.scans.begin(Origin(peer, it.id), it)),
+            **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _COPY_ANSWERS, self._on_reply),
             m.Refused: self._on_reply,
             m.Refresh: self._on_refresh,
-            m.Announce: lambda peer, message: life.adopt(message.topology, peer),
-            m.KnownEpoch: life.gossip.on_known_epoch,
+            m.SlowDown: partial(on_slow_down, self.state),
             m.TopologyRequest: self._on_topology_request,
             m.TopologyReply: self._on_topology_reply,
             m.Features: self._on_features,
@@ -261,40 +225,16 @@ class MemberNode:
             marks.Marked: lambda peer, message: (
                 self.witnesses.on_marked(peer, message) + self.read_leases.on_witness(NodeId(peer))
             ),
-            **self.read_leases.handlers,
-            **self.eviction.handlers,
-            **self.clearing.handlers,
-            m.Poll: serve(lambda _, peer, poll: self.feeds.on_poll(Origin(peer, poll.id), poll)),
-            m.Publish: serve(lambda _, peer, it: self.feeds.on_publish(Origin(peer, it.id), it)),
-            m.JoinRequest: life.on_join_request,
-            m.JoinAnswer: life.on_join_answer,
             m.Identify: lambda peer, message: (
                 life.on_identify(peer, message) + self.witnesses.on_link(NodeId(peer))
             ),
-            m.Identified: life.on_identified,
-            Introduction: life.on_introduction,
-            **dict.fromkeys(
-                (rounds.Round, rounds.BusyRound),
-                serve(lambda _, *received: collector.serve_round(*received)),
-            ),
-            rounds.Agreed: collector.on_agreed,
-            rounds.Horizons: collector.gossip.on_horizons,
             m.WrongCluster: self._on_other_ring,
             **dict.fromkeys((Inspect, ReadSample, SlowCall), _observe),
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
-            **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _COPY_ANSWERS, self._on_reply),
-            **dict.fromkeys(PROBES, self.reach.on_message),
             **dict.fromkeys(
                 get_args(VoteRequest),
                 self.gate.vote(lambda _, *received: life.ballots.on_request(*received)),
             ),
-            **dict.fromkeys(get_args(VoteAnswer), life.on_vote_answer),
-            **dict.fromkeys(get_args(Question), serve(self.anti_entropy.on_question)),
-            **dict.fromkeys(get_args(Answer), self.anti_entropy.on_reply),
-            CompareRoots: serve(lambda _, *it: self.anti_entropy.responder.on_roots(*it)),
-            blocks.AskStreams: serve(self.stream_source.offer),
-            blocks.FetchBlock: serve(self.stream_source.on_fetch),
-            blocks.FetchChanges: serve(self.stream_source.on_fetch_changes),
         }
 
     @property
@@ -418,23 +358,7 @@ class MemberNode:
             if state.closing:
                 return inf
             self._background_due = min(
-                self._next_upkeep,
-                self.reach.next_deadline(),
-                self.builder.due,
-                self.anti_entropy.due,
-                self.hint_delivery.due,
-                self.collector.due,
-                self.life.due,
-                self.scans.due,
-                self.feeds.due,
-                self.state.load.background_rate.due,
-                self.streams.due,
-                self.streams.catch_up.due,
-                self.catching_up.due,
-                self.witnesses.due,
-                self.read_leases.due,
-                self.eviction.due,
-                self.clearing.due,
+                self._next_upkeep, state.load.background_rate.due, *map(_DUE, self.mechanisms)
             )
         due = min(self._background_due, self.pending.next_deadline(), state.leases.due)
         state.idle_until = -inf if state.trees.unknown else due
@@ -450,24 +374,19 @@ class MemberNode:
         if self.state.closing:
             return []
         now = self.state.clock.monotonic()
-        effects = adapt_rate(self.state, now, tick.lag)
-        effects += self.pending.expire(now) + self.reach.tick(now) + self.builder.tick(now)
-        effects += self.streams.tick(now) + self.streams.catch_up.tick(now)
-        effects += self.anti_entropy.tick(now) + self.hint_delivery.tick(now)
-        effects += self.collector.tick(now) + self.life.change(now) + self.scans.tick(now)
-        effects += self.witnesses.end_grace(now) + self.catching_up.tick(now)
-        effects += self.witnesses.announce_doubt() + self.read_leases.tick(now)
-        effects += self.eviction.tick(now) + self.clearing.tick(now)
+        effects = adapt_rate(self.state, now, tick.lag) + self.pending.tick(now)
+        for part in self.mechanisms:
+            effects += part.tick(now)
         if now < self._next_upkeep:
             return effects
-        self._next_upkeep = self.state.next_upkeep(now) if self.ready else now + limits.SEEK_SECONDS
-        self.gate.expire(now)
-        effects += self.read_leases.lender.upkeep(now)
-        if self.ready:
-            effects += self.reach.vitals.tick(now) + self.health_log.tick(now)
+        ready = self.ready
+        self._next_upkeep = self.state.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
+        if ready:
             effects += self.reach.set_passed_over(self.eviction.is_passed_over)
-            effects += self.retransmission.upkeep(now)
-        return effects + self.life.tick(now) + self.witnesses.tick() + self.eviction.upkeep(now)
+        for part in self.mechanisms:
+            if ready or not part.upkeep_needs_ready:
+                effects += part.upkeep(now)
+        return effects
 
     # --- requests of the application and of clients -----------------------------------------------
 
@@ -587,7 +506,7 @@ class MemberNode:
     def _on_received(self, peer: bytes, message: Any) -> list[Effect]:
         if self.state.closing:
             return shutdown.refuse(peer, message) if type(message) in ANSWERED else []
-        handler: _MessageHandler | None = self._messages.get(type(message))
+        handler: MessageHandler | None = self._messages.get(type(message))
         if handler is None:
             self.state.counters["unexpected_messages"] += 1
             return []
@@ -632,17 +551,10 @@ class MemberNode:
         effects = self.reach.on_link(peer, up=False)
         self.state.load.queue_delay.forget(peer)
         self.state.features.forget(peer)
-        self.life.meetings.on_link_down(peer)
-        self.life.changes.on_peer_down(peer)
-        self.anti_entropy.on_peer_down(peer)
-        self.streams.on_peer_down(peer)
-        self.hint_delivery.on_peer_lost(peer)
-        self.feeds.on_peer_down(peer)
-        self.collector.resync.on_peer_down(peer)
-        self.eviction.on_peer_down(peer)
-        self.witnesses.on_peer_down(peer)
-        self.read_leases.on_peer_down(peer)
-        return effects + self.pending.peer_down(peer)
+        for part in self.mechanisms:
+            part.on_peer_down(peer)
+        # Last, because a request that begins again must find the peer gone everywhere.
+        return effects + self.pending.on_peer_down(peer)
 
     def _on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
         effects = [] if peer in self.life.meetings.asked else self._on_peer_down(e.PeerDown(peer))

@@ -219,7 +219,7 @@ class LoneMember:
 
     def _run(self, seconds: float) -> None:
         end = self._schedule.now_ns + nanoseconds(seconds)
-        while (due := nanoseconds(self._reach.next_deadline())) < end:
+        while (due := nanoseconds(self._reach.due)) < end:
             self._schedule.run_until(due + 1)
             self._perform(self._reach.tick(self._state.clock.monotonic()))
         self._schedule.run_until(end)

@@ -36,15 +36,16 @@ import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 from dynamokv import limits
-from dynamokv.merkle.messages import CompareRoot, Question
+from dynamokv.merkle.messages import Answer, CompareRoot, CompareRoots, Question
 from dynamokv.merkle.tree import Sums
 from dynamokv.protocol.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.anti_entropy.responder import ExchangeResponder
 from dynamokv.protocol.anti_entropy.root_comparison import ROOTS_MAX, RootComparison
 from dynamokv.protocol.effects import Effect, ExchangeStored, LiftQuarantine
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.stored.damage import UnreadableTree
 from dynamokv.ring.record import MovePhase
@@ -112,7 +113,7 @@ TREE_WAIT_SECONDS: Final = 0.2
 """Pause before a next owner asks again for a partition whose tree the owner is still building."""
 
 
-class AntiEntropyScheduler:
+class AntiEntropyScheduler(Mechanism):
     """Schedules the exchanges of one node.
 
     Args:
@@ -151,6 +152,11 @@ class AntiEntropyScheduler:
         self._step_at = 0.0
         self._start_at = 0.0
         self._roots = RootComparison(state, self._on_equal_root, self.wake)
+        self.handlers = dict.fromkeys(get_args(Answer), self.on_reply)
+        self.gated = dict.fromkeys(get_args(Question), self.on_question) | {
+            CompareRoots: lambda _, *received: self.responder.on_roots(*received)
+        }
+        self.events = {ExchangeStored: self.on_stored}
 
     # --- what to compare --------------------------------------------------------------------------
 

@@ -23,11 +23,12 @@ import math
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.stored.trees import TreeBuild
 
 
-class TreeBuilder:
+class TreeBuilder(Mechanism):
     """Builds and verifies the Merkle trees of one node."""
 
     def __init__(self, state: NodeState) -> None:

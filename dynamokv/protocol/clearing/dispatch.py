@@ -11,6 +11,7 @@ from dynamokv.protocol.clearing.proposals import ClearProposals
 from dynamokv.protocol.clearing.sweep import ClearSweep
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Origin, Send
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.membership.request_gate import RequestGate
 from dynamokv.protocol.node_state import NodeState
@@ -19,15 +20,12 @@ from dynamokv.wire.features import Feature
 from dynamokv.wire.messages import Message
 
 
-class Clearing:
+class Clearing(Mechanism):
     """The clearing of one member.
 
     Args:
         coordinate: begins a request.
         may_write: whether this member may make new versions now.
-
-    Attributes:
-        handlers: of the messages, by their types.
     """
 
     def __init__(
@@ -44,8 +42,7 @@ class Clearing:
         self._sweep = ClearSweep(state, pending, coordinate, self._tell_leader)
         self._proposals = ClearProposals(state, changes.wake)
         changes.when_idle = self._proposals.next_record
-        state.topology_listeners.append(self._on_topology_changed)
-        self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
+        self.handlers = {
             ClearRequest: gate.serve(lambda _, peer, it: coordinate(Origin(peer, it.id), it)),
             AskVersion: gate.vote(_tell_version),
             StoredVersion: self.calls.on_version,
@@ -67,7 +64,7 @@ class Clearing:
             return effects
         return effects + self._sweep.tick(now)
 
-    def _on_topology_changed(self, _: frozenset[int]) -> None:
+    def on_topology_changed(self, _: frozenset[int]) -> None:
         self._proposals.reset()
         self._sweep.on_topology_changed()
 

@@ -326,7 +326,7 @@ class PendingRequests(Generic[State]):
             if waits and any(map(operation.waits_for, gone)):
                 self.outdated[operation.id] = state.epoch
 
-    def peer_down(self, peer: bytes) -> list[Effect]:
+    def on_peer_down(self, peer: bytes) -> list[Effect]:
         """Fail everything that this peer was asked."""
         self.state.load.credit.forget(peer)
         self.state.load.answer_times.forget(peer)
@@ -382,7 +382,7 @@ class PendingRequests(Generic[State]):
             self.end(id, self.state.clock.monotonic())
         return []
 
-    def expire(self, now: float) -> list[Effect]:
+    def tick(self, now: float) -> list[Effect]:
         effects = self.retries.release(now) if now >= self.retries.due else []
         timers = self.timers
         while timers[0][0] <= now:

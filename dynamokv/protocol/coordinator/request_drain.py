@@ -7,16 +7,15 @@ ones. Otherwise a client could not know whether a write took effect before its c
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.mechanism import MessageHandler
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import Trait, having
-
-Handler: TypeAlias = Callable[[bytes, Any], list[Effect]]
 
 HANDED_OVER: Final = having(Trait.HANDED_OVER)
 
@@ -38,7 +37,7 @@ class RequestDrain:
         self,
         state: NodeState,
         pending: PendingRequests[NodeState],
-        refuse: Handler,
+        refuse: MessageHandler,
         return_leases: Callable[[], list[Effect]],
         *handlers: dict[type[Any], Any],
     ) -> None:

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.schema import Trait, having, is_write
 
@@ -28,16 +29,17 @@ _QUESTIONS: Final = having(Trait.TAKES_CREDIT)
 _TO_REPLICAS: Final = having(Trait.BY_KEYS)
 
 
-class Retransmission:
+class Retransmission(Mechanism):
     """Watches the pending requests of one member."""
+
+    upkeep_needs_ready = True
 
     def __init__(self, pending: PendingRequests[NodeState]) -> None:
         self._pending = pending
         self._seen: set[int] = set()
 
     def upkeep(self, now: float) -> list[Effect]:
-        """Repeat the questions of requests that were pending at the last call too. Call it once a
-        second."""
+        """Repeat the questions of requests that were pending at the last call too."""
         operations = self._pending.operations
         stalled, self._seen = sorted(self._seen.intersection(operations)), set(operations)
         return [effect for id in stalled for effect in self._send_again(id, now)]

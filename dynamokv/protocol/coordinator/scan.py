@@ -35,6 +35,7 @@ from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.ownership import NO_OWNERS
@@ -98,10 +99,14 @@ class _Page:
         self.failed: set[NodeId] = set()
 
 
-class Scans:
+class Scans(Mechanism):
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._pages: list[_Page] = []
+        self.gated = {
+            Scan: self.serve,
+            ReadPage: lambda _, peer, it: self.begin(Origin(peer, it.id), it),
+        }
 
     def __len__(self) -> int:
         return len(self._pages)

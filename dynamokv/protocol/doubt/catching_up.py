@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.stored.doubt import CAUSES
 from dynamokv.types import NodeId
@@ -32,7 +33,7 @@ REMIND_SECONDS: Final = 30.0
 """Interval of the log lines of a member that stays in doubt."""
 
 
-class CatchingUp:
+class CatchingUp(Mechanism):
     """Reviews the doubt of one member.
 
     Args:

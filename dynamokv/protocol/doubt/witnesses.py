@@ -31,6 +31,7 @@ from dynamokv import limits
 from dynamokv.merkle.messages import CompareRoots, Question, SameRoots
 from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.effects import NO_ROWS, Effect, Received, Requeue, Send, Write
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.types import NodeId
@@ -54,7 +55,7 @@ _WAITING: Final = frozenset(
 """Messages after which this member's copy may count in a quorum."""
 
 
-class Witnesses:
+class Witnesses(Mechanism):
     """The marks of one member, and the messages that wait for them.
 
     Args:
@@ -96,7 +97,7 @@ class Witnesses:
 
     @property
     def due(self) -> float:
-        """When ``end_grace`` has something to do, in the clock's monotonic seconds."""
+        """When ``tick`` has something to do, in the clock's monotonic seconds."""
         return self._grace_until
 
     @property
@@ -133,11 +134,17 @@ class Witnesses:
         state = self._state
         return peer in state.unheard or (state.in_grace and state.is_member(peer))
 
-    def end_grace(self, now: float) -> list[Effect]:
-        if now < self._grace_until:
-            return []
-        self.distrust_actor()
-        return self._release(ends_grace=True)
+    def tick(self, now: float) -> list[Effect]:
+        """End the wait for all witnesses. Tell them at once if a doubt has begun or ended."""
+        effects: list[Effect] = []
+        if now >= self._grace_until:
+            self.distrust_actor()
+            effects += self._release(ends_grace=True)
+        if self._was_in_doubt != bool(self._state.doubt.partitions):
+            self._was_in_doubt = not self._was_in_doubt
+            self._state.trees.was_written = True
+            effects += self.upkeep(now)
+        return effects
 
     def distrust_actor(self) -> None:
         """Take a new actor id, unless all witnesses have answered. Call it before a new version is
@@ -190,9 +197,8 @@ class Witnesses:
         self._levels[peer] = level
         return self.on_link(peer)
 
-    def tick(self) -> list[Effect]:
-        """Raise the marks that are stale, and repeat what was not answered. Call it once a
-        second."""
+    def upkeep(self, now: float) -> list[Effect]:
+        """Raise the marks that are stale, and repeat what was not answered."""
         state, trees = self._state, self._state.trees
         self.awaited &= state.unheard & state.linked
         if trees.was_written or trees.unknown or state.doubt.partitions:
@@ -204,14 +210,6 @@ class Witnesses:
         for peer in sorted(state.linked.intersection([*self._witnesses, *state.unheard])):
             effects += self._ask(peer)
         return effects
-
-    def announce_doubt(self) -> list[Effect]:
-        """Tell the witnesses at once if a doubt has begun or ended."""
-        if self._was_in_doubt == bool(self._state.doubt.partitions):
-            return []
-        self._was_in_doubt = not self._was_in_doubt
-        self._state.trees.was_written = True
-        return self.tick()
 
     def _ask(self, peer: NodeId) -> list[Effect]:
         """The next message to a witness, if one is due."""

@@ -16,6 +16,7 @@ from dynamokv.protocol.eviction.expiry_sweep import ExpirySweep
 from dynamokv.protocol.eviction.removal import Remover
 from dynamokv.protocol.eviction.shedding import Shedding
 from dynamokv.protocol.eviction.use_times import UseTimes
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.replies import READS
 from dynamokv.wire.atomic import Claim, ClaimAll
@@ -37,7 +38,7 @@ SLOTS_MAX: Final = 1 << 20
 """The use times have a slot for each such part of the room, within these limits."""
 
 
-class Eviction:
+class Eviction(Mechanism):
     """The eviction of one member.
 
     Args:
@@ -64,7 +65,7 @@ class Eviction:
         self._near: tuple[Evictor, WaitingWrites] | None = None
         self.uses: UseTimes | None = None
         self._greeted: set[bytes] = set()
-        self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
+        self.handlers = {
             AskUses: self._on_ask,
             Reads: self._on_uses,
             CacheRoom: self._on_room,

@@ -29,16 +29,17 @@ from dynamokv.protocol.failure_detector.detector import FailureDetector, Outgoin
 from dynamokv.protocol.failure_detector.gossip import Incarnation
 from dynamokv.protocol.failure_detector.members import MemberStatus, MemberVerdict
 from dynamokv.protocol.failure_detector.vitals import VitalSigns
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import Consistency, NodeId, replicas_needed
-from dynamokv.wire.probes import BOOT_MS_MAX, LivenessMessage, Probe
+from dynamokv.wire.probes import BOOT_MS_MAX, PROBES, LivenessMessage, Probe
 
 FULL_SECONDS: Final = 10.0
 """How long a disk counts as full after it refused a write. One that is nearly full takes some
 writes, and another voter needs this time to take the lead and choose a record."""
 
 
-class Reachability:
+class Reachability(Mechanism):
     """Keeps the sets of reachable members in ``state`` current.
 
     Attributes:
@@ -62,6 +63,7 @@ class Reachability:
         self._slow_since: dict[NodeId, float] = {}
         self._full_until = -inf
         state.full = self.detector.member_table.full
+        self.handlers = dict.fromkeys(PROBES, self.on_message)
 
     def member_status(self, peer: NodeId) -> MemberStatus:
         """The present status of a member. Before probing begins, the connection decides."""
@@ -208,7 +210,8 @@ class Reachability:
             out += self.detector.tick(now)
         return self._route(out)
 
-    def next_deadline(self) -> float:
+    @property
+    def due(self) -> float:
         """When ``tick`` has something to do, in monotonic seconds."""
         return self.detector.next_deadline() if self.is_probing else inf
 

@@ -12,12 +12,12 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from math import inf
-from typing import Any, Final
+from typing import Final
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.features import Feature
 from dynamokv.wire.vitals import ClockLead, Vitals
@@ -32,7 +32,7 @@ FANOUT: Final = 2
 """Members that are told in one tick, which bounds the load in a large ring."""
 
 
-class VitalSigns:
+class VitalSigns(Mechanism):
     """What one member has told and heard, of members that are up.
 
     Attributes:
@@ -40,13 +40,12 @@ class VitalSigns:
         full: by member, whether its store has reached its bound.
     """
 
+    upkeep_needs_ready = True
+
     def __init__(self, state: NodeState) -> None:
         self.ahead_ms: dict[bytes, int] = {}
         self.full: dict[bytes, bool] = {}
-        self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
-            Vitals: self._on_vitals,
-            ClockLead: self._on_lead,
-        }
+        self.handlers = {Vitals: self._on_vitals, ClockLead: self._on_lead}
         self._state = state
         self._own_lead_ms: dict[bytes, int] = {}
         self._told_at: dict[bytes, float] = {}
@@ -68,7 +67,7 @@ class VitalSigns:
             "this lasts until it has caught up with the member's latest timestamp"
         )
 
-    def tick(self, now: float) -> list[Effect]:
+    def upkeep(self, now: float) -> list[Effect]:
         """Tell the members whose turn it is."""
         state, told_at = self._state, self._told_at
         for known in (self.ahead_ms, self.full, self._own_lead_ms, told_at):

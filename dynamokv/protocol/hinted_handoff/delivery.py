@@ -25,6 +25,7 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, HintsRefused, Send, Write, refuse
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.protocol.stored.hint_store import HintKind, HintPage, StoredHint
 from dynamokv.types import NodeId
@@ -32,7 +33,7 @@ from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages import Message
+from dynamokv.wire.messages import Hint, Message
 
 LOOK_AGAIN_SECONDS: Final = 300.0
 """If some hints could not be read, all are counted again after this time. The disk error may have
@@ -121,7 +122,7 @@ class DeliveryProgress:
         self.wait_until = now + pause
 
 
-class HintDelivery:
+class HintDelivery(Mechanism):
     """The deliveries of one member to all targets.
 
     Attributes:
@@ -136,6 +137,8 @@ class HintDelivery:
         self.under_way: dict[int, NodeId] = {}
         self.due = 0.0
         self._look_again_at = math.inf
+        self.gated = {Hint: serve_hint}
+        self.events = {HintsRefused: self.on_refused}
 
     def tick(self, now: float) -> list[Effect]:
         """Count the hints if that is needed, then send the pages that are due."""
@@ -251,7 +254,7 @@ class HintDelivery:
             self._end(id)
         self.recount()
 
-    def on_peer_lost(self, peer: bytes) -> None:
+    def on_peer_down(self, peer: bytes) -> None:
         """The connection to a peer broke, so its outstanding page counts as failed."""
         for id in [id for id, target in self.under_way.items() if target == peer]:
             self._failed(id)

@@ -32,7 +32,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, get_args
 
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
@@ -42,6 +42,7 @@ from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.identity import Identity
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.membership.agreeing.former_members import FormerMembers
@@ -55,7 +56,7 @@ from dynamokv.protocol.membership.joining.address_change import AddressChange
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.joining.meetings import Meetings
 from dynamokv.protocol.membership.joining.profile import Profile
-from dynamokv.protocol.membership.joining.seeker import Seeker
+from dynamokv.protocol.membership.joining.seeker import Seeker, on_seed_resolved
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.own_rows import OwnRowRepair
@@ -67,7 +68,7 @@ from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_codec import decode, encode, is_known
 from dynamokv.ring.record_plan import has_share, newcomers, stepped_aside
 from dynamokv.types import NodeId
-from dynamokv.wire import codec
+from dynamokv.wire import codec, stops
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Introduction
@@ -146,7 +147,7 @@ NOBODY_TO_ASK = (
 )
 
 
-class Lifecycle:
+class Lifecycle(Mechanism):
     """The lifecycle of one member.
 
     Attributes:
@@ -188,9 +189,40 @@ class Lifecycle:
         self.phase = Phase.SEEKING if stored_topology is None else Phase.CHECKING
         self.successors: tuple[str, ...] = ()
         self.stored_topology = stored_topology
-        for part in (self.transfers, self.move_rate, self.changes, self.manager):
-            state.topology_listeners.append(part.on_topology_changed)
         reach.on_return += [self.changes.removals.on_return, self.changes.attendance.on_return]
+        self._set_handlers()
+
+    def _set_handlers(self) -> None:
+        self.handlers = {
+            m.Announce: lambda peer, message: self.adopt(message.topology, peer),
+            m.KnownEpoch: self.gossip.on_known_epoch,
+            m.JoinRequest: self.on_join_request,
+            m.JoinAnswer: self.on_join_answer,
+            m.Identified: self.on_identified,
+            Introduction: self.on_introduction,
+            m.ChangeRequest: lambda peer, it: self.join_server.on_change_request(
+                e.Origin(peer, it.id), it
+            ),
+            m.ManageRequest: lambda peer, it: self.manager.begin(e.Origin(peer, it.id), it),
+            m.RecoverRequest: self.recovery.on_request,
+            m.RecoverState: self.recovery.on_state,
+            stops.StopNotice: self.hand_over.on_notice,
+            stops.CopyProgress: self.hand_over.on_progress,
+            stops.Absence: self.changes.removals.on_absence,
+            **dict.fromkeys(get_args(VoteAnswer), self.on_vote_answer),
+        }
+        self.gated = {m.CopyReport: lambda _, *received: self.changes.on_report(*received)}
+        self.events = {
+            e.TopologyStored: self.on_topology_stored,
+            e.BallotStored: self.ballots.on_ballot_stored,
+            e.Voted: lambda event: self.on_vote_answer(self.state.node_id, event.answer),
+            e.IdentityStored: self.on_identity_stored,
+            e.OwnRowsStored: self.own_rows.on_stored,
+            e.CopiesStored: self.transfers.on_stored,
+            e.Manage: lambda it: self.manager.begin(e.Origin(e.LOCAL, it.ticket), it.request),
+            e.SeedResolved: lambda event: on_seed_resolved(self.state, self.seeker, event),
+            e.WriteCleanShutdown: self.identity.write_clean_shutdown,
+        }
 
     def start(self) -> list[Effect]:
         """The first effects: make this run's identity durable, then reconnect to the ring or join
@@ -225,7 +257,7 @@ class Lifecycle:
         self.seeker = seeker = Seeker(self.state, self.ballots, is_member=is_member)
         return seeker.connect() + seeker.also_ask(self.state, also)
 
-    def tick(self, now: float) -> list[Effect]:
+    def upkeep(self, now: float) -> list[Effect]:
         if self.phase in ENDED:
             return []
         effects: list[Effect] = [self.identity.write()] if self.identity.is_due else []
@@ -270,13 +302,24 @@ class Lifecycle:
 
     @property
     def due(self) -> float:
-        """When ``change`` has something to do, in the clock's monotonic seconds."""
+        """When ``tick`` has something to do, in the clock's monotonic seconds."""
         due: float = min([part.due for part in self._working])
         return due
 
-    def change(self, now: float) -> list[Effect]:
+    def tick(self, now: float) -> list[Effect]:
         """Go on with what changes in the ring."""
         return [effect for part in self._working for effect in part.tick(now)]
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self.meetings.on_peer_down(peer)
+        self.changes.on_peer_down(peer)
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        for part in (self.transfers, self.move_rate, self.changes, self.manager):
+            part.on_topology_changed(changed)
+
+    def forget(self, ticket: int) -> list[Effect]:
+        return self.manager.forget(ticket)
 
     def on_identity_stored(self, event: e.IdentityStored) -> list[Effect]:
         """The identity row is durable: timestamps up to its ceiling may be used."""

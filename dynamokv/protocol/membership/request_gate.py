@@ -26,6 +26,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol import standing
 from dynamokv.protocol.doubt.abstention import abstain
 from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Propose, ProposeAll
@@ -114,7 +115,7 @@ def take_due(state: NodeState, parked: Parked) -> list[Effect]:
     return [e.Requeue(e.Received(peer, message)) for peer, message, until in due if until > now]
 
 
-class RequestGate:
+class RequestGate(Mechanism):
     """Lets a handler serve only requests for which both sides name the same owners, and whose
     budget is not spent.
 
@@ -176,6 +177,7 @@ class RequestGate:
         self._fetching = epoch, now + limits.UPKEEP_SECONDS
         return [Send(peer, m.TopologyRequest(0, self.state.settings.cluster))]
 
-    def expire(self, now: float) -> None:
+    def upkeep(self, now: float) -> list[Effect]:
         """Drop the requests that have waited too long."""
         self.parked = [entry for entry in self.parked if entry[2] > now]
+        return []

@@ -20,6 +20,7 @@ from typing import Any
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.protocol.effects import ChangesStored, Effect, Send, Write
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.types import NodeId
@@ -36,7 +37,7 @@ class _AskedPage(NamedTuple):
     until: float
 
 
-class CatchUp:
+class CatchUp(Mechanism):
     """The partitions of one node that catch up. It calls ``on_ended`` when some leave ``behind``.
 
     Attributes:
@@ -57,6 +58,7 @@ class CatchUp:
         self._page: _AskedPage | None = None
         # Where the last page has ended, for the partition that it has ended in.
         self._start = b""
+        self.events = {ChangesStored: self.on_stored}
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         for partition in sorted(changed):

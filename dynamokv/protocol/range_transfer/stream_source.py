@@ -19,6 +19,7 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
 from dynamokv.protocol.effects import BlockRead, Effect, ReadBlock, Send, refuse
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.wire.blocks import (
@@ -36,13 +37,19 @@ PAUSE_SECONDS: Final = 1.0
 """Time after a block in which more are expected."""
 
 
-class StreamSource:
+class StreamSource(Mechanism):
     """Answers the members that copy partitions of this one."""
 
     def __init__(self, state: NodeState, copies: PartitionCopies) -> None:
         self.state = state
         self._copies = copies
         self._reading: set[bytes] = set()
+        self.gated = {
+            AskStreams: self.offer,
+            FetchBlock: self.on_fetch,
+            FetchChanges: self.on_fetch_changes,
+        }
+        self.events = {BlockRead: self.on_read}
 
     def offer(self, state: NodeState, peer: bytes, message: AskStreams) -> list[Effect]:
         """Name the partitions that are large enough, or whose size is not known yet."""

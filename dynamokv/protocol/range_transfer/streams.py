@@ -37,7 +37,8 @@ from dynamokv.classes import NamedTuple
 from dynamokv.errors import StorageError
 from dynamokv.ports import Range, Row
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.effects import Effect, TableBuilt, TableInstalled
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.catch_up import CatchUp
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
@@ -107,7 +108,7 @@ class _Table:
     due: float = math.inf
 
 
-class StreamReceiver:
+class StreamReceiver(Mechanism):
     """The incoming streams of one node.
 
     Args:
@@ -141,6 +142,7 @@ class StreamReceiver:
         self._fetch_at = 0.0
         self._pieces: list[_Piece] = []
         self._table: _Table | None = None
+        self.events = {TableBuilt: self.on_built, TableInstalled: self.on_installed}
 
     # --- beginnings and ends ----------------------------------------------------------------------
 
@@ -167,7 +169,7 @@ class StreamReceiver:
             self._take_request()
             self.due = self.state.clock.monotonic()
 
-    def stop(self) -> list[Effect]:
+    def close(self) -> list[Effect]:
         """A clean shutdown begins. It must not keep the trees that a table may still change."""
         for piece in self._table.pieces if self._table is not None else ():
             self.state.trees.lost_track(piece.block.start)

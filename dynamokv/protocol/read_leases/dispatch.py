@@ -8,10 +8,22 @@ from functools import partial
 from math import inf
 from typing import Any
 
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Received, Requeue, Send, answer
+from dynamokv.protocol.effects import (
+    LOCAL,
+    Confirm,
+    Effect,
+    GrantDue,
+    Origin,
+    Received,
+    Requeue,
+    Send,
+    TermsStored,
+    answer,
+)
 from dynamokv.protocol.lease_state.gate import TableGate
+from dynamokv.protocol.mechanism import Mechanism, MessageHandler
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.read_leases import summaries
+from dynamokv.protocol.read_leases import confirmations, summaries
 from dynamokv.protocol.read_leases.borrower import Borrower
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.lender import Lender
@@ -23,7 +35,7 @@ from dynamokv.wire.keys import partition_of
 from dynamokv.wire.marks import Mark
 
 
-class ReadLeases:
+class ReadLeases(Mechanism):
     """The read leases of one member.
 
     Args:
@@ -36,8 +48,7 @@ class ReadLeases:
         own_reads, reads_for_others: keys that ``read`` has answered for this host, and for others.
         misses: keys that this host has asked others for, by cause. The first key of a batch
             stands for all.
-        handlers: of the messages, by their types.
-        fast_handlers: those that leave the choice of the node's handlers as it is.
+        fast_handlers: the handlers that leave the choice of the node's handlers as it is.
     """
 
     def __init__(self, state: NodeState, on_due: Callable[[], None]) -> None:
@@ -45,8 +56,6 @@ class ReadLeases:
         self._on_due, leases = on_due, state.leases
         self._grants, self._copies = leases.grants, leases.copies
         self._loans, self._answers = leases.loans, leases.answers
-        self.forget, self.invalidate = self._answers.forget, self._answers.invalidate
-        self.on_grant_due = self._grants.on_due
         self._run = state.load.queue_delay.life
         table = self._copies.table if state.settings.read_lease else None
         self._gate = gate = None if table is None else TableGate(table)
@@ -56,7 +65,7 @@ class ReadLeases:
         self.reads = frozenset() if holder is None else READS
         self.own_reads = self.reads_for_others = 0
         self.misses = dict.fromkeys(MISS_CAUSES, 0)
-        self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
+        self.handlers: dict[type[Any], MessageHandler] = {
             wire.LeaseRequest: self._on_request,
             wire.LeaseReturned: self._on_returned,
             wire.DropCopies: self._on_drop,
@@ -80,6 +89,12 @@ class ReadLeases:
         self.fast_handlers = self.handlers | {loans.LoanRequest: self.lender.on_renewal}
         self.fast_handlers.pop(loans.LoanRefused, None)  # it may change ``due``
         self.handlers[wire.PartialLeaseRequest] = self._on_request
+        self.gated = {wire.Invalidate: lambda _, *received: self._answers.invalidate(*received)}
+        self.events = {
+            Confirm: partial(confirmations.on_confirm, state),
+            GrantDue: self._grants.on_due,
+            TermsStored: partial(summaries.on_terms_stored, state),
+        }
 
     def start(self) -> None:
         """Honour what the earlier run may have granted. A member without files had none."""
@@ -103,6 +118,12 @@ class ReadLeases:
         if self.borrower is not None:
             effects += self.borrower.tick(now)
         return effects if self.holder is None else effects + self.holder.tick(now)
+
+    def upkeep(self, now: float) -> list[Effect]:
+        return self.lender.upkeep(now)
+
+    def forget(self, ticket: int) -> list[Effect]:
+        return self._answers.forget(ticket)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         self._copies.settled.forget(changed)

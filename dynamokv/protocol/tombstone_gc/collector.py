@@ -23,7 +23,16 @@ from collections.abc import Callable
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
-from dynamokv.protocol.effects import NO_ROWS, Effect, Send, Write, WriteBarrier
+from dynamokv.protocol.effects import (
+    NO_ROWS,
+    Effect,
+    HorizonsGone,
+    Send,
+    SweepRefused,
+    Write,
+    WriteBarrier,
+)
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.tombstone_gc.busy_round import BusyRoundDriver
 from dynamokv.protocol.tombstone_gc.horizon_gossip import HorizonGossip
@@ -32,6 +41,7 @@ from dynamokv.protocol.tombstone_gc.read_barrier import PendingReads, ReadBarrie
 from dynamokv.protocol.tombstone_gc.resync import Resync
 from dynamokv.protocol.tombstone_gc.round import RoundDriver, agreed
 from dynamokv.protocol.tombstone_gc.sweeper import TombstoneSweeper
+from dynamokv.types import NodeId
 from dynamokv.wire.features import Feature
 from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round, RoundStep
 
@@ -39,7 +49,7 @@ SHOW_GRACES = 10
 """Horizons are sent at most once in this many grace periods."""
 
 
-class TombstoneCollector:
+class TombstoneCollector(Mechanism):
     """Tombstone garbage collection of one member.
 
     Attributes:
@@ -60,6 +70,13 @@ class TombstoneCollector:
         self._driver: RoundDriver | None = None
         self._moving: set[int] = set()
         self._round_at = self._show_at = 0.0
+        self.handlers = {Agreed: self.on_agreed, Horizons: self.gossip.on_horizons}
+        self.gated = dict.fromkeys((Round, BusyRound), lambda _, *it: self.serve_round(*it))
+        self.events = {
+            HorizonsGone: state.horizons.on_gone,
+            SweepRefused: self.sweeper.on_refused,
+            WriteBarrier: self.on_write_barrier,
+        }
 
     @property
     def due(self) -> float:
@@ -85,6 +102,9 @@ class TombstoneCollector:
             effects += self.gossip.show_to_random_member()
         effects += self._release(now)
         return effects + self.sweeper.step(now) + self.resync.step(now)
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self.resync.on_peer_down(peer)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """End the round if one of its partitions has changed. Every member removes the fences of

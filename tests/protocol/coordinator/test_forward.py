@@ -254,8 +254,8 @@ def test_a_read_at_its_deadline_failed() -> None:
     lone = SingleNode(5)
     pending, effects = operation(lone, get_request(lone.name(mine=False)))
     ((target, _),) = sent(m.GetRequest, effects).items()
-    assert pending.expire(lone.state.clock.monotonic() + 0.1) == []
-    effects = pending.expire(lone.state.clock.monotonic() + 5.0)
+    assert pending.tick(lone.state.clock.monotonic() + 0.1) == []
+    effects = pending.tick(lone.state.clock.monotonic() + 5.0)
     assert failed(effects) == FailedCode.READ_FAILED
     assert reply(effects).failed == [f"{target.hex()[:8]} (no answer in time)"]
 
@@ -303,7 +303,7 @@ def test_a_read_that_is_late_is_asked_of_the_next_owner_as_well() -> None:
     pending, effects = operation(lone, get_request(lone.name(mine=False)))
     ((held, request),) = sent(m.GetRequest, effects).items()
     lone.wait(FORWARD_LATE_SECONDS)
-    ((other, again),) = sent(m.GetRequest, pending.expire(lone.state.clock.monotonic())).items()
+    ((other, again),) = sent(m.GetRequest, pending.tick(lone.state.clock.monotonic())).items()
     assert (other != held, again.id, lone.state.counters["hedged_forwards"]) == (
         True, request.id, 1,
     )  # fmt: skip
@@ -314,7 +314,7 @@ def test_a_read_that_is_late_is_asked_of_the_next_owner_as_well() -> None:
     assert pending.fail(request.id, other, "connection lost", untouched=False) == [], "once"
     assert pending.reply(request.id, other, m.GetDone(request.id, 1, 2, [], [b""], [])) == []
     lone.wait(FORWARD_LATE_SECONDS)
-    assert pending.expire(lone.state.clock.monotonic()) == [], "all were asked"
+    assert pending.tick(lone.state.clock.monotonic()) == [], "all were asked"
     assert pending.fail(request.id, third, "connection lost", untouched=False) == []
     done = m.GetDone(request.id, 1, 2, [held], [b""], [])
     assert type(reply(pending.reply(request.id, held, done))) is m.GetDone
@@ -351,7 +351,7 @@ def test_a_hedged_touch_is_not_denied_by_the_second_member() -> None:
     lone = SingleNode(5)
     pending, _ = operation(lone, TOUCH)
     lone.wait(FORWARD_LATE_SECONDS)
-    effects = pending.expire(lone.state.clock.monotonic())
+    effects = pending.tick(lone.state.clock.monotonic())
     assert refused_by_all(pending, effects, FailedCode.USAGE) == FailedCode.INDETERMINATE
 
 
@@ -359,7 +359,7 @@ def test_a_hedged_touch_is_not_denied_by_the_second_member() -> None:
 def test_a_write_without_an_answer_at_its_deadline_is_indeterminate(write) -> None:
     lone = SingleNode(5)
     pending, _ = operation(lone, write)
-    assert failed(pending.expire(lone.state.clock.monotonic() + 5.0)) == FailedCode.INDETERMINATE
+    assert failed(pending.tick(lone.state.clock.monotonic() + 5.0)) == FailedCode.INDETERMINATE
 
 
 @pytest.mark.parametrize("write", [TOUCH, increment(1)], ids=["touch", "incr"])
@@ -377,7 +377,7 @@ def test_hedges_of_what_is_passed_on_have_a_budget() -> None:
     lone.state.load.hedging.budget.tokens = 0.0
     pending, _ = operation(lone, get_request(lone.name(mine=False)))
     lone.wait(FORWARD_LATE_SECONDS)
-    assert pending.expire(lone.state.clock.monotonic()) == []
+    assert pending.tick(lone.state.clock.monotonic()) == []
 
 
 def test_who_owes_an_answer_for_long_is_passed_nothing_more() -> None:

@@ -99,12 +99,12 @@ def size(pending: PendingRequests) -> int:
 def test_a_request_has_the_turn_that_it_wants_and_its_deadline() -> None:
     pending, (slow,) = table_with(2.0)
     assert pending.next_deadline() == 0.5
-    pending.expire(0.4)
+    pending.tick(0.4)
     assert slow.log == ["start"]
-    pending.expire(0.6)
+    pending.tick(0.6)
     assert pending.next_deadline() == 2.0
-    pending.expire(1.9)
-    pending.expire(2.5)
+    pending.tick(1.9)
+    pending.tick(2.5)
     assert slow.log == ["start", "timer at 0.6", "timer at 2.5"]
     assert pending.next_deadline() == inf
     assert size(pending) == 0
@@ -113,7 +113,7 @@ def test_a_request_has_the_turn_that_it_wants_and_its_deadline() -> None:
 def test_a_short_deadline_comes_before_another_turn() -> None:
     pending, (slow,) = table_with(0.1)
     assert pending.next_deadline() == 0.1
-    pending.expire(0.1)
+    pending.tick(0.1)
     assert slow.log == ["start", "timer at 0.1"]
 
 
@@ -122,8 +122,8 @@ def test_requests_expire_in_the_order_of_their_deadlines() -> None:
     journal: list[str] = []
     for slow in made:
         slow.log = journal
-    pending.expire(0.15)
-    pending.expire(0.3)
+    pending.tick(0.15)
+    pending.tick(0.3)
     assert journal == ["timer at 0.15", "timer at 0.3", "timer at 0.3"]
     assert [slow.done for slow in made] == [True, True, True]
 
@@ -173,7 +173,7 @@ def test_an_answer_that_ends_nothing_leaves_the_request() -> None:
 def test_a_lost_peer_concerns_those_that_wait_for_it() -> None:
     pending, (one, other) = table_with(2.0, 2.0)
     one.asked_of = [b"lost"]
-    pending.peer_down(b"lost")
+    pending.on_peer_down(b"lost")
     assert one.log[1:] == ["b'lost' failed: connection lost"]
     assert other.log[1:] == []
 

@@ -51,5 +51,5 @@ def test_an_earlier_release_is_told_nothing():
     new, old, other = ring.members
     ring.cluster.run(5)
     new.state.features.levels[old.state.node_id] = Feature.VITALS - 1
-    sent = core_of(new).reach.vitals.tick(new.state.clock.monotonic() + REPEAT_SECONDS)
+    sent = core_of(new).reach.vitals.upkeep(new.state.clock.monotonic() + REPEAT_SECONDS)
     assert [send.peer for send in sent] == [other.state.node_id]

@@ -66,7 +66,7 @@ class Member:
         """Whether the next read asks a second peer if the first one takes so long."""
         asked = sent(m.Fetch, self.lone.get())
         self.lone.wait(seconds)
-        hedges = sent(m.Fetch, self.lone.node.pending.expire(self.lone.state.clock.monotonic()))
+        hedges = sent(m.Fetch, self.lone.node.pending.tick(self.lone.state.clock.monotonic()))
         self.answer(asked | hedges, m.Same)
         return bool(hedges)
 

@@ -226,7 +226,7 @@ REQUESTS: Final = (
         "every request has one answer, within its deadline",
         (
             Edit(
-                PendingRequests.expire,
+                PendingRequests.tick,
                 "heapq.heappush(timers, (again if again > now else operation.deadline, "
                 "operation.id))",
                 "pass",

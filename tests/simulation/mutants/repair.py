@@ -72,8 +72,9 @@ TREES: Final = (
         (
             Edit(
                 MemberNode._event_handlers,
-                "*shutdown.begin(state)",
-                "*life.identity.write_clean_shutdown(_)",
+                "shutdown.begin(state, parts)",
+                "[it for part in parts for it in part.close()]"
+                " + self.life.identity.write_clean_shutdown(_)",
             ),
         ),
     ),

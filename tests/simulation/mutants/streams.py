@@ -78,7 +78,7 @@ STREAMS: Final = (
     Mutant(
         "a clean shutdown keeps a tree without its last table",
         "a stored tree equals the store",
-        (Edit(StreamReceiver.stop, "self.state.trees.lost_track(piece.block.start)", "pass"),),
+        (Edit(StreamReceiver.close, "self.state.trees.lost_track(piece.block.start)", "pass"),),
         trial=shown_by(tests.test_a_shutdown_keeps_no_tree_that_a_table_may_still_change),
     ),
     Mutant(

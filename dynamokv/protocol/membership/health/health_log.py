@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.membership.health import alerts
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 
@@ -12,15 +13,17 @@ WARN_SECONDS: Final = 10.0
 """A member that moves to a recycled worker is back before this."""
 
 
-class HealthLog:
+class HealthLog(Mechanism):
     """The faults that one member has seen, by their names."""
+
+    upkeep_needs_ready = True
 
     def __init__(self, life: Lifecycle) -> None:
         self._life = life
         self._since: dict[str, float] = {}
         self._logged: set[str] = set()
 
-    def tick(self, now: float) -> list[Effect]:
+    def upkeep(self, now: float) -> list[Effect]:
         """Log what has changed."""
         faults = self._faults()
         self._since = {name: self._since.get(name, now) for name in faults}

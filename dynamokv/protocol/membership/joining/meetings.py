@@ -168,7 +168,7 @@ class Meetings:
         self._answers[link] = None
         return [Send(link, _HELLO)]
 
-    def on_link_down(self, link: bytes) -> None:
+    def on_peer_down(self, link: bytes) -> None:
         if it := self._answers.pop(link, None):
             self._heard[it.address] = it, self._state.clock.monotonic() + LAPSE_SECONDS
 

@@ -13,10 +13,12 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.membership.own_rows import topology_row
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState
@@ -24,11 +26,12 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 
 
-def begin(state: NodeState) -> list[Effect]:
+def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
     """Start the shutdown. Its write returns when every earlier one has succeeded or failed."""
     state.closing = True
+    effects = [effect for part in mechanisms for effect in part.close()] + _farewell(state)
     rows = state.reader.stage([topology_row(state.topology)] if state.topology else [])
-    return [*_farewell(state), e.Write(rows, e.WriteCleanShutdown(), e.WriteCleanShutdown())]
+    return [*effects, e.Write(rows, e.WriteCleanShutdown(), e.WriteCleanShutdown())]
 
 
 def _farewell(state: NodeState) -> list[Effect]:
