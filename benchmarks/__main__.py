@@ -13,7 +13,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from benchmarks.harness import against, report, stores
+from benchmarks.harness import against, report, revisions, stores
 from benchmarks.harness.figures import Results, Row
 from benchmarks.harness.machine import OtherProcesses
 from benchmarks.workloads import DEFAULT, WORKLOADS
@@ -45,8 +45,14 @@ def main(given: Sequence[str]) -> int:
     notes: list[str] = []
     for workload in workloads:
         counts = _counts(workload, options)
-        if options.against:
-            ratios, remarks = against.compare(workload, counts, options.against)
+        if options.revision and hasattr(counts, "revision"):  # It gives both their turns itself.
+            notes.append(f"the other revision is {options.revision}")
+        elif options.against:
+            ratios, remarks = (
+                against.other_revision(workload, counts, options.revision)
+                if options.revision
+                else against.other_settings(workload, counts, options.against)
+            )
             rows += ratios
             notes += remarks
             continue
@@ -88,8 +94,8 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
     add("what", nargs="?", choices=("all", *WORKLOADS), metavar="WORKLOAD")
     add("--check", action="store_true", help="exit with status 1 if a target is missed")
     add("--output", type=Path, default=LATEST, metavar="PATH", help="where the JSON is written")
-    compare = "run alternately with and without this setting of the members, and print the ratios"
-    add("--against", action="append", type=_setting, metavar="NAME=VALUE", help=compare)
+    compare = "alternate with a git revision, or a setting NAME=VALUE of the members; print ratios"
+    add("--against", action="append", type=_variant, metavar="OTHER", help=compare)
     size: dict[str, Any] = {"dest": "size", "action": "store_const"}
     add_exclusive("--quick", const="QUICK", help="only check that it works, in seconds", **size)
     if hasattr(workload, "SHORT"):
@@ -111,14 +117,20 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
     options = parser.parse_args(given)
     if options.against and options.write_docs:
         parser.error("--against measures ratios, which --write-docs has no place for")
+    options.revision = next((it for it in options.against or () if "=" not in it), None)
+    if options.revision and len(options.against) > 1:
+        parser.error("--against takes either one revision, or settings")
     return options
 
 
-def _setting(text: str) -> str:
-    """Refuse a wrong setting before the first run."""
-    name, _, value = text.partition("=")
+def _variant(text: str) -> str:
+    """Refuse a wrong revision or setting before the first run."""
+    name, is_setting, value = text.partition("=")
+    if not is_setting and revisions.exists(text):
+        return text
     if not value or text.split() != [text]:
-        raise argparse.ArgumentTypeError(f"write NAME=VALUE without blanks, not {text!r}")
+        wanted = "a git revision of this checkout, or NAME=VALUE without blanks"
+        raise argparse.ArgumentTypeError(f"write {wanted}, not {text!r}")
     try:
         stores.node_config({name: value})
     except (ConfigError, TypeError) as error:

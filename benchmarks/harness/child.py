@@ -87,10 +87,15 @@ class Child:
 
 
 class Processes(contextlib.AsyncExitStack):
-    """A temporary folder and the children that use it. Leaving the context removes both."""
+    """A temporary folder and the children that use it. Leaving the context removes both.
 
-    def __init__(self) -> None:
+    Args:
+        root: the folder from which the children import ``benchmarks`` and ``dynamokv``.
+    """
+
+    def __init__(self, root: Path = ROOT) -> None:
         super().__init__()
+        self._root = root
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory("", "dynamokv-bench-")))
         self._started = 0
 
@@ -106,7 +111,8 @@ class Processes(contextlib.AsyncExitStack):
         with theirs, log.open("wb") as output:
             process = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-m", __name__, str(theirs.fileno())),
-                cwd=ROOT,
+                cwd=self._root,
+                env=os.environ | {"PYTHONSAFEPATH": ""},  # It would hide that folder.
                 pass_fds=[theirs.fileno()],
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=output,

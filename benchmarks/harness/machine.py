@@ -11,7 +11,7 @@ import os
 import platform
 import sys
 import time
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Iterable, Iterator
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -46,12 +46,24 @@ def cpu_seconds(*pids: int) -> float:
     ``schedstat`` counts nanoseconds, where ``stat`` counts hundredths of a second. A running thread
     may be one timer tick behind.
     """
-    total = 0
+    return sum(int(text.split()[0]) for text in _thread_files("schedstat", pids)) / 1e9
+
+
+def context_switches(*pids: int) -> int:
+    """Those of the processes' living threads, voluntary or not; 0 without /proc."""
+    return sum(
+        int(line.split()[1])
+        for status in _thread_files("status", pids)
+        for line in status.splitlines()
+        if b"ctxt_switches:" in line
+    )
+
+
+def _thread_files(name: str, pids: Iterable[int]) -> Iterator[bytes]:
     for pid in pids if HAS_PROC else ():
         for task in (PROC / str(pid) / "task").iterdir():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread exited.
-                total += int((task / "schedstat").read_text("ascii").split()[0])
-    return total / 1e9
+                yield (task / name).read_bytes()
 
 
 def resident_bytes(pid: int) -> int:

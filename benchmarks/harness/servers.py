@@ -13,7 +13,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -41,21 +41,22 @@ def redis(folder: Path) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def durable_redis(folder: Path) -> Iterator[int]:
-    """The port of a Redis with two replicas. All three log each write with fsync."""
-    ports, commands = free_ports(1 + REPLICAS), []
+def durable_redis(folder: Path, ports: Sequence[int], primary: int) -> Iterator[None]:
+    """A Redis at the first of the ``ports``, and two replicas that reach it at the port
+    ``primary``. All three log each write with fsync."""
+    commands = []
     for port in ports:
         own = tempfile.mkdtemp("", "redis-", folder)
         command = ["redis-server", "--port", str(port), "--bind", HOST, "--dir", own, "--save", ""]
         command += ["--appendonly", "yes", "--appendfsync", "always"]
         command += ["--repl-diskless-sync", "no"]
-        commands.append(command + ["--replicaof", HOST, str(ports[0])] * (port != ports[0]))
+        commands.append(command + ["--replicaof", HOST, str(primary)] * (port != ports[0]))
     with (
         running(lambda: listens(ports[0]), commands[0]),
         importlib.import_module("redis").Redis(HOST, ports[0]) as client,
         running(lambda: client.wait(REPLICAS, 100) == REPLICAS, *commands[1:]),
     ):
-        yield ports[0]
+        yield
 
 
 def replicated(client: Any, *command: Any, **options: Any) -> Any:

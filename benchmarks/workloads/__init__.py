@@ -10,6 +10,7 @@ WORKLOADS: Final = {
     "services": "a call in applications that also compute, against Redis and PostgreSQL",
     "pages": "what a Django page spends in its cache, against Redis and PostgreSQL",
     "timeline": "one atomic write from a worker: each step, and against a replicated Redis",
+    "writes": "each kind of write from a worker, against a replicated Redis and another revision",
     "eviction": "a full Django cache: hit ratio, space and the time of a set, against Redis",
     "clearing": "Django's cache.clear() of 100,000 entries, against the time to write them",
     "collecting": "a trickle of expiries beside ten times the data; a listing among dead keys",

@@ -137,11 +137,10 @@ async def _get(counts: Counts, results: Results) -> None:
 
 
 async def _distant(counts: Counts, results: Results) -> None:
-    ports = free_ports(6)
-    routes = dict(zip(ports[:3], ports[3:], strict=True))
     async with Cluster() as ring:
-        await ring.spawn(proxy.delaying, routes, counts.round_trip_ms / 2 / MILLISECONDS)
-        for name, (outer, inner) in zip("abc", routes.items(), strict=True):
+        line = await ring.spawn(proxy.delay_line, counts.round_trip_ms / 2 / MILLISECONDS)
+        for name, inner in zip("abc", free_ports(3), strict=True):
+            outer = await line.run(proxy.DelayLine.route, inner)
             await ring.join(name, address=f"{HOST}:{inner}", advertise=f"{HOST}:{outer}")
         member = ring.members["a"]
         await member.run(_fill, counts.keys)

@@ -38,6 +38,7 @@ def test_a_quick_run_reports_every_page_of_the_installed_stores(tmp_path):
         for name in pages.FIGURES
         if name.startswith(measured)
         if name.split(".")[2] not in absent and not ("redis" in absent and name.endswith(".ratio"))
+        if ".revision." not in name and not name.endswith(".speedup")
     }
     for name, value in found.items():
         _, page, store, part = name.split(".")

@@ -10,6 +10,7 @@ the session. The stores take turns with the same requests.
          The n-th fragment is chosen 1/n times as often as the first.
   mixed  also sets one fragment, chosen in the same way.
   write  increments a counter and changes the session.
+  fill   is the read page, but also misses a new fragment, and then sets it.
 
 Two more entries of --pages measure an event.
 
@@ -19,28 +20,32 @@ Two more entries of --pages measure an event.
 Each page is measured in each shape of the ring. The other stores always have three hosts.
 
   three    three hosts.
-  down     one of the three was killed. This shape has no events.
+  down     one of the three was killed.
   six      six hosts.
   clients  the workers are clients of three members. An event hits both hosts and members.
   wide     three hosts, and 100,000 fragments that are chosen evenly. Few were read before.
+  250us    three hosts, and a round trip of 0.25 ms between all hosts, those of all stores.
+  1ms      the same with 1 ms. These two shapes and down have no events.
 
+With --against REVISION, a site with that revision of dynamokv takes turns too, but has no events.
 A store that is not installed is skipped and listed.
 """
 
 from __future__ import annotations
 
+import contextlib
 import importlib.util
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from statistics import fmean
-from typing import Any, Final
+from typing import Final
 
-import dynamokv
-from benchmarks.harness import servers, stores
+from benchmarks.harness import network, revisions
 from benchmarks.harness.calls import MILLISECONDS, percentile
-from benchmarks.harness.child import Child, Processes
-from benchmarks.harness.cluster import free_ports
+from benchmarks.harness.child import ROOT, Child, Processes
 from benchmarks.harness.figures import Figure, Results, Target, progress
+from benchmarks.harness.network import LOOPBACK, ROUND_TRIPS, Network
 from benchmarks.workloads import services
 from benchmarks.workloads.pages import web
 from benchmarks.workloads.pages.web import Site, Turn
@@ -49,6 +54,7 @@ PAGES: Final = {
     "read": "read page: a session and ten fragments",
     "mixed": "mixed page: a session, ten fragments, and one set",
     "write": "write page: a counter and a changed session",
+    "fill": "fill page: a session, ten fragments, and one that is missed and set",
     "restart": "read page, just after a rolling restart",
     "kill": "after a host is killed",
 }
@@ -59,10 +65,17 @@ SHAPES: Final = {
     "six": "six hosts",
     "clients": "workers as clients",
     "wide": "many fragments, read evenly",
+    **{name: f"three hosts, {network.TITLES[name]}" for name in ROUND_TRIPS},
 }
-RINGS: Final = (("three", "down"), ("six",), ("clients",), ("wide",))
-"""The shapes that each ring takes in turn. "wide" is last, because the database cache counts all of
-its rows at each set."""
+STEADY: Final = ("down", *ROUND_TRIPS)
+"""The shapes without events."""
+
+RINGS: Final = {
+    LOOPBACK: (("three", "down"), ("six",), ("clients",), ("wide",)),
+    **{name: ((name,),) for name in ROUND_TRIPS},
+}
+"""The rings of each network, and the shapes that each ring takes in turn. "wide" is last, because
+the database cache counts all of its rows at each set."""
 
 STORES: Final = {
     "dynamokv": "dynamokv",
@@ -70,7 +83,9 @@ STORES: Final = {
     "durable": "durable Redis",
     "postgres": "PostgreSQL",
 }
+SITES: Final = STORES | {"revision": "other revision"}
 PARTS: Final = {
+    "speedup": ("times as fast as the other revision", "x"),
     "ratio": ("time in the cache, mean / Redis's", "x"),
     "mean": ("time in the cache, mean", "ms"),
     "p50": ("p50", "ms"),
@@ -92,19 +107,19 @@ def name_of(shape: str, page: str) -> str:
 
 FIGURES: Final = {
     f"{name_of(shape, page)}.{store}.{part}": Figure(
-        f"{SHAPES[shape]}; {title}", f"{label}: {STORES[store]}", unit
+        f"{SHAPES[shape]}; {title}", f"{label}: {SITES[store]}", unit
     )
     for shape in SHAPES
     for page, title in PAGES.items()
-    if shape != "down" or page not in EVENTS
+    if shape not in STEADY or page not in EVENTS
     for part, (label, unit) in (KILL_PARTS if page == "kill" else PARTS).items()
-    for store in (["dynamokv"] if page == "kill" or part == "local" else STORES)
+    for store in (["dynamokv"] if page == "kill" or part in ("local", "speedup") else SITES)
     if (part, store) != ("ratio", "redis")
-}
+} | network.figures("pages")
 TARGETS: Final = {
     **{
         f"{name_of(ring[0], 'kill')}.dynamokv.{part}": target
-        for ring in RINGS
+        for ring in RINGS[LOOPBACK]
         for part, target in (
             ("until_local", Target("leases go on without the dead owner", at_most=3.0)),
             ("longest_write", Target("a write waits for one lease at most", at_most=0.8)),
@@ -138,6 +153,7 @@ class Counts:
     shapes: Sequence[str] = tuple(SHAPES)
     pages: Sequence[str] = tuple(PAGES)
     stores: Sequence[str] = tuple(STORES)
+    revision: str = ""
 
 
 FULL: Final = Counts()
@@ -153,7 +169,7 @@ QUICK: Final = Counts(
     users=2,
     hosts=1,
     shapes=("clients",),
-    pages=("read", "mixed", "write", "restart"),
+    pages=("read", "mixed", "write", "fill", "restart"),
 )
 
 
@@ -174,35 +190,46 @@ async def measure(counts: Counts, results: Results) -> None:
     absent = results.details["missing"] = missing()
     results.notes += [f"skipped: {name} is not installed: {how}" for name, how in absent.items()]
     wanted = [store for store in counts.stores if store not in absent]
+    with contextlib.ExitStack() as stack:
+        roots = {"dynamokv": ROOT} if "dynamokv" in wanted else {}
+        if roots and counts.revision:
+            roots["revision"] = stack.enter_context(revisions.unpacked(counts.revision))
+        others = [store for store in wanted if store not in roots]
+        for where, rings in RINGS.items():
+            if any(shape in counts.shapes for ring in rings for shape in ring):
+                await _measure_on(where, roots, others, counts, results)
+
+
+async def _measure_on(
+    where: str, roots: Mapping[str, Path], stores: Sequence[str], counts: Counts, results: Results
+) -> None:
+    """Measure the shapes of one network. ``roots`` has the source of each revision of dynamokv."""
     async with Processes() as processes:
-        others = {
-            it: await _start_other(processes, it, counts) for it in wanted if it != "dynamokv"
-        }
-        for ring in RINGS:
+        net = await Network(processes, where).start()
+        others = {it: await _start_other(processes, net, it, counts) for it in stores}
+        for ring in RINGS[where]:
             if shapes := [shape for shape in ring if shape in counts.shapes]:
-                async with Processes() as of_ring:
-                    sites = dict(others)
-                    if "dynamokv" in wanted:
-                        sites = {"dynamokv": await _start_ring(of_ring, ring[0], counts)} | others
-                    await Comparison(sites, counts, results).run(shapes)
+                async with contextlib.AsyncExitStack() as stack:
+                    sites = {}
+                    for name, root in roots.items():
+                        of_ring = await stack.enter_async_context(Processes(root))
+                        sites[name] = await _start_ring(of_ring, net, ring[0], counts)
+                    await Comparison(sites | others, net, counts, results).run(shapes)
 
 
-async def _start_other(processes: Processes, store: str, counts: Counts) -> Child:
+async def _start_other(processes: Processes, net: Network, store: str, counts: Counts) -> Child:
     """Start a store and its site, and return the child that makes the requests."""
     progress(f"starting the site for {STORES[store]}")
-    redis = servers.redis if store == "redis" else servers.durable_redis
-    starting = (servers.postgres,) if store == "postgres" else (redis, processes.folder)
-    server = await processes.spawn(*starting)
-    options = [{"port": await server.run(int)}] * counts.hosts  # The subject is the port.
+    options = [{"port": await net.server(store)}] * counts.hosts
     site = await processes.spawn(web.site, store, options)
     await _populate(site, counts)
     await site.run(Site.browse, Turn("read", counts.warm_up, counts.fragments, is_even=False))
     return site
 
 
-async def _start_ring(processes: Processes, shape: str, counts: Counts) -> Child:
+async def _start_ring(processes: Processes, net: Network, shape: str, counts: Counts) -> Child:
     progress(f"starting the site for dynamokv: {SHAPES[shape]}")
-    members = host_options(processes, counts.hosts * (2 if shape == "six" else 1))
+    members = await net.hosts(processes, counts.hosts * (2 if shape == "six" else 1))
     if shape == "clients":
         client = {"nodes": members[0]["seeds"], "secret_file": members[0]["secret_file"]}
         site = await processes.spawn(web.site, "dynamokv", [client] * counts.hosts, members)
@@ -218,28 +245,17 @@ async def _populate(site: Child, counts: Counts) -> None:
     await site.run(Site.log_in, counts.users)
 
 
-def host_options(processes: Processes, hosts: int) -> list[dict[str, Any]]:
-    """The ``OPTIONS`` of each host's cache."""
-    secret = processes.folder / "ring.secret"
-    secret.touch(0o600)
-    secret.write_text(dynamokv.new_secret(), "ascii")
-    seeds = [f"{servers.HOST}:{port}" for port in free_ports(hosts)]
-    common = {"shared": True, "seeds": seeds, "secret_file": str(secret), "expect_members": hosts}
-    return [
-        {"address": address, "data_dir": str(processes.folder / f"host-{number}")}
-        | common
-        | stores.common_settings()
-        for number, address in enumerate(seeds)
-    ]
-
-
 class Comparison:
-    """Measures the site of one ring beside those of the other stores."""
+    """Measures the sites of one ring, in each revision, beside those of the other stores."""
 
-    def __init__(self, sites: Mapping[str, Child], counts: Counts, results: Results) -> None:
+    def __init__(
+        self, sites: Mapping[str, Child], net: Network, counts: Counts, results: Results
+    ) -> None:
+        self._net = net
         self._sites, self._counts, self._results = sites, counts, results
         self._ours = sites.get("dynamokv")
-        self._is_whole = True
+        self._rings = [site for name, site in sites.items() if name in ("dynamokv", "revision")]
+        self._whole = set(self._rings)
 
     async def run(self, shapes: Sequence[str]) -> None:
         counts = self._counts
@@ -253,7 +269,7 @@ class Comparison:
                 if page not in EVENTS:
                     progress(f"{SHAPES[shape]}; {PAGES[page]}")
                     await self._take_turns(name, turn._replace(page=page))
-                elif self._ours and self._is_whole:
+                elif self._ours and shape not in STEADY:
                     progress(f"{SHAPES[shape]}; {PAGES[page]}")
                     event = self._restart if page == "restart" else self._kill
                     await event(self._ours, name, turn)
@@ -261,26 +277,26 @@ class Comparison:
     async def _prepare(self, shape: str, turn: Turn) -> None:
         for site in self._sites.values():
             await site.run(Site.fill, self._counts.fragments, turn.fragments)
-        if self._ours:
-            if shape == "down" and self._is_whole:
-                self._is_whole = False
-                await self._ours.run(Site.kill)
+        for ring in self._rings:
+            if shape == "down" and ring in self._whole:
+                await ring.run(Site.kill)
             progress("warming up")
-            await self._ours.run(Site.browse, turn._replace(seconds=self._counts.warm_up))
-            await self._ours.run(Site.warm, 0 if turn.is_even else turn.fragments)
+            await ring.run(Site.browse, turn._replace(seconds=self._counts.warm_up))
+            await ring.run(Site.warm, 0 if turn.is_even else turn.fragments)
 
     async def _take_turns(self, name: str, turn: Turn) -> None:
         order, pages, local_before = list(self._sites), 0, await self._local_reads()
         for number in range(self._counts.rounds):
             pages += await self._round(name, dict.fromkeys(order, turn._replace(seed=number)))
             order = order[1:] + order[:1]
+            self._net.report("pages", self._results)
         await self._add_local(name, pages * web.READS[turn.page], local_before)
 
     async def _restart(self, ours: Child, name: str, turn: Turn) -> None:
         """dynamokv has the first turn. The other stores are not restarted."""
         counts = self._counts
         turn = turn._replace(seconds=counts.seconds * counts.rounds, seed=counts.rounds)
-        turns = dict.fromkeys(self._sites, turn)
+        turns = dict.fromkeys((it for it in self._sites if it != "revision"), turn)
         turns["dynamokv"] = turn._replace(seconds=counts.after_restart)
         await ours.run(Site.restart)
         local_before = await self._local_reads()
@@ -289,7 +305,8 @@ class Comparison:
 
     async def _kill(self, ours: Child, name: str, turn: Turn) -> None:
         await ours.run(Site.browse, turn)
-        self._is_whole, most = False, self._counts.after_kill
+        self._whole.remove(ours)
+        most = self._counts.after_kill
         until_local, longest_write = await ours.run(Site.time_kill, most)
         figure = f"{name}.dynamokv.until_local"
         if until_local < most or not TARGETS[figure].met_by(most):  # a short watch proves nothing
@@ -308,6 +325,8 @@ class Comparison:
             add(f"{name}.{store}.p99", percentile(seconds, 0.99) * MILLISECONDS)
             if store != "redis" and "redis" in taken:
                 add(f"{name}.{store}.ratio", fmean(seconds) / fmean(taken["redis"]))
+        if "revision" in taken:
+            add(f"{name}.dynamokv.speedup", fmean(taken["revision"]) / fmean(taken["dynamokv"]))
         return len(taken.get("dynamokv", ()))
 
     async def _local_reads(self) -> int:

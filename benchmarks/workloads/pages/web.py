@@ -23,7 +23,12 @@ FRAGMENTS_PER_PAGE: Final = 10
 FRAGMENTS_PER_FILL: Final = 250
 FRAGMENTS_PER_WARM: Final = 200
 
-READS: Final = dict.fromkeys(("read", "mixed"), 1 + FRAGMENTS_PER_PAGE) | {"write": 2}
+READS: Final = {
+    "read": 1 + FRAGMENTS_PER_PAGE,
+    "mixed": 1 + FRAGMENTS_PER_PAGE,
+    "fill": 2 + FRAGMENTS_PER_PAGE,
+    "write": 2,
+}
 """The gets of each page. Django reads a session again before it saves it."""
 
 STEADY_SECONDS: Final = 1.0
@@ -54,6 +59,7 @@ class Site:
         self._hosts, self._elsewhere = hosts, elsewhere
         self._owns_all = not elsewhere and len(hosts) <= OWNERS
         self._users: list[User] = []
+        self._new_fragments = map("new-{}".format, itertools.count())
         self._counter = self._reads_in_workers = 0
 
     def fill(self, first: int, end: int) -> None:
@@ -97,7 +103,11 @@ class Site:
             calls.check(answer["counter"], self._counter)
         else:
             query = [f"get={number}" for number in fragments[:FRAGMENTS_PER_PAGE]]
-            query += [f"set={fragments[-1]}"] if page == "mixed" else []
+            if page == "mixed":
+                query.append(f"set={fragments[-1]}")
+            elif page == "fill":
+                new = next(self._new_fragments)
+                query += [f"get={new}", f"set={new}"]
             answer = host.get(f"/read?{'&'.join(query)}", user)
             calls.check(answer["found"], FRAGMENTS_PER_PAGE)
         calls.check(answer["visits"], user.visits)

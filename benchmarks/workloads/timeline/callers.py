@@ -1,40 +1,28 @@
-"""The children: members, and one process that is a worker of each member and a client of Redis."""
+"""The children: members, and a writer that also reads, so that the members hold leases."""
 
 from __future__ import annotations
 
 import contextlib
-import importlib
-import random
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from benchmarks.harness import calls, servers, stores
 from benchmarks.harness.calls import VALUE
+from benchmarks.harness.writer import Writer, writer
 from benchmarks.workloads.timeline import probes
 from benchmarks.workloads.timeline.path import WORKER
 from dynamokv import Node
 
-WORK_SECONDS: Final = 0.002
-KEYS: Final = calls.KEYS[:500]
 READ_KEY: Final = "read"
 
 
-class Caller:
-    """Makes one write at a time. The public methods are jobs, for ``Child.run``."""
+class Caller(Writer):
+    """Reads before each write, which keeps the leases. The public methods are jobs."""
 
-    def __init__(self, workers: Sequence[Node]) -> None:
-        self._workers = workers
-        self._buckets = [worker.atomic("timeline") for worker in workers]
-        self._random = random.Random(0)
-        self._writes: dict[str, Callable[[str], object]] = {
-            "dynamokv": lambda key: self._random.choice(self._buckets).put(key, VALUE)
-        }
-
-    def prepare(self) -> None:
+    def prepare(self, keys: int) -> None:
         """Write each key once, and read until all members hold leases."""
-        entries = dict.fromkeys((*KEYS, READ_KEY), VALUE)
-        self._buckets[0].batch_put(entries, timeout=servers.START_SECONDS).raise_for_errors()
+        super().prepare(keys)
+        self._buckets[0].put(READ_KEY, VALUE)
         if stores.node_config({}).read_lease:
             servers.wait_until(lambda: self.leased() == 1, "a read lease")
 
@@ -44,25 +32,8 @@ class Caller:
         self._read(20)
         return sum(map(int.__gt__, self._local_reads(), before)) / len(before)
 
-    def connect(self, plain_port: int, durable_port: int) -> None:
-        client = importlib.import_module("redis").Redis
-        plain, durable = client(servers.HOST, plain_port), client(servers.HOST, durable_port)
-        self._writes["redis"] = lambda key: plain.set(key, VALUE)
-        self._writes["durable"] = lambda key: servers.replicated(durable, "SET", key, VALUE)
-
-    def write(self, store: str, count: int) -> list[tuple[float, float]]:
-        """When each write began and ended. Before each, it reads, which keeps the leases, and
-        computes."""
-        write, spans = self._writes[store], []
-        for key in self._random.choices(KEYS, k=count):
-            done = time.thread_time() + WORK_SECONDS
-            self._read(2)
-            while time.thread_time() < done:
-                pass
-            began = time.perf_counter()
-            write(key)
-            spans.append((began, time.perf_counter()))
-        return spans
+    def _begin_work(self) -> None:
+        self._read(2)
 
     def _read(self, times: int) -> None:
         for bucket in self._buckets * times:
@@ -78,13 +49,12 @@ def member(settings: Mapping[str, Any], *, probed: bool) -> contextlib.AbstractC
     return stores.blocking_member(settings)
 
 
-@contextlib.contextmanager
-def caller(hosts: Sequence[Mapping[str, Any]], *, probed: bool) -> Iterator[Caller]:
+def caller(
+    hosts: Sequence[Mapping[str, Any]], *, probed: bool
+) -> contextlib.AbstractContextManager[Writer]:
     if probed:
         probes.install()
-    with contextlib.ExitStack() as stack:
-        workers = (stores.blocking_member({**host, "shared": "attach"}) for host in hosts)
-        yield Caller([stack.enter_context(worker) for worker in workers])
+    return writer(hosts, Caller)
 
 
 def events(subject: Caller | Node) -> list[probes.Event]:
