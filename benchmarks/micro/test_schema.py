@@ -16,9 +16,10 @@ from benchmarks.micro.samples import (
 )
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
+from dynamokv.wire.generated import check_all
 from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.messages import Message
-from dynamokv.wire.schema import TAG_OF, check_message
+from dynamokv.wire.schema import TAG_OF
 
 KEY = row_keys.row_key(1, NAME)
 MESSAGES: list[Message] = [
@@ -36,4 +37,4 @@ MESSAGES: list[Message] = [
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_check(benchmark: Benchmark, message: Message) -> None:
     fields = [TAG_OF[type(message)], *PACK.get(type(message), tuple)(message)]
-    assert benchmark(check_message, fields) == message
+    assert benchmark(check_all, [fields]) == [message]

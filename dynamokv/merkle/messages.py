@@ -9,22 +9,39 @@ partition, and at its end the position after the last key.
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
+from dynamokv.wire.declaration import Bounds, ParallelOrEmpty, Trait, message
+from dynamokv.wire.fields import (
+    Bulk,
+    Cursor,
+    RowKeys,
+    exactly,
+)
 
 EDGE: Final = b""
 
 
+_Leaf: TypeAlias = Annotated[int, Bounds(most=LEAVES - 1)]
+
+
+def _has_whole_branches(sums: bytes) -> bool:
+    return len(sums) % BRANCH_BYTES == 0
+
+
+@message(46, Trait.NEEDS_STORED_TOPOLOGY)
 class CompareRoots(NamedTuple):
     """Compares the roots of many partitions at once. Answered by ``SameRoots``."""
 
     id: int
     epoch: int
     partitions: list[int]
-    roots: list[bytes]
+    roots: ParallelOrEmpty[list[bytes]]
 
 
+@message(47)
 class SameRoots(NamedTuple):
     """The partitions whose roots are equal."""
 
@@ -32,6 +49,7 @@ class SameRoots(NamedTuple):
     partitions: list[int]
 
 
+@message(28, Trait.COMPARISON)
 class CompareRoot(NamedTuple):
     """Compares the roots. Answered by ``Differing`` without leaves if they are equal, else by
     ``Branches``."""
@@ -39,16 +57,18 @@ class CompareRoot(NamedTuple):
     id: int
     epoch: int
     partition: int
-    root: bytes
+    root: Annotated[bytes, exactly(SUM_BYTES)]
 
 
+@message(29)
 class Branches(NamedTuple):
     """The roots differ. ``sums`` are the hashes of the answering side's branches."""
 
     id: int
-    sums: bytes
+    sums: Annotated[bytes, Bounds(BRANCH_BYTES, BRANCH_BYTES)]
 
 
+@message(30, Trait.COMPARISON)
 class CompareLeaves(NamedTuple):
     """Asks which leaves of these branches differ. ``sums`` are the hashes of the initiating side's
     leaves, branch after branch. Answered by ``Differing``."""
@@ -56,17 +76,19 @@ class CompareLeaves(NamedTuple):
     id: int
     epoch: int
     partition: int
-    branches: list[int]
-    sums: bytes
+    branches: list[Annotated[int, Bounds(most=FAN_OUT - 1)]]
+    sums: Annotated[bytes, Bounds(test=_has_whole_branches)]
 
 
+@message(31)
 class Differing(NamedTuple):
     """The leaves that differ, in ascending order."""
 
     id: int
-    leaves: list[int]
+    leaves: list[_Leaf]
 
 
+@message(32, Trait.COMPARISON)
 class CompareKeys(NamedTuple):
     """Asks which keys differ in these leaves, from ``start`` up to ``end`` (exclusive). The lists
     contain every such key of the initiating side. Answered by ``Compared``.
@@ -78,14 +100,15 @@ class CompareKeys(NamedTuple):
     id: int
     epoch: int
     partition: int
-    leaves: list[int]
+    leaves: list[_Leaf]
     salt: int
-    start: bytes
-    end: bytes
-    hashes: list[int]
-    digests: list[int]
+    start: Cursor
+    end: Cursor
+    hashes: list[Bulk]
+    digests: ParallelOrEmpty[list[Bulk]]
 
 
+@message(33)
 class Compared(NamedTuple):
     """The answering side's keys that the initiating side lacks, or holds with another digest.
     ``missing`` are indexes into the lists of the question, of keys that differ or are absent here.
@@ -95,8 +118,8 @@ class Compared(NamedTuple):
     """
 
     id: int
-    end: bytes
-    keys: list[bytes]
+    end: Cursor
+    keys: RowKeys
     missing: list[int]
 
 

@@ -22,7 +22,7 @@ from dynamokv.classes import NamedTuple
 from dynamokv.ports import Rng
 from dynamokv.types import ACTOR_BYTES, NODE_ID_BYTES, Actor, NodeId
 from dynamokv.wire import codec
-from dynamokv.wire.schema import U64_MAX
+from dynamokv.wire.declaration import U64_MAX
 
 IDENTITY_VERSION = 1
 

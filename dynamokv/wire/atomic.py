@@ -31,7 +31,7 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 from struct import Struct
-from typing import Final, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
 from xxhash import xxh3_64_intdigest
 
@@ -39,6 +39,15 @@ from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.classes import NamedTuple
 from dynamokv.types import ACTOR_BYTES, Actor
+from dynamokv.wire.declaration import Bounds, Parallel, ParallelOrEmpty, Trait, message
+from dynamokv.wire.fields import (
+    DISTINCT,
+    NOT_EMPTY,
+    ONE,
+    Duration,
+    exactly,
+)
+from dynamokv.wire.keys import is_atomic_name, is_atomic_row
 
 FORMAT: Final = 1
 TOKEN_BYTES: Final = 16
@@ -86,6 +95,19 @@ READ, WRITE, INCREMENT, TOUCH = map(int, Action)
 """The same as plain numbers, which are several times as quick to find and to compare."""
 
 
+Term: TypeAlias = Annotated[bytes, exactly(TERM_BYTES)]
+Terms: TypeAlias = Annotated[list[Term], NOT_EMPTY]
+Token: TypeAlias = Annotated[bytes, exactly(TOKEN_BYTES)]
+ActionNumber: TypeAlias = Annotated[int, Bounds(most=max(Action).value)]
+AtomicContent: TypeAlias = Annotated[bytes, Bounds(most=limits.VALUE_BYTES_MAX + 1)]
+AtomicName: TypeAlias = Annotated[bytes, Bounds(test=is_atomic_name)]
+AtomicRow: TypeAlias = Annotated[bytes, Bounds(test=is_atomic_row)]
+AtomicRows: TypeAlias = Annotated[list[AtomicRow], DISTINCT]
+OneAtomicName: TypeAlias = Annotated[list[AtomicName], ONE]
+OneAtomicRow: TypeAlias = Annotated[list[AtomicRow], ONE]
+
+
+@message(60, Trait.OWNER_WRITE | Trait.ATOMIC)
 class AtomicRequest(NamedTuple):
     """Read or change an atomic key.
 
@@ -98,17 +120,18 @@ class AtomicRequest(NamedTuple):
 
     id: int
     epoch: int
-    budget_ms: int
-    names: list[bytes]
-    action: int
-    content: bytes
+    budget_ms: Duration
+    names: OneAtomicName
+    action: ActionNumber
+    content: AtomicContent
     expected: int
-    ttl_ms: int
+    ttl_ms: Duration
     keeps_expiry: bool
-    token: bytes
+    token: Token
     again: bool
 
 
+@message(61, Trait.CALL_ANSWER | Trait.HEAVY)
 class AtomicDone(NamedTuple):
     """The outcome of an ``AtomicRequest``, decided by a majority.
 
@@ -119,48 +142,49 @@ class AtomicDone(NamedTuple):
     id: int
     applied: bool
     version: int
-    content: bytes
+    content: AtomicContent
     expires_ms: int
 
 
+@message(62, Trait.TO_REPLICA)
 class Claim(NamedTuple):
     """Promise to refuse writes of these keys under lower terms, and show the records. Answered by
     ``Same`` if they match the digests, by ``Claimed``, or by ``Outbid``."""
 
     id: int
     epoch: int
-    budget_ms: int
-    term: bytes
-    keys: list[bytes]
-    digests: list[int]
+    budget_ms: Duration
+    term: Term
+    keys: OneAtomicRow
+    digests: ParallelOrEmpty[list[int]]
 
 
+@message(63, Trait.REPLICA_ANSWER | Trait.HEAVY)
 class Claimed(NamedTuple):
     """The records that a claim asked for, ``b""`` for a missing one."""
 
     id: int
-    records: list[bytes]
+    records: Annotated[list[bytes], ONE]
 
 
+@message(64, Trait.REPLICA_ANSWER)
 class Outbid(NamedTuple):
     """The replica has promised this higher term to another coordinator."""
 
     id: int
-    term: bytes
+    term: Term
 
 
+@message(65, Trait.TO_REPLICA | Trait.WRITE)
 class Propose(NamedTuple):
     """``Replicate`` for atomic keys: refused if the replica has promised a higher term."""
 
     id: int
     epoch: int
-    budget_ms: int
-    term: bytes
-    keys: list[bytes]
-    records: list[bytes]
-
-
-AtomicMessage: TypeAlias = AtomicRequest | AtomicDone | Claim | Claimed | Outbid | Propose
+    budget_ms: Duration
+    term: Term
+    keys: OneAtomicRow
+    records: Parallel[list[bytes]]
 
 
 class Register(NamedTuple):
@@ -325,6 +349,7 @@ _LAST_ACTION: Final = max(Action)
 _new: Final = tuple.__new__
 
 
+@message(66, Trait.OWNER_WRITE | Trait.ATOMIC)
 class AtomicBatch(NamedTuple):
     """Serve these calls, one after the other, for keys with the same owners. Answered by
     ``AtomicBatchDone``. A ``Failed`` with ``REGROUP`` or ``REPEAT`` asks the sender to repeat each
@@ -335,43 +360,43 @@ class AtomicBatch(NamedTuple):
 
     id: int
     epoch: int
-    budget_ms: int
-    names: list[bytes]
-    calls: list[bytes]
-    confirmed: list[int]
+    budget_ms: Duration
+    names: Annotated[list[AtomicName], NOT_EMPTY]
+    calls: Parallel[list[Annotated[bytes, Bounds(test=is_call)]]]
+    confirmed: ParallelOrEmpty[list[int]]
 
 
+@message(67, Trait.CALL_ANSWER | Trait.HEAVY)
 class AtomicBatchDone(NamedTuple):
     """The outcome of each call of an ``AtomicBatch``."""
 
     id: int
-    outcomes: list[bytes]
+    outcomes: Annotated[list[Annotated[bytes, Bounds(test=is_outcome)]], NOT_EMPTY]
 
 
+@message(68, Trait.TO_REPLICA)
 class ClaimAll(NamedTuple):
     """Confirm that these terms are promised, and that the records match the digests. Answered by
     ``Same``, or refused as a whole."""
 
     id: int
     epoch: int
-    budget_ms: int
-    terms: list[bytes]
-    keys: list[bytes]
-    digests: list[int]
+    budget_ms: Duration
+    terms: Terms
+    keys: Parallel[AtomicRows]
+    digests: ParallelOrEmpty[list[int]]
 
 
+@message(69, Trait.TO_REPLICA | Trait.WRITE)
 class ProposeAll(NamedTuple):
     """``Propose`` for several keys: refused as a whole if a higher term is promised for any."""
 
     id: int
     epoch: int
-    budget_ms: int
-    terms: list[bytes]
-    keys: list[bytes]
-    records: list[bytes]
-
-
-BatchMessage: TypeAlias = AtomicBatch | AtomicBatchDone | ClaimAll | ProposeAll
+    budget_ms: Duration
+    terms: Terms
+    keys: Parallel[AtomicRows]
+    records: Parallel[list[bytes]]
 
 
 def mark_of(term: bytes, digest: int) -> int:

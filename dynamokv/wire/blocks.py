@@ -17,17 +17,25 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from operator import lt
-from typing import Final, TypeAlias
+from typing import Final
 
 from xxhash import xxh3_64_digest
 
 from dynamokv.classes import NamedTuple
 from dynamokv.wire import codec
+from dynamokv.wire.declaration import Parallel, Trait, message
+from dynamokv.wire.fields import (
+    Cursor,
+    PartitionNumber,
+    Position,
+    RowKeys,
+)
 from dynamokv.wire.keys import are_data_rows
 
 _CHECKSUM_BYTES: Final = 8
 
 
+@message(76, Trait.ANSWERED_AT_CLOSE)
 class AskStreams(NamedTuple):
     """Ask an owner which partitions it would send as streams."""
 
@@ -35,6 +43,7 @@ class AskStreams(NamedTuple):
     epoch: int
 
 
+@message(77)
 class StreamsOffered(NamedTuple):
     """The partitions that are large enough for a stream; none if the store cannot make blocks."""
 
@@ -42,24 +51,27 @@ class StreamsOffered(NamedTuple):
     partitions: list[int]
 
 
+@message(78, Trait.ANSWERED_AT_CLOSE)
 class FetchBlock(NamedTuple):
     """Ask for about ``size_bytes`` of a partition's rows, from the key ``start`` on."""
 
     id: int
     epoch: int
-    partition: int
-    start: bytes
+    partition: PartitionNumber
+    start: Position
     size_bytes: int
 
 
+@message(79)
 class BlockFetched(NamedTuple):
     """The rows up to the key ``following``, where the next block starts or the partition ends."""
 
     id: int
-    following: bytes
+    following: Position
     data: bytes
 
 
+@message(82, Trait.COMPARISON)
 class FetchChanges(NamedTuple):
     """Ask for the rows of these partitions that were written since their first block was read, from
     the key ``start`` on."""
@@ -67,21 +79,17 @@ class FetchChanges(NamedTuple):
     id: int
     epoch: int
     partitions: list[int]
-    start: bytes
+    start: Cursor
 
 
+@message(83)
 class ChangesFetched(NamedTuple):
     """The first of these rows. ``following`` is the key of the next one; empty if there is none."""
 
     id: int
-    following: bytes
-    keys: list[bytes]
-    records: list[bytes]
-
-
-StreamMessage: TypeAlias = (
-    AskStreams | StreamsOffered | FetchBlock | BlockFetched | FetchChanges | ChangesFetched
-)
+    following: Cursor
+    keys: RowKeys
+    records: Parallel[list[bytes]]
 
 
 @dataclass(frozen=True, slots=True)

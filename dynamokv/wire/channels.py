@@ -15,9 +15,16 @@ from __future__ import annotations
 
 import struct
 from collections import OrderedDict
-from typing import Final, TypeAlias
+from typing import Annotated, Final
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Trait, message
+from dynamokv.wire.fields import (
+    ONE,
+    Duration,
+    Name,
+    Value,
+)
 
 SUBSCRIBED: Final = b"\x00"
 GAP: Final = b"\x01"
@@ -37,6 +44,8 @@ _MESSAGE: Final = 2
 _HEAD: Final = struct.Struct(">BQQQ")
 
 
+# It is answered at once, and must stay with the first owner, so it takes no credit.
+@message(74, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.BY_NAMES)
 class Publish(NamedTuple):
     """Pass a value to the subscribers of the one channel in ``names``. Answered by ``Published``.
 
@@ -47,21 +56,19 @@ class Publish(NamedTuple):
 
     id: int
     epoch: int
-    budget_ms: int
-    names: list[bytes]
-    value: bytes
+    budget_ms: Duration
+    names: Annotated[list[Name], ONE]
+    value: Value
     publisher: int
     number: int
     previous: int
 
 
+@message(75, Trait.CALL_ANSWER)
 class Published(NamedTuple):
     """An owner of the channel has queued the message for its subscribers."""
 
     id: int
-
-
-ChannelMessage: TypeAlias = Publish | Published
 
 
 class MessageNumbers:

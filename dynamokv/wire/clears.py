@@ -6,14 +6,35 @@ is the latest version of any partition in a member's topology.
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
+from dynamokv import limits
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Trait, message
+from dynamokv.wire.fields import (
+    Duration,
+    MemberId,
+)
+from dynamokv.wire.keys import is_atomic_name, is_lease_name
 
 CLEARED_MS: Final = 1
 """The expiry that a cleared value is shown with until it is swept: long ago by any clock."""
 
 
+def _is_cache_prefix(prefix: bytes) -> bool:
+    """Whether it has the whole name of one atomic bucket, which is not that of the locks."""
+    return is_atomic_name(prefix + b"-") and not is_lease_name(prefix)
+
+
+_Prefix: TypeAlias = Annotated[bytes, Bounds(test=_is_cache_prefix, is_data=False)]
+_Length: TypeAlias = Annotated[int, Bounds(most=limits.KEY_BYTES_MAX)]
+_Lengths: TypeAlias = Annotated[list[_Length], Bounds(most=limits.CLEAR_LENGTHS_MAX)]
+
+
+# It waits for a change of the ring, so it takes no credit.
+@message(
+    112, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.FOR_ANY_MEMBER | Trait.HEDGED
+)
 class ClearRequest(NamedTuple):
     """Put a clear mark into force that is later than the version ``after``. One is made only while
     the ring has that version, so a late or repeated request clears nothing again. With 0, it only
@@ -21,9 +42,9 @@ class ClearRequest(NamedTuple):
 
     id: int
     epoch: int
-    budget_ms: int
-    prefix: bytes
-    lengths: list[int]
+    budget_ms: Duration
+    prefix: _Prefix
+    lengths: _Lengths
     after: int
 
     @property
@@ -32,6 +53,7 @@ class ClearRequest(NamedTuple):
         return []
 
 
+@message(113, Trait.CALL_ANSWER)
 class ClearReply(NamedTuple):
     """The mark is in force, or else the request has to be repeated with this version."""
 
@@ -40,15 +62,17 @@ class ClearReply(NamedTuple):
     version: int
 
 
+@message(114)
 class WantClear(NamedTuple):
     """Asks the leader for a mark in the record that follows this epoch."""
 
     epoch: int
-    prefix: bytes
-    lengths: list[int]
-    absent: list[bytes]
+    prefix: _Prefix
+    lengths: _Lengths
+    absent: list[MemberId]
 
 
+@message(115, Trait.NEEDS_STORED_TOPOLOGY)
 class AskVersion(NamedTuple):
     """Answered by ``StoredVersion`` once the receiver has this epoch on its disk, and the read
     leases have ended that it granted before a clear mark."""
@@ -57,6 +81,7 @@ class AskVersion(NamedTuple):
     epoch: int
 
 
+@message(116)
 class StoredVersion(NamedTuple):
     """The version of the sender's stored topology."""
 
@@ -64,11 +89,9 @@ class StoredVersion(NamedTuple):
     version: int
 
 
+@message(117)
 class Swept(NamedTuple):
     """Tells the leader whether a whole pass under this epoch has found no cleared value."""
 
     epoch: int
     is_clean: bool
-
-
-ClearMessage: TypeAlias = ClearRequest | ClearReply | WantClear | AskVersion | StoredVersion | Swept

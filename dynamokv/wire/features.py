@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Final
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import message
 
 
 class Feature(IntEnum):
@@ -35,6 +36,7 @@ ASKS_FEATURES: Final = 1 << 63
 ordinary id, and repeats it in a ``TopologyReply``."""
 
 
+@message(71)
 class Features(NamedTuple):
     """The ``FEATURE_LEVEL`` of the sender."""
 

@@ -17,8 +17,8 @@ from struct import Struct
 from dynamokv import limits
 from dynamokv.types import NODE_ID_BYTES, ClusterId
 from dynamokv.wire import codec
-from dynamokv.wire.fast_codec import WRITERS, list_of, read
-from dynamokv.wire.messages import Message
+from dynamokv.wire.generated import KEY_BYTES, READERS, WRITERS, check_all, list_of, read_nothing
+from dynamokv.wire.messages import Message, Stamp
 from dynamokv.wire.schema import Trait, having
 
 FRAME_VERSION = 1
@@ -30,6 +30,13 @@ _HEAD = Struct(">BB8s16s")
 HEAD_BYTES = _HEAD.size
 HEAD = slice(HEAD_BYTES)
 _BODY = slice(HEAD_BYTES, None)
+_FIRST = HEAD_BYTES + 1
+_COUNT = slice(HEAD_BYTES, _FIRST)
+
+_COUNTDOWNS = {list_of(count): range(count, 0, -1) for count in range(1, 24)}
+"""By the head of a list, if that is one byte: how many messages are left before each one."""
+
+_reader_of = READERS.get
 
 _TIMED = having(Trait.TIMED)
 
@@ -46,8 +53,8 @@ def head(tag: bytes, sender: bytes) -> bytes:
     return _HEAD.pack(FRAME_VERSION, 0, tag, sender)
 
 
-def encode_frame(frame_head: bytes, messages: Sequence[Message], stamp: bytes = b"") -> bytes:
-    parts = [frame_head, list_of(len(messages) + bool(stamp)), stamp]
+def encode_frame(frame_head: bytes, messages: Sequence[Message]) -> bytes:
+    parts = [frame_head, list_of(len(messages))]
     for message in messages:
         parts += WRITERS[type(message)](message)
     return b"".join(parts)
@@ -58,15 +65,24 @@ def encode_single(frame_head: bytes, message: Message) -> bytes:
     return b"".join((frame_head, b"\x81", *WRITERS[type(message)](message)))
 
 
-def encode_timed(frame_head: bytes, messages: list[Message], stamp: Callable[[], bytes]) -> bytes:
-    """``encode_frame``. If a message has a time budget, an encoded ``Stamp`` comes first, which
-    says when the frame was sent (``protocol.overload.queue_delay``)."""
+def encode_timed(
+    frame_head: bytes, messages: list[Message], stamp: Callable[[], tuple[int, int]]
+) -> bytes:
+    """``encode_frame``. If a message has a time budget, a ``Stamp`` with these fields comes first,
+    which says when the frame was sent (``protocol.overload.queue_delay``)."""
     if len(messages) == 1:
         [message] = messages
-        start = b"\x82" + stamp() if (kind := type(message)) in _TIMED else b"\x81"
-        return b"".join((frame_head, start, *WRITERS[kind](message)))
-    is_timed = not _TIMED.isdisjoint(map(type, messages))
-    return encode_frame(frame_head, messages, stamp() if is_timed else b"")
+        if (kind := type(message)) in _TIMED:
+            stamped = frame_head, b"\x82", *WRITERS[Stamp](stamp()), *WRITERS[kind](message)
+            return b"".join(stamped)
+        return b"".join((frame_head, b"\x81", *WRITERS[kind](message)))
+    if _TIMED.isdisjoint(map(type, messages)):
+        parts = [frame_head, list_of(len(messages))]
+    else:
+        parts = [frame_head, list_of(len(messages) + 1), *WRITERS[Stamp](stamp())]
+    for message in messages:
+        parts += WRITERS[type(message)](message)
+    return b"".join(parts)
 
 
 def read_head(frame: bytes) -> tuple[bytes, bytes]:
@@ -99,10 +115,21 @@ class FrameReader:
         Raises:
             ValueError: at least one message is malformed; then the whole frame is refused.
         """
+        messages: list[Message] = []
+        at = _FIRST
+        for left in _COUNTDOWNS.get(frame[_COUNT], ()):
+            end = _reader_of(frame[at : at + KEY_BYTES], read_nothing)(frame, at, messages)
+            if not end:
+                # This message is not in the fixed form, so cbor2 reads it and those behind it.
+                rest = b"".join((list_of(left), memoryview(frame)[at:]))
+                return messages + check_all(self._decode(rest))
+            at = end
+        if messages and at == len(frame):
+            return messages
         body = self._decode(frame[_BODY])
         if type(body) is not list or len(body) > limits.MESSAGES_PER_FRAME_MAX:
             raise ValueError(
                 f"the body of a frame must be a list of at most {limits.MESSAGES_PER_FRAME_MAX} "
                 "messages"
             )
-        return [*map(read, body)]
+        return check_all(body)

@@ -15,7 +15,7 @@ Rules:
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any, Final
 
 from dynamokv import limits
@@ -88,3 +88,9 @@ UNPACK: Final[dict[type[Any], Callable[[list[Any]], Any]]] = {
     Failed: lambda fields: _has_phrase(fields[-1], *fields[-2]),
 }
 """Returns the implied field, given the tag and the validated fields that have arrived."""
+
+RESERVED_VALUES: Final[dict[type[Any], dict[str, Container[int]]]] = {
+    Replicate: {"budget_ms": REPAIR_BUDGETS},
+    Fetch: {"budget_ms": REPAIR_BUDGETS},
+}
+"""Without these values, a message whose implied field has its default needs neither function."""

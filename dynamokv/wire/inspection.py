@@ -6,9 +6,16 @@ They need ``Feature.INSPECTION``. The core only routes them to ``runtime/inspect
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
+from dynamokv.wire.fields import (
+    AnyName,
+    Duration,
+    MemberId,
+    Position,
+)
 
 
 class InspectTopic(IntEnum):
@@ -34,17 +41,22 @@ class RowKind(IntEnum):
     SET = 3
 
 
+_Count: TypeAlias = Annotated[int, Bounds(most=(1 << 48) - 1)]
+"""Sums of these are sent on, and have to fit into 64 bits."""
+
+
+@message(130, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.RATE_LIMITED)
 class Inspect(NamedTuple):
     """Ask one member about itself. Answered by ``StatusReply``, whose document also lists the
     members if ``known_epoch`` is outdated."""
 
     id: int
     epoch: int
-    budget_ms: int
-    member: bytes
+    budget_ms: Duration
+    member: MemberId
     known_epoch: int
     topic: int
-    subject: bytes
+    subject: Position
     since_ms: int
     until_ms: int
 
@@ -54,32 +66,32 @@ class Inspect(NamedTuple):
         return ()
 
 
+@message(131)
 class SampleReads(NamedTuple):
     """To a worker or a client: send your ``ReadSample``, and sample for this much longer."""
 
-    duration_ms: int
+    duration_ms: Duration
 
 
+@message(132)
 class ReadSample(NamedTuple):
     """The local reads of a worker or a client since its last sample, and their most frequent names.
     Also an empty one tells the member that its sender understands ``SampleReads``."""
 
-    total: int
-    names: list[bytes]
-    counts: list[int]
+    total: _Count
+    names: list[AnyName]
+    counts: Parallel[list[_Count]]
 
 
+@message(133)
 class SlowCall(NamedTuple):
     """A call that was slow for its caller. ``name`` is the first of its ``keys``. ``cpu_ms``: what
     other threads of the process computed meanwhile; 0 if that is not known."""
 
     process: str
     action: str
-    name: bytes
+    name: AnyName
     keys: int
-    since_ms: int
-    duration_ms: int
+    since_ms: _Count
+    duration_ms: Duration
     cpu_ms: int
-
-
-InspectionMessage: TypeAlias = Inspect | SampleReads | ReadSample | SlowCall

@@ -8,9 +8,14 @@ another ring reads it, and an earlier release drops nothing else with it.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final
+from typing import Annotated, Final
 
 from dynamokv.classes import NamedTuple
+from dynamokv.types import CLUSTER_ID_BYTES
+from dynamokv.wire.declaration import Bounds, message
+from dynamokv.wire.fields import (
+    MemberId,
+)
 
 ASKS_INTRODUCTION: Final = 1 << 63
 """The id of an ``Identify`` that asks for an ``Introduction``. An earlier release takes it for an
@@ -45,6 +50,11 @@ class Intent(IntEnum):
     """It is not the sender's own, but that of a rival of the sender's ring."""
 
 
+def _is_ring_id(ring: bytes) -> bool:
+    return len(ring) in (0, CLUSTER_ID_BYTES)
+
+
+@message(134)
 class Introduction(NamedTuple):
     """One process. Without a ring, only the fields up to ``run`` have a meaning.
 
@@ -66,10 +76,10 @@ class Introduction(NamedTuple):
     cluster: str
     partitions: int
     n: int
-    member: bytes
+    member: MemberId
     address: str
     run: int
-    ring: bytes
+    ring: Annotated[bytes, Bounds(test=_is_ring_id)]
     epoch: int
     lineage: int
     size: int

@@ -10,8 +10,14 @@ from enum import IntEnum
 from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Parallel, Trait, message
+from dynamokv.wire.fields import (
+    AnyName,
+    Duration,
+)
 
 
+@message(123, Trait.OPEN_TO_CLIENTS)
 class LoanRequest(NamedTuple):
     """Grant or renew a loan. ``number`` rises with each request of a run.
 
@@ -23,13 +29,14 @@ class LoanRequest(NamedTuple):
 
     run: int
     number: int
-    wanted: list[bytes]
-    spans_ms: list[int]
-    used: list[bytes]
+    wanted: list[AnyName]
+    spans_ms: Parallel[list[int]]
+    used: list[AnyName]
     hits: int
-    unused: list[bytes]
+    unused: list[AnyName]
 
 
+@message(124)
 class LoanGranted(NamedTuple):
     """The loan runs for ``term_ms`` from its request, and is to be renewed every ``period_ms``.
     Earlier copies stay valid if ``generation`` is that of the last grant."""
@@ -37,10 +44,10 @@ class LoanGranted(NamedTuple):
     run: int
     number: int
     generation: int
-    term_ms: int
-    period_ms: int
-    names: list[bytes]
-    copies: list[bytes]
+    term_ms: Duration
+    period_ms: Duration
+    names: list[AnyName]
+    copies: Parallel[list[bytes]]
 
 
 class NoLoan(IntEnum):
@@ -54,13 +61,15 @@ class NoLoan(IntEnum):
     SLOW_OTHERS = 5
 
 
+@message(125)
 class LoanRefused(NamedTuple):
     """Do not ask again within this time; ``reason`` is a ``NoLoan``."""
 
     reason: int
-    pause_ms: int
+    pause_ms: Duration
 
 
+@message(126)
 class LoanReturned(NamedTuple):
     """The sender uses no loan any more that it has asked for up to this ``number``."""
 
@@ -68,19 +77,22 @@ class LoanReturned(NamedTuple):
     number: int
 
 
+@message(127)
 class Recall(NamedTuple):
     """Drop the copies of these keys; without keys, all of this lender. Answered by ``Recalled``."""
 
     id: int
-    names: list[bytes]
+    names: list[AnyName]
 
 
+@message(128)
 class Recalled(NamedTuple):
     """The copies are gone, and no earlier request will bring them back."""
 
     id: int
 
 
+@message(129)
 class Recalling(NamedTuple):
     """To a coordinator: the answer to its request with this id only waits for borrowers."""
 

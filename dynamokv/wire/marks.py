@@ -6,11 +6,11 @@ Rules: those of ``wire.messages``. They are sent only to members with ``Feature.
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import message
 
 
+@message(84)
 class Mark(NamedTuple):
     """The sender's store holds this mark for the receiver; 0 only asks. Answered by ``Marked``.
     ``run`` tells the sender's runs apart."""
@@ -20,12 +20,10 @@ class Mark(NamedTuple):
     in_doubt: bool
 
 
+@message(85)
 class Marked(NamedTuple):
     """The highest mark that the sender has ever had from the receiver, and the sender's epoch."""
 
     run: int
     mark: int
     epoch: int
-
-
-MarkMessage: TypeAlias = Mark | Marked

@@ -5,57 +5,51 @@ Rules:
       because members of different versions exchange these messages.
     - A message is the tuple of its fields, so it needs no conversion. A busy node creates 18
       million an hour; a frozen dataclass takes twice as long.
-    - Every field of a decoded message has been validated (``schema.py``).
-    - A request has an ``id`` (unique for the sender, repeated in the reply), an ``epoch`` (of the
-      sender's topology) and a ``budget_ms`` (time left; work past it is dropped).
+    - Every field of a decoded message has been validated against its declaration
+      (``declaration.py``).
+    - A request has an ``id`` (unique for the sender, repeated in the reply), an ``epoch`` (the
+      latest version of any partition in the sender's topology) and a ``budget_ms`` (time left; work
+      past it is dropped).
     - Related lists are parallel lists of the same length: the cheapest form to encode and check.
 """
 
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
-from dynamokv.merkle.messages import (
-    Branches,
-    Compared,
-    CompareKeys,
-    CompareLeaves,
-    CompareRoot,
-    CompareRoots,
-    Differing,
-    SameRoots,
-)
 from dynamokv.wire.atomic import AtomicBatch as AtomicBatch
 from dynamokv.wire.atomic import AtomicBatchDone as AtomicBatchDone
 from dynamokv.wire.atomic import AtomicDone as AtomicDone
-from dynamokv.wire.atomic import AtomicMessage, BatchMessage
 from dynamokv.wire.atomic import AtomicRequest as AtomicRequest
-from dynamokv.wire.blocks import StreamMessage
-from dynamokv.wire.channels import ChannelMessage
 from dynamokv.wire.channels import Publish as Publish
 from dynamokv.wire.channels import Published as Published
-from dynamokv.wire.clears import ClearMessage, ClearRequest
+from dynamokv.wire.clears import ClearRequest
+from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
 from dynamokv.wire.features import Features as Features
+from dynamokv.wire.fields import (
+    Cursor,
+    Duration,
+    EncodedTopology,
+    Label,
+    Level,
+    MemberId,
+    Name,
+    Names,
+    PartitionNumber,
+    Position,
+    RowKeys,
+    Value,
+)
 from dynamokv.wire.inspection import Inspect as Inspect
-from dynamokv.wire.inspection import InspectionMessage
 from dynamokv.wire.introductions import Introduction as Introduction
 from dynamokv.wire.keys import partition_of
-from dynamokv.wire.loans import LoanMessage
-from dynamokv.wire.marks import MarkMessage
 from dynamokv.wire.pages import Page as Page
 from dynamokv.wire.pages import ReadPage as ReadPage
 from dynamokv.wire.polls import News as News
 from dynamokv.wire.polls import Poll as Poll
-from dynamokv.wire.polls import PollMessage
-from dynamokv.wire.probes import Probe, ProbeAck, ProbeFor, ProbeNack
-from dynamokv.wire.read_leases import LeaseMessage
-from dynamokv.wire.rivals import Rival, Yield
-from dynamokv.wire.rounds import Agreed, BusyRound, Horizons, Round
-from dynamokv.wire.stops import Absence, CopyProgress, StopNotice
-from dynamokv.wire.uses import AskUses, Reads, Uses
-from dynamokv.wire.vitals import CacheRoom, ClockLead, Vitals
+from dynamokv.wire.rivals import Rival
 from dynamokv.wire.votes import VoteAnswer, VoteRequest
 
 VACANT: Final = "vacant:"
@@ -63,6 +57,7 @@ VACANT: Final = "vacant:"
 the member's host refuses connections, because no process listens there any more."""
 
 
+@message(13, Trait.OPEN_TO_CLIENTS)
 class TopologyRequest(NamedTuple):
     """Request for the topology; allowed before the sender knows the ring. Answered by
     ``TopologyReply`` or ``JoinAnswer``."""
@@ -71,20 +66,22 @@ class TopologyRequest(NamedTuple):
     cluster: str
 
 
+@message(14)
 class TopologyReply(NamedTuple):
     """The topology; only members get its secrets."""
 
     id: int
-    topology: list[Any]
+    topology: EncodedTopology
 
 
+@message(15)
 class JoinRequest(NamedTuple):
     """Request to join; allowed before the sender knows the ring. From a known node id, it reports a
     new address."""
 
     id: int
     cluster: str
-    node_id: bytes
+    node_id: MemberId
     address: str
     zone: str
     weight: int
@@ -94,6 +91,7 @@ class JoinRequest(NamedTuple):
     replace: str = ""
 
 
+@message(16)
 class JoinAnswer(NamedTuple):
     """The join is refused or postponed. An accepted join is answered by ``TopologyReply``."""
 
@@ -102,12 +100,14 @@ class JoinAnswer(NamedTuple):
     detail: str
 
 
+@message(17)
 class Announce(NamedTuple):
     """A topology that the receiver may not have yet, sent between members; no answer."""
 
-    topology: list[Any]
+    topology: EncodedTopology
 
 
+@message(43)
 class KnownEpoch(NamedTuple):
     """The epoch of the sender's topology, sent between members when their link works and now and
     then. The one that is behind fetches the newer topology. ``greet``: the sender lacks the
@@ -117,6 +117,7 @@ class KnownEpoch(NamedTuple):
     greet: bool = False
 
 
+@message(44)
 class CopyReport(NamedTuple):
     """A next owner's copies of these partitions have caught up, or are complete. ``marks`` are the
     epochs at which their moves began, or their versions."""
@@ -124,19 +125,21 @@ class CopyReport(NamedTuple):
     id: int
     epoch: int
     partitions: list[int]
-    marks: list[int]
+    marks: Parallel[list[int]]
 
 
+@message(70)
 class SlowDown(NamedTuple):
     """Requests of an owner take longer than usual, while the receiver copies from it."""
 
 
+@message(45)
 class ChangeRequest(NamedTuple):
     """Mark a member as leaving, as lost, or as staying after all. Answered by ``TopologyReply`` or
     ``JoinAnswer``. ``state`` is a ``ring.record.MemberState``, or ``LEAVING_IF_SPARE``."""
 
     id: int
-    node_id: bytes
+    node_id: MemberId
     state: int
 
 
@@ -144,21 +147,24 @@ LEAVING_IF_SPARE: Final = 100
 """Leaving, but only if ``n`` other members stay. Earlier releases refuse it as an unknown state."""
 
 
+@message(54)
 class RecoverRequest(NamedTuple):
     """A member leads a forced recovery, and asks what this one knows."""
 
     id: int
 
 
+@message(55)
 class RecoverState(NamedTuple):
     """The sender's topology, and the encoded record that it has accepted as a voter since; ``b""``
     for none."""
 
     id: int
-    topology: list[Any]
+    topology: EncodedTopology
     accepted: bytes
 
 
+@message(40)
 class Identify(NamedTuple):
     """Request for the node id at the other end of the connection. Answered at any epoch, and before
     the ring is known."""
@@ -166,21 +172,23 @@ class Identify(NamedTuple):
     id: int
 
 
+@message(41)
 class Identified(NamedTuple):
     """The node id of the sender, and the epoch of its newest topology; 0 for none."""
 
     id: int
-    node_id: bytes
+    node_id: MemberId
     epoch: int
 
 
+@message(56, Trait.ANY_CALL | Trait.FOR_ANY_MEMBER)
 class ManageRequest(NamedTuple):
     """Change the members of the ring, or ask what that would move. ``members`` are addresses or
     ids; ``action`` is a ``Management``. Answered by ``StatusReply`` or ``Failed``."""
 
     id: int
     epoch: int
-    budget_ms: int
+    budget_ms: Duration
     action: int
     members: list[str]
     newcomers: int = 0
@@ -284,24 +292,27 @@ CALL: Final = Purpose.CALL
 REPAIR: Final = Purpose.REPAIR
 
 
+@message(1, Trait.TO_REPLICA | Trait.WRITE)
 class Replicate(NamedTuple):
     """Merge these records into the store; answered by ``Replicated`` or ``Siblings`` when they are
     durable. ``id`` 0: no answer."""
 
     id: int
     epoch: int
-    budget_ms: int
-    keys: list[bytes]
-    records: list[bytes]
+    budget_ms: Duration
+    keys: RowKeys
+    records: Parallel[list[bytes]]
     purpose: Purpose = CALL
 
 
+@message(2, Trait.REPLICA_ANSWER)
 class Replicated(NamedTuple):
     """The records are durable."""
 
     id: int
 
 
+@message(42, Trait.REPLICA_ANSWER)
 class Siblings(NamedTuple):
     """The records are durable, but some have siblings that they do not cover. For these,
     ``contexts`` has the context of all that the replica holds of the key; ``b""`` for the
@@ -311,17 +322,19 @@ class Siblings(NamedTuple):
     contexts: list[bytes]
 
 
+@message(3, Trait.TO_REPLICA)
 class Fetch(NamedTuple):
     """Request for records. ``digests`` are those of the sender's copies; empty without copies."""
 
     id: int
     epoch: int
-    budget_ms: int
-    keys: list[bytes]
-    digests: list[int]
+    budget_ms: Duration
+    keys: RowKeys
+    digests: ParallelOrEmpty[list[int]]
     purpose: Purpose = CALL
 
 
+@message(4, Trait.REPLICA_ANSWER | Trait.HEAVY)
 class Fetched(NamedTuple):
     """The requested records, ``b""`` for a missing one. If they do not fit in one answer, only the
     first ones."""
@@ -330,12 +343,16 @@ class Fetched(NamedTuple):
     records: list[bytes]
 
 
+@message(5, Trait.REPLICA_ANSWER)
 class Same(NamedTuple):
     """Answer to ``Fetch``: the replica's digests equal those in the request."""
 
     id: int
 
 
+# Not handed over, because coordinators send it to replicas too. It takes no credit, because a page
+# waits for the background rate, and its member would seem to be stalled.
+@message(57, Trait.DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
 class Scan(NamedTuple):
     """List the rows from ``start`` on, in partitions below ``until``, whose names begin with
     ``prefix``. With ``own``, the receiver shows its own copies. Otherwise it coordinates, and asks
@@ -343,11 +360,11 @@ class Scan(NamedTuple):
 
     id: int
     epoch: int
-    budget_ms: int
+    budget_ms: Duration
     own: bool
-    start: bytes
-    until: int
-    prefix: bytes
+    start: Position
+    until: PartitionNumber
+    prefix: Cursor
 
     @property
     def names(self) -> tuple[bytes, ...]:
@@ -360,14 +377,15 @@ class Scan(NamedTuple):
         return range(partition_of(self.start) if self.own else self.until, self.until)
 
 
+@message(58, Trait.CALL_ANSWER)
 class Scanned(NamedTuple):
     """The first of these rows, in order, whose records are without their values. ``following`` is
     where the rest begins."""
 
     id: int
-    following: bytes
-    keys: list[bytes]
-    records: list[bytes]
+    following: Position
+    keys: RowKeys
+    records: Parallel[list[bytes]]
 
 
 def scan_of(request: Scan | ReadPage) -> Scan:
@@ -377,16 +395,17 @@ def scan_of(request: Scan | ReadPage) -> Scan:
     return Scan(*request[:3], False, request.start, request.until, request.prefix)
 
 
+@message(59, Trait.KEY_CALL | Trait.WRITE | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
 class Touch(NamedTuple):
     """Extend the expiry of this name's values to ``ttl_ms`` from now, by the coordinator's wall
     clock. Answered by ``GetDone`` with the record, without its values."""
 
     id: int
     epoch: int
-    budget_ms: int
-    level: int
-    ttl_ms: int
-    name: bytes
+    budget_ms: Duration
+    level: Level
+    ttl_ms: Duration
+    name: Name
 
     @property
     def names(self) -> tuple[bytes, ...]:
@@ -394,6 +413,7 @@ class Touch(NamedTuple):
         return ()
 
 
+@message(6)
 class Refused(NamedTuple):
     """The request was refused and not applied. ``OUTDATED`` concerns only the outdated records.
     ``no_room``: the sender is full, or its disk has refused the write."""
@@ -409,6 +429,7 @@ CLOSING: Final = "closing"
 says so before it is asked."""
 
 
+@message(7)
 class Refresh(NamedTuple):
     """The request was refused, because owners of its keys have changed up to this epoch."""
 
@@ -416,6 +437,7 @@ class Refresh(NamedTuple):
     epoch: int
 
 
+@message(38)
 class Stamp(NamedTuple):
     """The sender's clock when the frame was sent. Only stamps with the same ``life``, a random id
     of the process, can be compared."""
@@ -427,6 +449,7 @@ class Stamp(NamedTuple):
 # --- from clients, and forwarded by members that are no replicas ----------------------------------
 
 
+@message(8, Trait.OWNER_WRITE)
 class PutRequest(NamedTuple):
     """Write these names, which all have the same owners. ``delete`` writes tombstones; the values
     are then empty.
@@ -438,17 +461,23 @@ class PutRequest(NamedTuple):
 
     id: int
     epoch: int
-    budget_ms: int
-    level: int
+    budget_ms: Duration
+    level: Level
     sloppy: bool
     delete: bool
-    ttl_ms: int
-    names: list[bytes]
-    values: list[bytes]
-    contexts: list[bytes]
+    ttl_ms: Duration
+    names: Names
+    values: Parallel[list[Value]]
+    contexts: ParallelOrEmpty[list[Label]]
     expires_ms: int = 0
 
+    def validate(self) -> None:
+        """A tombstone with a value would be a record that cannot be decoded."""
+        if self.delete and any(self.values):
+            raise ValueError("malformed message: PutRequest.values must be empty for a delete")
 
+
+@message(9, Trait.CALL_ANSWER)
 class PutDone(NamedTuple):
     """The write has reached its consistency level. ``errors`` is empty, or has one ``PutError`` for
     each name, 0 for a written one."""
@@ -456,25 +485,27 @@ class PutDone(NamedTuple):
     id: int
     epoch: int
     needed: int
-    replicas: list[bytes]
+    replicas: list[MemberId]
     sloppy: bool
-    hinted: list[bytes]
-    contexts: list[bytes]
+    hinted: list[MemberId]
+    contexts: list[Label]
     errors: list[int]
 
 
+@message(10, Trait.KEY_CALL | Trait.HEDGED | Trait.BY_NAMES)
 class GetRequest(NamedTuple):
     """Read these names, which all have the same owners. ``sealed`` requests contexts too; a plain
     ``get`` does not need them."""
 
     id: int
     epoch: int
-    budget_ms: int
-    level: int
+    budget_ms: Duration
+    level: Level
     sealed: bool
-    names: list[bytes]
+    names: Names
 
 
+@message(11, Trait.CALL_ANSWER | Trait.HEAVY)
 class GetDone(NamedTuple):
     """The merged records, ``b""`` for none, and if requested the checksums of their contexts. If
     they do not fit in one answer, only the first ones; the client asks again for the rest."""
@@ -482,11 +513,12 @@ class GetDone(NamedTuple):
     id: int
     epoch: int
     needed: int
-    replicas: list[bytes]
+    replicas: list[MemberId]
     records: list[bytes]
-    seals: list[bytes]
+    seals: ParallelOrEmpty[list[bytes]]
 
 
+@message(12, Trait.CALL_ANSWER)
 class Failed(NamedTuple):
     """The request did not reach its consistency level, or was refused as a whole. ``no_room``: an
     owner had no room for it. ``code`` still says whether it may have been applied."""
@@ -508,35 +540,39 @@ class Failed(NamedTuple):
 # --- hinted handoff -------------------------------------------------------------------------------
 
 
+@message(34, Trait.TO_REPLICA | Trait.WRITE)
 class Hint(NamedTuple):
     """Store these records as hints for the unreachable member ``target``; answered by
     ``Replicated`` when they are durable."""
 
     id: int
     epoch: int
-    budget_ms: int
-    target: bytes
-    keys: list[bytes]
-    records: list[bytes]
+    budget_ms: Duration
+    target: MemberId
+    keys: RowKeys
+    records: Parallel[list[bytes]]
 
 
 # --- topology and status -------------------------------------------------------------------------
 
 
+@message(21)
 class WrongCluster(NamedTuple):
     """The frame had the tag of another ring, so none of its requests was served."""
 
     cluster: str
 
 
+@message(22, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
 class StatusRequest(NamedTuple):
     """Request for the status of a member; answered at any epoch."""
 
     id: int
     epoch: int
-    budget_ms: int
+    budget_ms: Duration
 
 
+@message(23, Trait.CALL_ANSWER | Trait.HEAVY)
 class StatusReply(NamedTuple):
     """A CBOR map with the contents of ``status()`` and ``metrics()``."""
 
@@ -561,86 +597,8 @@ CallRequest: TypeAlias = (
 )
 """The requests that applications make."""
 
-Message: TypeAlias = (
-    Replicate
-    | Replicated
-    | Siblings
-    | Fetch
-    | Fetched
-    | Same
-    | Refused
-    | Refresh
-    | PutRequest
-    | PutDone
-    | GetRequest
-    | GetDone
-    | Failed
-    | TopologyRequest
-    | TopologyReply
-    | JoinRequest
-    | JoinAnswer
-    | Announce
-    | KnownEpoch
-    | CopyReport
-    | SlowDown
-    | StopNotice
-    | CopyProgress
-    | Absence
-    | Vitals
-    | ClockLead
-    | CacheRoom
-    | ChangeRequest
-    | RecoverRequest
-    | RecoverState
-    | VoteRequest
-    | VoteAnswer
-    | WrongCluster
-    | Introduction
-    | Rival
-    | Yield
-    | StatusRequest
-    | ManageRequest
-    | StatusReply
-    | Probe
-    | ProbeAck
-    | ProbeFor
-    | ProbeNack
-    | CompareRoots
-    | SameRoots
-    | CompareRoot
-    | Branches
-    | CompareLeaves
-    | Differing
-    | CompareKeys
-    | Compared
-    | Hint
-    | Stamp
-    | Identify
-    | Identified
-    | Round
-    | BusyRound
-    | AskUses
-    | Uses
-    | Reads
-    | Agreed
-    | Horizons
-    | Scan
-    | Scanned
-    | ReadPage
-    | Page
-    | Touch
-    | AtomicMessage
-    | BatchMessage
-    | Features
-    | PollMessage
-    | StreamMessage
-    | ChannelMessage
-    | MarkMessage
-    | LeaseMessage
-    | LoanMessage
-    | ClearMessage
-    | InspectionMessage
-)
+Message: TypeAlias = NamedTuple
+"""Any declared message."""
 
 
 BEFORE_THE_RING: Final = (

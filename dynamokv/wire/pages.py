@@ -11,9 +11,18 @@ from __future__ import annotations
 
 from _blake2 import blake2b  # as hashlib has it, which loads OpenSSL as well
 from enum import IntEnum
-from typing import Final
+from typing import Annotated, Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
+from dynamokv.wire.fields import (
+    Cursor,
+    Duration,
+    Label,
+    PartitionNumber,
+    Position,
+    RowKeys,
+)
 from dynamokv.wire.keys import partition_of
 
 FINGERPRINT_BYTES: Final = 16
@@ -35,17 +44,21 @@ class Content(IntEnum):
     """Rows with their values."""
 
 
+_ContentNumber: TypeAlias = Annotated[int, Bounds(min(Content).value, max(Content).value)]
+
+
+@message(80, Trait.DATA_CALL | Trait.FOR_ANY_MEMBER | Trait.HEDGED)
 class ReadPage(NamedTuple):
     """A ``Scan`` that asks for more. It is answered by ``Page`` if a quorum of the owners has equal
     copies, and otherwise by ``Scanned``, as that scan would be."""
 
     id: int
     epoch: int
-    budget_ms: int
-    start: bytes
-    until: int
-    prefix: bytes
-    content: int
+    budget_ms: Duration
+    start: Position
+    until: PartitionNumber
+    prefix: Cursor
+    content: _ContentNumber
 
     @property
     def names(self) -> tuple[bytes, ...]:
@@ -59,6 +72,7 @@ class ReadPage(NamedTuple):
         return (partition_of(self.start),)
 
 
+@message(81, Trait.CALL_ANSWER)
 class Page(NamedTuple):
     """``Scanned``, with the ``content`` that was asked for.
 
@@ -67,11 +81,11 @@ class Page(NamedTuple):
     """
 
     id: int
-    following: bytes
-    keys: list[bytes]
-    records: list[bytes]
-    content: int
-    fingerprints: list[bytes]
+    following: Position
+    keys: RowKeys
+    records: Parallel[list[bytes]]
+    content: _ContentNumber
+    fingerprints: list[Label]
     busy: bool
 
 

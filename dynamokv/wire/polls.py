@@ -10,9 +10,15 @@ Rules: those of ``wire.messages``. They are sent only to members with ``Feature.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
+from dynamokv.wire.fields import (
+    AnyName,
+    Bulk,
+    Duration,
+    Label,
+)
 
 
 class Feed(IntEnum):
@@ -31,6 +37,8 @@ class Feed(IntEnum):
     """Channels, with the messages that the member fans out itself. It serves other members."""
 
 
+# It waits at its member, so it takes no credit, and its latency says nothing.
+@message(72, Trait.DATA_CALL)
 class Poll(NamedTuple):
     """Change the subscriptions of a session, and wait for its news. Answered by ``News``, or by
     ``Failed``: ``RATE_LIMITED`` and ``OVERLOADED`` leave the session as it was, others end it.
@@ -42,16 +50,17 @@ class Poll(NamedTuple):
 
     id: int
     epoch: int
-    budget_ms: int
+    budget_ms: Duration
     feed: int
     session: int
     number: int
-    hold_ms: int
+    hold_ms: Duration
     handles: list[int]
-    names: list[bytes]
-    dropped: list[int]
+    names: Parallel[list[AnyName]]
+    dropped: list[Bulk]
 
 
+@message(73, Trait.CALL_ANSWER)
 class News(NamedTuple):
     """The records of the subscriptions that have news, with the checksums of their contexts.
 
@@ -60,12 +69,9 @@ class News(NamedTuple):
     """
 
     id: int
-    held_ms: int
-    age_ms: int
+    held_ms: Duration
+    age_ms: Duration
     handles: list[int]
-    records: list[bytes]
-    seals: list[bytes]
-    behind: list[int]
-
-
-PollMessage: TypeAlias = Poll | News
+    records: Parallel[list[bytes]]
+    seals: ParallelOrEmpty[list[Label]]
+    behind: list[Bulk]

@@ -10,9 +10,15 @@ Rules: those of ``wire.messages``.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Final, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
+from dynamokv import limits
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Parallel, message
+from dynamokv.wire.fields import (
+    Duration,
+    MemberId,
+)
 
 BOOT_MS_MAX = (1 << 44) - 1
 """The milliseconds of a hybrid time have 44 bits."""
@@ -42,58 +48,68 @@ class ProbedState(IntEnum):
     """It did not refute the suspicion in time, and no helper was connected to it."""
 
 
+_Subjects: TypeAlias = Annotated[list[MemberId], Bounds(1, limits.MEMBERS_MAX, distinct=True)]
+_Boot: TypeAlias = Annotated[int, Bounds(most=BOOT_MS_MAX)]
+_Counter: TypeAlias = Annotated[int, Bounds(most=COUNTER_MAX)]
+_State: TypeAlias = Annotated[int, Bounds(most=max(ProbedState).value)]
+
+
+@message(24)
 class Probe(NamedTuple):
     """A probe; answered by ``ProbeAck``. ``full``: with all updates that the sender knows, and the
     same is requested in the answer."""
 
     id: int
     full: bool
-    ids: list[bytes]
-    boots: list[int]
-    counters: list[int]
-    states: list[int]
-    lags: list[int]
-    accusers: list[bytes]
+    ids: _Subjects
+    boots: Parallel[list[_Boot]]
+    counters: Parallel[list[_Counter]]
+    states: Parallel[list[_State]]
+    lags: Parallel[list[Duration]]
+    accusers: Parallel[list[MemberId]]
 
 
+@message(25)
 class ProbeAck(NamedTuple):
     """The receiver of a ``Probe`` answers, or the target of a ``ProbeFor`` has answered the
     helper."""
 
     id: int
-    ids: list[bytes]
-    boots: list[int]
-    counters: list[int]
-    states: list[int]
-    lags: list[int]
-    accusers: list[bytes]
+    ids: _Subjects
+    boots: Parallel[list[_Boot]]
+    counters: Parallel[list[_Counter]]
+    states: Parallel[list[_State]]
+    lags: Parallel[list[Duration]]
+    accusers: Parallel[list[MemberId]]
 
 
+@message(26)
 class ProbeFor(NamedTuple):
     """Request for an indirect probe of ``target``; answered by ``ProbeAck`` or ``ProbeNack``."""
 
     id: int
-    target: bytes
-    ids: list[bytes]
-    boots: list[int]
-    counters: list[int]
-    states: list[int]
-    lags: list[int]
-    accusers: list[bytes]
+    target: MemberId
+    ids: _Subjects
+    boots: Parallel[list[_Boot]]
+    counters: Parallel[list[_Counter]]
+    states: Parallel[list[_State]]
+    lags: Parallel[list[Duration]]
+    accusers: Parallel[list[MemberId]]
 
 
+@message(27)
 class ProbeNack(NamedTuple):
     """The target has not answered the helper in time. ``linked``: the helper is connected to it, so
     its process is alive."""
 
     id: int
     linked: bool
-    ids: list[bytes]
-    boots: list[int]
-    counters: list[int]
-    states: list[int]
-    lags: list[int]
-    accusers: list[bytes]
+    ids: _Subjects
+    boots: Parallel[list[_Boot]]
+    counters: Parallel[list[_Counter]]
+    states: Parallel[list[_State]]
+    lags: Parallel[list[Duration]]
+    accusers: Parallel[list[MemberId]]
 
 
 LivenessMessage: TypeAlias = Probe | ProbeAck | ProbeFor | ProbeNack

@@ -15,9 +15,16 @@ from enum import IntEnum
 from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
-from dynamokv.types import NodeId
+from dynamokv.wire.atomic import Terms
+from dynamokv.wire.declaration import Parallel, Trait, message
+from dynamokv.wire.fields import (
+    Duration,
+    MemberId,
+    RowKeys,
+)
 
 
+@message(86)
 class LeaseRequest(NamedTuple):
     """Grant or renew a lease, under the topology of this epoch. ``number`` rises with each request
     of a run. ``stamp`` is 0; an earlier release names another, and gets no notices."""
@@ -26,9 +33,10 @@ class LeaseRequest(NamedTuple):
     number: int
     epoch: int
     stamp: int
-    term_ms: int
+    term_ms: Duration
 
 
+@message(118)
 class PartialLeaseRequest(NamedTuple):
     """A ``LeaseRequest`` of a holder that goes ``without`` the leases of these owners. It needs
     ``Feature.PARTIAL_LEASES``."""
@@ -37,17 +45,18 @@ class PartialLeaseRequest(NamedTuple):
     number: int
     epoch: int
     stamp: int
-    term_ms: int
-    without: list[NodeId]
+    term_ms: Duration
+    without: list[MemberId]
 
 
+@message(87)
 class LeaseGranted(NamedTuple):
     """The request with this ``run`` and ``number`` is granted. If ``grantor_run`` and
     ``generation`` are those of the last grant, the holder has missed nothing in between."""
 
     run: int
     number: int
-    term_ms: int
+    term_ms: Duration
     grantor_run: int
     generation: int
 
@@ -60,13 +69,15 @@ class RefusalReason(IntEnum):
     SLOW_HOLDER = 2
 
 
+@message(88)
 class LeaseRefused(NamedTuple):
     """The sender grants no lease to the receiver for so long; ``reason`` is a ``RefusalReason``."""
 
     reason: int
-    pause_ms: int
+    pause_ms: Duration
 
 
+@message(89)
 class LeaseReturned(NamedTuple):
     """The sender uses no lease any more that it has asked for up to this ``number``."""
 
@@ -74,41 +85,46 @@ class LeaseReturned(NamedTuple):
     number: int
 
 
+@message(90)
 class DropCopies(NamedTuple):
     """Drop the copies of these keys, unless the records match the digests; without keys, drop all
     copies. Answered by ``CopiesDropped``."""
 
     id: int
-    keys: list[bytes]
-    record_digests: list[int]
+    keys: RowKeys
+    record_digests: Parallel[list[int]]
 
 
+@message(91)
 class CopiesDropped(NamedTuple):
     """The sender has no older copy, and will make none."""
 
     id: int
 
 
+@message(103, Trait.TO_REPLICA)
 class Invalidate(NamedTuple):
     """From a former owner, with ``Feature.INVALIDATION``: a quorum has stored these records.
     Answered by ``Replicated`` when no holder of the receiver's leases can show an older one."""
 
     id: int
     epoch: int
-    budget_ms: int
-    keys: list[bytes]
-    records: list[bytes]
+    budget_ms: Duration
+    keys: RowKeys
+    records: Parallel[list[bytes]]
 
 
+@message(92)
 class WritesSettled(NamedTuple):
     """These records were acknowledged to their writers. ``stamp`` is that of the lease."""
 
     run: int
     stamp: int
-    keys: list[bytes]
-    record_digests: list[int]
+    keys: RowKeys
+    record_digests: Parallel[list[int]]
 
 
+@message(119)
 class AskSummary(NamedTuple):
     """Answered by a ``StoreSummary``. This and the next messages need ``Feature.SUMMARIES``."""
 
@@ -126,6 +142,7 @@ class Promised(IntEnum):
     """Durable, and the owner coordinates under it."""
 
 
+@message(120)
 class StoreSummary(NamedTuple):
     """An owner's partitions, in the order of the question.
 
@@ -137,26 +154,28 @@ class StoreSummary(NamedTuple):
 
     id: int
     branches: list[bytes]
-    busy: list[int]
-    decided: list[int]
-    terms: list[bytes]
-    promised: list[int]
+    busy: Parallel[list[int]]
+    decided: Parallel[list[int]]
+    terms: Parallel[list[bytes]]
+    promised: Parallel[list[int]]
 
 
+@message(121)
 class TakeTerms(NamedTuple):
     """To the coordinator of these partitions: some owner has promised each of these terms."""
 
     epoch: int
     partitions: list[int]
-    terms: list[bytes]
+    terms: Parallel[Terms]
 
 
+@message(122)
 class PromiseTerms(NamedTuple):
     """From that coordinator: a claim without a key, which is not answered."""
 
     epoch: int
     partitions: list[int]
-    terms: list[bytes]
+    terms: Parallel[Terms]
 
 
 LeaseMessage: TypeAlias = (

@@ -4,10 +4,16 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from typing import Annotated
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, message
+from dynamokv.wire.fields import (
+    MemberId,
+)
 
 
+@message(100)
 class Rival(NamedTuple):
     """A member introduces its ring to one of another ring. ``stays``: this ring will never yield.
 
@@ -19,7 +25,7 @@ class Rival(NamedTuple):
     partitions: int
     n: int
     durable: bool
-    cluster_id: bytes
+    cluster_id: MemberId
     address: str
     stays: bool
 
@@ -33,9 +39,10 @@ class YieldStep(IntEnum):
     COMMIT = 4
 
 
+@message(101)
 class Yield(NamedTuple):
     """A ``YieldStep`` between the members of a ring that may yield to the one at ``address``."""
 
     attempt: int
-    step: int
+    step: Annotated[int, Bounds(min(YieldStep).value, max(YieldStep).value)]
     address: str

@@ -9,6 +9,11 @@ from __future__ import annotations
 from enum import IntEnum
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, message
+from dynamokv.wire.fields import (
+    Bulk,
+    RowKeys,
+)
 
 
 class RoundStep(IntEnum):
@@ -34,6 +39,7 @@ class RoundStep(IntEnum):
     HOLD = 6
 
 
+@message(35)
 class Round(NamedTuple):
     """One step of a round that raises horizons to ``time``; answered by ``Agreed``, except for
     ``COLLECT`` and ``ABANDON``. ``roots`` are the driver's Merkle roots, if the step compares
@@ -44,9 +50,10 @@ class Round(NamedTuple):
     step: int
     time: int
     partitions: list[int]
-    roots: list[bytes]
+    roots: ParallelOrEmpty[list[bytes]]
 
 
+@message(93)
 class BusyRound(NamedTuple):
     """A ``Round`` for partitions that are written all the time, see
     ``protocol.tombstone_gc.busy_round``.
@@ -60,10 +67,11 @@ class BusyRound(NamedTuple):
     step: int
     time: int
     partitions: list[int]
-    roots: list[bytes]
-    keys: list[bytes]
+    roots: ParallelOrEmpty[list[bytes]]
+    keys: RowKeys
 
 
+@message(36)
 class Agreed(NamedTuple):
     """The step is done for these partitions, durably."""
 
@@ -71,6 +79,7 @@ class Agreed(NamedTuple):
     partitions: list[int]
 
 
+@message(37)
 class Horizons(NamedTuple):
     """The sender's horizons and its write watermark; no answer.
 
@@ -81,6 +90,6 @@ class Horizons(NamedTuple):
     epoch: int
     watermark: int
     partitions: list[int]
-    horizons: list[int]
-    collected: list[int]
-    trees: list[bytes]
+    horizons: Parallel[list[Bulk]]
+    collected: Parallel[list[Bulk]]
+    trees: Parallel[list[bytes]]

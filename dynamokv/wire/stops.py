@@ -4,8 +4,13 @@ They are sent only to members with ``Feature.HAND_OVER``."""
 from __future__ import annotations
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import message
+from dynamokv.wire.fields import (
+    MemberId,
+)
 
 
+@message(96)
 class StopNotice(NamedTuple):
     """The sender is about to stop. ``for_good``: it will not return with its disk. ``is_urgent``:
     there is no time to keep the number of copies. ``is_guess``: perhaps only a worker ends, and its
@@ -16,14 +21,16 @@ class StopNotice(NamedTuple):
     is_guess: bool
 
 
+@message(97)
 class CopyProgress(NamedTuple):
     """The answer of a member that takes partitions over. ``steps`` grows while its copies do."""
 
     steps: int
 
 
+@message(102)
 class Absence(NamedTuple):
     """For a member that has just started: another one has been away for this time."""
 
-    member: bytes
+    member: MemberId
     away_ms: int

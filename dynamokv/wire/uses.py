@@ -11,6 +11,10 @@ from typing import Final
 from xxhash import xxh3_64_intdigest
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import message
+from dynamokv.wire.fields import (
+    RowKeys,
+)
 
 STAMP_BYTES: Final = 4
 STAMP_MASK: Final = (1 << 8 * STAMP_BYTES) - 1
@@ -23,13 +27,15 @@ UNUSED_MS: Final = STAMP_MASK - 3_600_000
 """The age of a key that was not read. Greater ages come from a clock that was set back."""
 
 
+@message(94)
 class AskUses(NamedTuple):
     """Note all reads from now on, and report those of these keys, by ``Reads`` or ``Uses``."""
 
     id: int
-    keys: list[bytes]
+    keys: RowKeys
 
 
+@message(95)
 class Uses(NamedTuple):
     """The milliseconds since each key was last read."""
 
@@ -41,6 +47,7 @@ class Uses(NamedTuple):
         return Reads(self.id, self.ages_ms, [1] * len(self.ages_ms), [0] * len(self.ages_ms))
 
 
+@message(104)
 class Reads(NamedTuple):
     """``Uses`` for a member with ``Feature.READ_COUNTS``. It adds the number of each key's recent
     reads, and the time from the first to the last of them."""

@@ -11,51 +11,61 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 from dynamokv.classes import NamedTuple
+from dynamokv.wire.declaration import Trait, message
+from dynamokv.wire.fields import (
+    Label,
+)
 
 NO_BALLOT: Final = b""
 
 
+@message(48, Trait.NEEDS_STORED_TOPOLOGY)
 class Prepare(NamedTuple):
     """Phase 1: asks for a promise to refuse all lower ballots."""
 
     epoch: int
-    ballot: bytes
+    ballot: Label
 
 
+@message(49, Trait.NEEDS_STORED_TOPOLOGY)
 class Accept(NamedTuple):
     """Phase 2: asks a voter to accept a value."""
 
     epoch: int
-    ballot: bytes
+    ballot: Label
     value: bytes
 
 
+@message(50)
 class Promise(NamedTuple):
     """Answers ``Prepare``, with the value that this voter accepted last: ``accepted`` is its
     ballot, or ``NO_BALLOT``."""
 
     epoch: int
-    ballot: bytes
-    accepted: bytes
+    ballot: Label
+    accepted: Label
     value: bytes
 
 
+@message(51)
 class Accepted(NamedTuple):
     """Answers ``Accept``."""
 
     epoch: int
-    ballot: bytes
+    ballot: Label
 
 
+@message(52)
 class Outvoted(NamedTuple):
     """The voter has promised a higher ballot. As an outcome: try again, with a ballot above
     ``promised``. The value may have been chosen nevertheless."""
 
     epoch: int
-    ballot: bytes
-    promised: bytes
+    ballot: Label
+    promised: Label
 
 
+@message(53)
 class Superseded(NamedTuple):
     """The voter has a newer record, of this epoch. As an outcome: fetch that record. It may be the
     proposer's own."""

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import DURATION_MS_MAX, PARKED_MAX, UPKEEP_SECONDS
+from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol import effects as e
 from dynamokv.ring.record_codec import encode
 from dynamokv.types import Consistency
@@ -43,7 +44,7 @@ def questions(lone: SingleNode, epoch: int) -> list[Any]:
         m.Replicate(7, epoch, 5000, [lone.row], [MINE]),
         m.Fetch(7, epoch, 5000, [lone.row], []),
         m.Hint(7, epoch, 5000, lone.peers[1], [lone.row], [MINE]),
-        m.CompareRoots(7, epoch, list(range(8)), [b"root"] * 8),
+        CompareRoots(7, epoch, list(range(8)), [b"root"] * 8),
         put_request(id=7, epoch=epoch),
         get_request(id=7, epoch=epoch, level=Consistency.ONE),
     ]
@@ -71,7 +72,7 @@ def test_a_request_from_before_a_change_elsewhere_is_served(at: int) -> None:
     versions = tuple(1 if at == partition else 2 for at in range(8))
     lone = SingleNode(topology=replace(record, epoch=2, versions=versions))
     question = questions(lone, 1)[at]
-    if type(question) is m.CompareRoots:
+    if type(question) is CompareRoots:
         question = question._replace(partitions=[partition], roots=[b"root"])
     lone.receive(lone.peers[0], question)
     lone.durable()
@@ -111,8 +112,8 @@ def test_trees_are_compared_once_the_topology_is_on_the_disk() -> None:
     lone.learn(renewed(lone.topology))
     compare = questions(lone, 2)[3]
     assert lone.receive(lone.peers[0], compare) == [], "no member is asked for what is known"
-    assert only(m.SameRoots, lone.durable()) == m.SameRoots(7, [])
-    assert only(m.SameRoots, lone.receive(lone.peers[0], compare))
+    assert only(SameRoots, lone.durable()) == SameRoots(7, [])
+    assert only(SameRoots, lone.receive(lone.peers[0], compare))
 
 
 def test_what_waited_is_served_one_after_the_other() -> None:

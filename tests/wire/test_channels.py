@@ -52,7 +52,7 @@ def test_a_publish_has_a_size_and_no_level():
     ids=["no channel", "two channels", "atomic", "too large"],
 )
 def test_a_malformed_publish_is_refused(change):
-    with pytest.raises(ValueError, match="invalid value"):
+    with pytest.raises(ValueError, match=f"Publish.{next(iter(change))}"):
         unpack(pack(PUBLISH._replace(**change)))
 
 

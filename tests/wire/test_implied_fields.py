@@ -9,7 +9,7 @@ from tests.wire.samples import ROWS, U64, fields_of, pack, pack_body, unpack
 FULL = "the memory of member a:1 is full (memory_bytes_max=1): delete keys"
 
 
-@pytest.mark.parametrize("id", [1, U64 - 1], ids=["general codec", "fast codec"])
+@pytest.mark.parametrize("id", [1, U64 - 1])
 @pytest.mark.parametrize(
     ("purpose", "budget_ms", "sent_ms"),
     [

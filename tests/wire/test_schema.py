@@ -12,12 +12,13 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import pages, schema
 from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
 from dynamokv.wire.clears import ClearRequest
+from dynamokv.wire.generated import check_all
 from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from dynamokv.wire.loans import LoanRequest
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import BOOT_MS_MAX, COUNTER_MAX
-from dynamokv.wire.schema import TAG_OF, TRAITS, Trait, check_message, having
+from dynamokv.wire.schema import TAG_OF, Trait, having
 from tests.wire.samples import (
     CALL,
     MESSAGES,
@@ -46,7 +47,7 @@ def refuse(fields: list[Any]) -> None:
     with pytest.raises(ValueError, match=REFUSED):
         deliver(fields)
     with pytest.raises(ValueError, match=REFUSED):
-        check_message(list(fields))
+        check_all([list(fields)])
 
 
 @pytest.mark.unmeasured
@@ -58,7 +59,7 @@ def test_round_trip(message: Message) -> None:
 
 
 def test_every_message_is_tried() -> None:
-    assert sorted(TAG_OF[type(message)] for message in MESSAGES) == list(TAG_OF.values())
+    assert sorted(TAG_OF[type(message)] for message in MESSAGES) == sorted(TAG_OF.values())
     assert len(BY_NAME) == len(TAG_OF)
 
 
@@ -153,7 +154,7 @@ def test_tags_of_another_type(tag: Any) -> None:
 @pytest.mark.parametrize("fields", [None, 5, "5", b"\x05", {}, {"a": 1}, [], True, (5, 1)])
 def test_a_message_is_a_list_that_starts_with_its_tag(fields: Any) -> None:
     with pytest.raises(ValueError, match="starts with an integer tag"):
-        check_message(fields)
+        check_all([fields])
 
 
 # --- ranges and lengths ---------------------------------------------------------------------------
@@ -390,10 +391,8 @@ def test_lists_that_belong_together(name: str, values: dict[str, Any], good: boo
         refuse(changed(name, **values))
 
 
-def test_tags_stand_in_order() -> None:
-    """So that the next free one is found at the end."""
-    tags = list(TAG_OF.values())
-    assert tags == sorted(tags)
+def test_only_the_reserved_tags_are_skipped() -> None:
+    tags = sorted(TAG_OF.values())
     assert set(range(1, tags[-1] + 1)) - set(tags) == {
         18,
         19,
@@ -417,7 +416,7 @@ NAME = b"\x00k"
 
 def put(*, delete: bool = False, ttl_ms: int = 0, value: bytes = b"") -> m.Message:
     request = m.PutRequest(1, 1, 1000, 0, True, delete, ttl_ms, [NAME], [value], [])
-    return check_message([TAG_OF[m.PutRequest], *request])
+    return check_all([[TAG_OF[m.PutRequest], *request]])[0]
 
 
 def test_a_delete_with_a_value_is_refused() -> None:
@@ -435,25 +434,8 @@ def test_an_expiry_that_does_not_fit_into_a_record_is_refused() -> None:
     assert last_moment + limits.DURATION_MS_MAX < 1 << 64
 
 
-# --- The table of requests is complete, and its rows fit their messages.
+# --- The traits fit their messages.
 
-
-OTHER_ANSWERS = {
-    *("StoreSummary", "LoanGranted", "LoanRefused", "Recalled"),
-    *("Refused", "Refresh", "TopologyReply", "JoinAnswer", "Identified", "RecoverState", "Agreed"),
-    *("Promise", "Accepted", "Outvoted", "Superseded", "ProbeAck", "ProbeNack", "WrongCluster"),
-    *("SameRoots", "Branches", "Differing", "Compared", "Features"),
-    *("StreamsOffered", "BlockFetched", "ChangesFetched", "Marked"),
-    *("LeaseGranted", "LeaseRefused", "CopiesDropped", "StoredVersion", "Uses", "Reads"),
-}
-NOTICES = {
-    *("Stamp", "Announce", "KnownEpoch", "CopyReport", "SlowDown", "Horizons", "Mark"),
-    *("LeaseRequest", "LeaseReturned", "WritesSettled", "StopNotice", "CopyProgress"),
-    *("Introduction", "Rival", "Yield", "Absence", "WantClear", "Swept"),
-    *("Vitals", "ClockLead", "CacheRoom"),
-    *("PartialLeaseRequest", "TakeTerms", "PromiseTerms", "LoanReturned", "Recalling"),
-    *("SampleReads", "ReadSample", "SlowCall"),
-}
 
 LOCK = atomic_name(LEASE_BUCKET.encode(), b"job")
 COUNTER = atomic_name(b"counters", b"job")
@@ -474,12 +456,11 @@ TOUCH = m.Touch(0, 0, 1000, 0, 1000, b"\0k")
 READ, INCREMENT = atomic(Action.READ), atomic(Action.INCREMENT)
 
 
-def test_every_message_has_a_row_or_is_an_answer_or_a_notice():
+def test_an_answer_has_no_trait_of_a_request():
     answers = schema.CALL_ANSWERS | schema.REPLICA_ANSWERS
-    assert answers.isdisjoint(TRAITS)
     assert answers >= schema.HEAVY_ANSWERS
-    others = {kind.__name__ for kind in TAG_OF.keys() - TRAITS.keys() - answers}
-    assert others == OTHER_ANSWERS | NOTICES
+    of_requests = ~(Trait.CALL_ANSWER | Trait.REPLICA_ANSWER | Trait.HEAVY)
+    assert all(answers.isdisjoint(having(trait)) for trait in of_requests)
 
 
 def test_every_request_with_a_time_budget_is_answered_at_close():

@@ -30,8 +30,8 @@ from dynamokv.transport.lines import Broken, ClientTransport, Line, LineReader
 from dynamokv.transport.parts import PART_BYTES
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
-from dynamokv.wire.fast_codec import encode_stamp
 from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages import Stamp
 
 SUCCESSES: Final = frozenset({m.GetDone, m.PutDone, m.AtomicDone})
 
@@ -128,8 +128,8 @@ class ClientRuntime(DirectRuntime):
         pool = self.transport.pools.get(attempt.owners[0])
         if pool is None or message_bytes(attempt.request) > REQUEST_BYTES_MAX:
             return None
-        stamp = encode_stamp(self.state.load.queue_delay.life, int(attempt.began * 1000))
-        return pool.send(frames.encode_frame(self._head, (attempt.message,), stamp))
+        stamp = Stamp(self.state.load.queue_delay.life, int(attempt.began * 1000))
+        return pool.send(frames.encode_frame(self._head, (stamp, attempt.message)))
 
     def _success(self, attempt: Attempt, line: Line, frame: bytes | None) -> Any:
         """The reply in this frame, if it says that the attempt has succeeded, and nothing else."""

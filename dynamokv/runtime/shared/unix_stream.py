@@ -22,7 +22,6 @@ from dynamokv import gil, limits
 from dynamokv.system import resource
 from dynamokv.wire import frame as frames
 from dynamokv.wire.schema import Trait, having
-from dynamokv.wire.single_frames import read_single
 
 REQUESTS: Final = having(Trait.MEASURED)
 """The requests that may go directly: reads and writes of keys."""
@@ -124,8 +123,7 @@ class UnixStream:
         frame = data[_FRAME]
         if received or not data.startswith(_LENGTH.pack(len(frame)) + _HEAD):
             return self._receive_part(data)
-        if (message := read_single(frame)) is None:
-            [message] = self._read(frame)
+        [message] = self._read(frame)
         return message
 
     def has_input(self) -> bool:

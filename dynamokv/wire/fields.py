@@ -1,0 +1,48 @@
+"""Field types that messages of several subjects share (``declaration.py``)."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, TypeAlias
+
+from dynamokv import limits
+from dynamokv.types import NODE_ID_BYTES, Consistency
+from dynamokv.wire import keys
+from dynamokv.wire.declaration import Bounds
+
+ONE: Final = Bounds(1, 1)
+NOT_EMPTY: Final = Bounds(least=1)
+
+DISTINCT: Final = Bounds(distinct=True)
+"""If a key came twice, the second write would not see the first."""
+
+
+def exactly(length: int) -> Bounds:
+    """For a short byte string of this length, which the size of its message leaves out."""
+    return Bounds(length, length, is_data=False)
+
+
+Duration: TypeAlias = Annotated[int, Bounds(most=limits.DURATION_MS_MAX)]
+Level: TypeAlias = Annotated[int, Bounds(most=int(Consistency.ALL))]
+PartitionNumber: TypeAlias = Annotated[int, Bounds(most=limits.PARTITIONS_MAX)]
+
+Bulk: TypeAlias = Annotated[int, Bounds(is_data=True)]
+"""A number in a list that can be so long that it counts in the size of its message."""
+
+MemberId: TypeAlias = Annotated[bytes, exactly(NODE_ID_BYTES)]
+Value: TypeAlias = Annotated[bytes, Bounds(most=limits.VALUE_BYTES_MAX)]
+
+Label: TypeAlias = Annotated[bytes, Bounds(is_data=False)]
+"""A context, a checksum or a ballot, which the size of its message leaves out."""
+
+Name: TypeAlias = Annotated[bytes, Bounds(test=keys.is_name)]
+Names: TypeAlias = Annotated[list[Name], Bounds(least=1, distinct=True)]
+AnyName: TypeAlias = Annotated[bytes, Bounds(test=keys.is_any_name)]
+"""The name of an ordinary or of an atomic key."""
+
+RowKeys: TypeAlias = Annotated[list[Annotated[bytes, Bounds(test=keys.is_data_row)]], DISTINCT]
+Cursor: TypeAlias = Annotated[bytes, Bounds(most=keys.ROW_KEY_BYTES_MAX, is_data=False)]
+Position: TypeAlias = Annotated[bytes, Bounds(2, keys.ROW_KEY_BYTES_MAX + 1, is_data=False)]
+"""A partition, and a row in it or the place behind one."""
+
+EncodedTopology: TypeAlias = list[Any]
+"""Its items are validated by ``ring.record_codec``."""

@@ -1,0 +1,338 @@
+"""Code generation: the functions that check, write and read a message, made from its declaration.
+
+Each function is compiled when it is first called, as ``dataclasses`` compiles methods. It is as
+fast as one written by hand, and the import compiles nothing.
+
+A message is written in its *fixed form* if it has no text or topology, and each of its lists has
+one item, as in nearly all traffic. That form is valid CBOR whose numbers and lengths have their
+full width, so a ``Struct`` packs and unpacks it, and a value is copied only once. cbor2 writes and
+reads all else.
+
+Rules:
+    - Source text is made of declarations alone, never of what a peer has sent.
+    - A reader accepts only what cbor2 and the check would accept, with the same result. It leaves
+      anything else to them, and they raise the error.
+    - A reader catches no exception. To tell one from an interrupt costs more than a whole message.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterator
+from functools import lru_cache, partial
+from typing import Any, Final, TypeAlias
+
+from dynamokv.interrupts import raise_interrupt
+from dynamokv.wire import codec
+from dynamokv.wire.declaration import U64_MAX, Bounds, WireField, fields_of
+from dynamokv.wire.implied_fields import PACK, RESERVED_VALUES, UNPACK
+from dynamokv.wire.messages import Message
+from dynamokv.wire.schema import TAG_OF
+
+LARGE_BYTES: Final = 1 << 14
+"""From this size on, copies are most of the cost of a record."""
+
+# First bytes of CBOR items. ``true`` follows ``false``.
+_U64, _BYTES, _LIST_OF_ONE, _FALSE = b"\x1b", b"\x5a", b"\x81", 0xF4
+
+KEY_BYTES: Final = 3
+"""So many first bytes of a message select its reader."""
+
+_Function: TypeAlias = Callable[..., Any]
+_Slot: TypeAlias = tuple[str, bytes | WireField]
+"""A format of ``struct``, and the constant bytes or the field that it stands for."""
+
+
+class _Source:
+    """The text of one function, and the objects that it names. The variable of a field is its name
+    and an underscore."""
+
+    def __init__(self, cls: type[Any]) -> None:
+        self.cls, self.tag = cls, TAG_OF[cls]
+        self.fields = fields_of(cls)[: -1 if cls in PACK else None]
+        self.variables = "".join(f"{it.name}_, " for it in self.fields)
+        self.lines: list[str] = []
+        self._objects: dict[str, Any] = {}
+
+    def name(self, value: object) -> str:
+        name = f"object{len(self._objects)}"
+        self._objects[name] = value
+        return name
+
+    def compile(self, verb: str, parameters: str) -> _Function:
+        name = f"{verb}_{self.cls.__name__}"
+        text = "\n    ".join([f"def {name}({parameters}):", *self.lines])
+        exec(compile(text, f"<dynamokv {name}>", "exec"), self._objects)  # noqa: S102
+        function: _Function = self._objects[name]
+        return function
+
+    def conditions(self, value: str, kind: Any, limits: Bounds) -> Iterator[str]:
+        """All that a value of the right type must fulfil, except that a number has 64 bits."""
+        measure = value if kind is int else f"len({value})"
+        if limits.least:
+            yield f"{measure} >= {limits.least}"
+        if limits.most not in (None, U64_MAX):
+            yield f"{measure} <= {limits.most}"
+        if limits.test:
+            yield f"{self.name(limits.test)}({value})"
+        if limits.distinct:
+            yield f"(len({value}) < 2 or len(set({value})) == len({value}))"
+
+    def message(self, values: str) -> str:
+        """The expression for the message with these fields, validated if it has that method."""
+        made = f"{self.name(tuple.__new__)}({self.name(self.cls)}, ({values}))"
+        if not hasattr(self.cls, "validate"):
+            return made
+        self.lines.append(f"(message := {made}).validate()")
+        return "message"
+
+
+# --- checking what cbor2 has decoded --------------------------------------------------------------
+
+
+def _expected(kind: Any, limits: Bounds) -> str:
+    """The limits in words, for an error."""
+    measure = "a value" if kind is int else "a length"
+    parts = (
+        f"the type {kind.__name__}",
+        limits.most and f"{measure} from {limits.least} to {limits.most}",
+        limits.least and not limits.most and f"{measure} of at least {limits.least}",
+        limits.test and f"contents that pass {limits.test.__name__}",
+        limits.distinct and "no item twice",
+    )
+    return ", ".join(it for it in parts if isinstance(it, str))
+
+
+def _completed(cls: type[Any], count: int, item: list[Any]) -> list[Any]:
+    """Append the defaults of fields that the sender's version does not have."""
+    defaults = [] if cls in PACK else [*cls._field_defaults.values()]
+    missing = count + 1 - len(item)
+    if not 0 < missing <= len(defaults):
+        raise ValueError(
+            f"malformed {cls.__name__} message: it has {len(item) - 1} fields instead of {count}"
+        )
+    return item + defaults[-missing:]
+
+
+def _make_check(cls: type[Any]) -> _Function:
+    """``check(item)`` returns the message for a list of its tag and its fields."""
+    source = _Source(cls)
+    add, count = source.lines.append, len(source.fields)
+
+    def require(condition: str, field: str, what: str, indent: str = "") -> None:
+        text = f"malformed message: the field {cls.__name__}.{field} must have {what}"
+        add(f"{indent}if not ({condition}): raise ValueError({text!r})")
+
+    def test(value: str, kind: Any, limits: Bounds) -> tuple[str, str]:
+        is_typed = f"type({value}) is {kind.__name__}" + f" and not {value} >> 64" * (kind is int)
+        further = source.conditions(value, kind, limits)
+        return " and ".join([is_typed, *further]), _expected(kind, limits)
+
+    add(f"if len(item) != {count + 1}: item = {source.name(partial(_completed, cls, count))}(item)")
+    add(f"_, {source.variables} = item")
+    for name, kind, limits, of_list, parallel_to, may_be_empty in source.fields:
+        if of_list is None:
+            condition, what = test(f"{name}_", kind, limits)
+            require(condition, name, what)
+            continue
+        require(f"type({name}_) is list", name, "the type list")
+        if kind is not Any:
+            add(f"for each in {name}_:")
+            condition, what = test("each", kind, limits)
+            require(condition, name, f"items with {what}", indent="    ")
+        # After the items, because only those of the right type can be put into a set.
+        for condition in source.conditions(f"{name}_", list, of_list):
+            require(condition, name, _expected(list, of_list))
+        if parallel_to:
+            condition = f"len({name}_) == len({parallel_to}_)" + f" or not {name}_" * may_be_empty
+            require(condition, name, f"as many items as {parallel_to}")
+    implied = f"{source.name(UNPACK[cls])}(item)" if cls in UNPACK else ""
+    add(f"return {source.message(source.variables + implied)}")
+    return source.compile("check", "item")
+
+
+# --- the fixed form -------------------------------------------------------------------------------
+
+
+@lru_cache(maxsize=256)
+def list_of(length: int) -> bytes:
+    """The CBOR head of a list of this length."""
+    return codec.encode([0] * length)[: -length or None]
+
+
+def _start(cls: type[Any]) -> bytes:
+    """The head of a message's list, and its tag."""
+    return list_of(1 + len(cls._fields) - (cls in PACK)) + codec.encode(TAG_OF[cls])
+
+
+def _runs(source: _Source) -> list[list[_Slot]]:
+    """The fixed form, in runs of one ``Struct`` each; none if the message has no such form.
+
+    A byte string of variable length ends its run: the run has the length, with the format ``I``,
+    and the bytes follow.
+    """
+    runs: list[list[_Slot]] = [[]]
+    constant = _start(source.cls)
+    for field in source.fields:
+        length = field.limits.most
+        if field.type is int:
+            head, format = _U64, "Q"
+        elif field.type is bool:
+            head, format = b"", "B"
+        elif field.type is not bytes or (field.of_list and field.of_list.least > 1):
+            return []
+        elif length == field.limits.least:
+            head, format = _BYTES + length.to_bytes(4), f"{length}s"
+        else:
+            head, format = _BYTES, "I"
+        constant += _LIST_OF_ONE + head if field.of_list else head
+        runs[-1] += [(f"{len(constant)}s", constant)] * bool(constant) + [(format, field)]
+        constant = b""
+        if format == "I":
+            runs.append([])
+    return [run for run in runs if run]
+
+
+def _struct(run: list[_Slot]) -> struct.Struct:
+    return struct.Struct(">" + "".join(format for format, _ in run))
+
+
+def _unreserved(source: _Source) -> list[str]:
+    """The conditions under which the other fields imply the default of an implied field."""
+    reserved = RESERVED_VALUES.get(source.cls, {})
+    return [f"{name}_ not in {source.name(values)}" for name, values in reserved.items()]
+
+
+def _make_reader(cls: type[Any]) -> _Function:
+    """``read(frame, at, messages)`` appends the message that begins at this position, and returns
+    where it ends. That may be behind a truncated frame. Returns None for any other form."""
+    source = _Source(cls)
+    add, runs = source.lines.append, _runs(source)
+    if not runs:
+        return read_nothing
+    for run in runs:
+        layout = _struct(run)
+        targets = [
+            f"head{at}" if isinstance(it, bytes) else f"{it.name}_"
+            for at, (_, it) in enumerate(run)
+        ]
+        heads = {f"head{at}": it for at, (_, it) in enumerate(run) if isinstance(it, bytes)}
+        add(f"if (end := at + {layout.size}) > len(frame): return")
+        add(f"{', '.join(targets)}, = {source.name(layout.unpack_from)}(frame, at)")
+        add(f"if [{', '.join(heads)}] != {source.name([*heads.values()])}: return")
+        if run[-1][0] == "I":
+            add(f"{targets[-1]} = frame[end : (at := end + {targets[-1]})]")
+    conditions, values = _unreserved(source), ""
+    for name, kind, limits, of_list, _, _ in source.fields:
+        value = f"{name}_"
+        if kind is bool:
+            conditions.append(f"{value} in {_FALSE, _FALSE + 1}")
+            value += f" != {_FALSE}"
+        elif kind is bytes and limits.least == limits.most:
+            conditions += source.conditions(value, kind, Bounds(test=limits.test))
+        else:
+            conditions += source.conditions(value, kind, limits)
+        values += f"[{value}], " if of_list else f"{value}, "
+    add(f"if not ({' and '.join(conditions) or True}): return")
+    implied = source.name(cls._field_defaults[cls._fields[-1]]) if cls in PACK else ""
+    add(f"messages.append({source.message(values + implied)})")
+    add("return at" if runs[-1][-1][0] == "I" else "return end")
+    return source.compile("read", "frame, at, messages")
+
+
+def read_nothing(frame: bytes, at: int, messages: list[Message]) -> None:
+    """The reader for all that has no fixed form."""
+
+
+def _in_parts(item: Any) -> list[bytes]:
+    """Encode an item so that a large byte string stays a part of its own."""
+    if type(item) is list and len(item) == 1 and type(item[0]) is bytes:
+        return [_LIST_OF_ONE + _BYTES + len(item[0]).to_bytes(4), item[0]]
+    return [codec.encode(item)]
+
+
+def _write_large(*item: Any) -> list[bytes]:
+    """For a message with one large record, which cbor2 would copy several times."""
+    return [list_of(len(item)), *(part for it in item for part in _in_parts(it))]
+
+
+def _write_fixed(source: _Source, runs: list[list[_Slot]]) -> None:
+    """Add the lines that return the fixed form, if the message has it."""
+    cls, parts = source.cls, ""
+    conditions = [f"len({it.name}_) == 1" for it in source.fields if it.of_list]
+    conditions += _unreserved(source)
+    if cls in PACK:
+        conditions.append(f"implied is {source.name(cls._field_defaults[cls._fields[-1]])}")
+    for run in runs:
+        arguments = []
+        for format, it in run:
+            if isinstance(it, bytes):
+                arguments.append(repr(it))
+                continue
+            value = f"{it.name}_[0]" if it.of_list else f"{it.name}_"
+            arguments.append({"I": f"len({value})", "B": f"{_FALSE} + {value}"}.get(format, value))
+            if format.endswith("s"):  # ``pack`` would cut or pad it
+                conditions.append(f"len({value}) == {it.limits.most}")
+        parts += f"{source.name(_struct(run).pack)}({', '.join(arguments)}), "
+        parts += f"{value}, " * (format == "I")
+    # A field that does not fit is left to cbor2, so that the receiver says what is wrong with it.
+    source.lines += (
+        "try:",
+        f"    if {' and '.join(conditions) or True}: return {parts}",
+        f"except {source.name((struct.error, TypeError))} as error:",
+        f"    {source.name(raise_interrupt)}(error)",
+    )
+
+
+def _make_writer(cls: type[Any]) -> _Function:
+    """``write(message)`` returns the parts of its bytes. A value stays a part of its own, so that
+    only the frame copies it."""
+    source = _Source(cls)
+    add = source.lines.append
+    add(f"({source.variables}{'implied' * (cls in PACK)}) = message")
+    if runs := _runs(source):
+        _write_fixed(source, runs)
+    fields = f"*{source.name(PACK[cls])}(message)" if cls in PACK else "*message"
+    for name, kind, limits, of_list, _, _ in source.fields:
+        if of_list and kind is bytes and limits.test is None and limits.is_data is None:
+            add(f"if len({name}_) == 1 and len({name}_[0]) >= {LARGE_BYTES}:")
+            add(f"    return {source.name(_write_large)}({source.tag}, {fields})")
+    add(f"return ({source.name(codec.encode)}(({source.tag}, {fields})),)")
+    return source.compile("write", "message")
+
+
+# --- the tables -----------------------------------------------------------------------------------
+
+
+def _table(make: _Function, key_of: Callable[[type[Any]], Any]) -> dict[Any, _Function]:
+    """A function for each message, which is made when it is first called."""
+
+    def first_call(cls: type[Any], *arguments: Any) -> Any:
+        function = table[key_of(cls)] = make(cls)
+        return function(*arguments)
+
+    table: dict[Any, _Function] = {key_of(cls): partial(first_call, cls) for cls in TAG_OF}
+    return table
+
+
+WRITERS: Final = _table(_make_writer, lambda cls: cls)
+CHECKS: Final = _table(_make_check, TAG_OF.__getitem__)
+
+READERS: Final = _table(_make_reader, lambda cls: (_start(cls) + _U64)[:KEY_BYTES])
+"""By the start of a message. A tag below 24 takes one byte, and the head of an id follows it."""
+
+
+def check_all(items: list[Any]) -> list[Message]:
+    """Validate decoded CBOR items, and return them as messages.
+
+    Raises:
+        ValueError: unknown tag, wrong number of fields, or a field outside of its limits.
+    """
+    messages = []
+    for item in items:
+        if type(item) is not list or not item or type(tag := item[0]) is not int:
+            raise ValueError("malformed message: it must be a list that starts with an integer tag")
+        if tag not in CHECKS:
+            raise ValueError(f"unknown message tag {tag}: the sender may run a newer release")
+        messages.append(CHECKS[tag](item))
+    return messages
