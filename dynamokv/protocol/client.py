@@ -46,6 +46,7 @@ from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.clears import ClearRequest
+from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.inspection import Inspect, SampleReads
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having
@@ -143,7 +144,7 @@ class ClientNode:
             e.Forget: lambda event: (
                 self.pending.forget(event.ticket) + self.feeds.forget(event.ticket)
             ),
-            e.PeerUp: lambda event: self._on_peer_up(event) + self.feeds.flush(),
+            e.PeerUp: self._on_peer_up,
             e.PeerDown: self._on_peer_down,
             e.Undelivered: self._on_undelivered,
             e.SeedResolved: self._on_seed_resolved,
@@ -243,9 +244,11 @@ class ClientNode:
                 self._asked_epoch = message.epoch
                 effects.append(Send(peer, m.TopologyRequest(0, self.state.settings.cluster)))
             return effects
-        self.state.features.receive(peer, message)
         if type(message) is m.Features:
-            return []
+            return self._on_features(NodeId(peer), message)
+        if type(message) is m.TopologyReply and message.id == ASKS_FEATURES:
+            effects = self._on_topology(peer, message.topology)
+            return effects + self._on_features(NodeId(peer), message)
         if isinstance(message, (m.TopologyReply, m.Announce)):
             return self._on_topology(peer, message.topology) + self.feeds.flush()
         if type(message) is m.JoinAnswer:
@@ -347,20 +350,27 @@ class ClientNode:
     def _on_peer_up(self, event: e.PeerUp) -> list[Effect]:
         if self.state.topology is None:
             return [Send(event.peer, m.TopologyRequest(0, self.state.settings.cluster))]
-        if self.state.is_member(event.peer):
-            self.state.linked.add(NodeId(event.peer))
-            self.state.up.add(NodeId(event.peer))
-            self.state.changed_at[NodeId(event.peer)] = self.state.clock.monotonic()
-            if self.state.connecting.pop(NodeId(event.peer), None):
-                for id, request in self.pending.operations.items():
-                    if isinstance(request, ForwardOp) and request.waits_for_link:
-                        self.pending.outdated[id] = 0
-                return self.pending.restart_outdated()
-        return []
+        is_member = self.state.is_member(event.peer)
+        return self.state.features.on_peer_up(event.peer) if is_member else []
+
+    def _on_features(self, peer: NodeId, message: m.Features | m.TopologyReply) -> list[Effect]:
+        """A member is up once it has named its release."""
+        state = self.state
+        if not state.features.receive(peer, message):
+            return []
+        state.linked.add(peer)
+        state.up.add(peer)
+        state.changed_at[peer] = state.clock.monotonic()
+        if state.connecting.pop(peer, None):
+            for id, request in self.pending.operations.items():
+                if isinstance(request, ForwardOp) and request.waits_for_link:
+                    self.pending.outdated[id] = 0
+        return self.pending.restart_outdated() + self.feeds.flush()
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
         if event.peer in self.state.up:
             self.state.changed_at[NodeId(event.peer)] = self.state.clock.monotonic()
+        self.state.features.on_peer_down(event.peer)
         self.state.linked.discard(NodeId(event.peer))
         self.state.up.discard(NodeId(event.peer))
         if self.state.is_member(event.peer):
@@ -405,7 +415,7 @@ class ClientNode:
         up = [member for member in state.member_ids if member in state.up]
         self._asked_epoch = 0
         state.connecting = {peer: end for peer, end in state.connecting.items() if end > now}
-        effects += self._forget_moves()
+        effects += self._forget_moves() + state.features.repeat(state.member_ids)
         is_seeking = not up or self._doubts_since < inf
         pause = limits.SEEK_SECONDS if is_seeking else limits.UPKEEP_SECONDS
         self._next_topology_request = now + pause

@@ -1,21 +1,23 @@
 """The feature levels of members. A ring is upgraded one member at a time, so they may differ.
 
-A member is asked when it is first needed, and again after its connection broke: it may have been
-restarted with another release.
+A process asks each member once for each connection: it may have been restarted with another
+release. Features only look the level up.
+
+Rules:
+    - A client or a worker uses a connection only once it knows the level. The answer comes on the
+      same connection, so this costs a client one round trip, and a worker none.
+    - A member does not wait, because a peer answers on its own connection, which may never come.
+      A member that has moved must still reach the others, to tell them its address. Until the
+      answer, the peer supports no feature, like one that is down. A start waits for the answers.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from math import inf
-from typing import Any, Final
 
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.wire.features import ASKS_FEATURES, Feature, Features
 from dynamokv.wire.messages import Failed, FailedCode, TopologyReply, TopologyRequest
-
-ASK_AGAIN_SECONDS: Final = 0.5
-"""Time after which a member that has not answered is asked again."""
 
 
 class PeerFeatures:
@@ -24,14 +26,14 @@ class PeerFeatures:
     Attributes:
         levels: the feature level of each member that has answered.
         last_levels: the same, also after its connection has broken.
+        awaited: the members that have not answered on their present connection.
     """
 
     def __init__(self, cluster: str) -> None:
         self.levels: dict[bytes, int] = {}
         self.last_levels: dict[bytes, int] = {}
-        self._cluster = cluster
-        # For each member without an answer: when it was asked first, and when last.
-        self._asked: dict[bytes, tuple[float, float]] = {}
+        self.awaited: set[bytes] = set()
+        self._question = TopologyRequest(ASKS_FEATURES, cluster)
 
     def supports(self, member: bytes, feature: Feature) -> bool:
         """Whether a member is known to have this feature."""
@@ -41,34 +43,29 @@ class PeerFeatures:
         """Whether a member is known not to have this feature."""
         return self.levels.get(member, feature) < feature
 
-    def ask(self, members: Iterable[bytes], now: float) -> list[Effect]:
-        """Ask those of these members whose level is unknown, unless they were just asked."""
-        effects: list[Effect] = []
-        for member in members:
-            first, last = self._asked.get(member, (now, -inf))
-            if member not in self.levels and now >= last + ASK_AGAIN_SECONDS:
-                self._asked[member] = first, now
-                effects.append(Send(member, TopologyRequest(ASKS_FEATURES, self._cluster)))
-        return effects
+    def on_peer_up(self, member: bytes) -> list[Effect]:
+        """A connection to a member is new: ask for its level."""
+        self.awaited.add(member)
+        return self.repeat([member])
 
-    def expects_answers(self, now: float) -> bool:
-        """Whether a member was asked for the first time a moment ago, and has not answered."""
-        return any(now < first + ASK_AGAIN_SECONDS for first, _ in self._asked.values())
+    def repeat(self, members: Iterable[bytes]) -> list[Effect]:
+        """Ask those of these members again that have not answered."""
+        return [Send(member, self._question) for member in members if member in self.awaited]
 
-    def receive(self, member: bytes, message: Any) -> int | None:
-        """The level that a message names, or ``None``. It is kept if the member was asked."""
-        kind = type(message)
-        if kind is not Features and (kind is not TopologyReply or message.id != ASKS_FEATURES):
-            return None
-        level: int = message.level if kind is Features else 0
-        if self._asked.pop(member, None) is not None:
-            self.levels[member] = self.last_levels[member] = level
-        return level
+    def receive(self, member: bytes, message: Features | TopologyReply) -> bool:
+        """Keep the level that a message names. Returns whether it is the awaited answer."""
+        is_answer = isinstance(message, Features) or message.id == ASKS_FEATURES
+        if not is_answer or member not in self.awaited:
+            return False
+        self.awaited.remove(member)
+        level = message.level if isinstance(message, Features) else 0
+        self.levels[member] = self.last_levels[member] = level
+        return True
 
-    def forget(self, member: bytes) -> None:
+    def on_peer_down(self, member: bytes) -> None:
         """The connection to a member broke."""
         self.levels.pop(member, None)
-        self._asked.pop(member, None)
+        self.awaited.discard(member)
 
 
 def unsupported(member: str) -> Failed:

@@ -32,7 +32,6 @@ class FeedClient:
         self.due = inf
         self._clock = state.clock
         self._relay = relay
-        self._features = state.features
         self._publisher = publisher
 
     def begin(self, ticket: int, request: m.Poll | m.Publish) -> list[Effect]:
@@ -45,8 +44,6 @@ class FeedClient:
         """Handle a message that concerns these requests. None for any other."""
         if type(message) in _ANSWERS and message.id in self._publisher.calls:
             return self._then(self._publisher.receive(member, message))
-        if self._features.receive(member, message) is not None:
-            return self._then(self._relay.send_waiting())
         effects = self._relay.receive(member, message)
         return None if effects is None else self._then(effects)
 
@@ -59,7 +56,6 @@ class FeedClient:
 
     def on_peer_down(self, member: bytes) -> list[Effect]:
         """The connection to a member broke, or the member closes."""
-        self._features.forget(member)
         self._publisher.on_peer_down(member)
         return self._then(self._relay.on_peer_down(member))
 

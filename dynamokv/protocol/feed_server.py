@@ -107,7 +107,7 @@ class FeedServer(Mechanism):
     def flush(self, effects: list[Effect]) -> list[Effect]:
         """Add to the effects of an event what follows from it for the sessions."""
         now = self._state.clock.monotonic()
-        effects = self._for_others(effects + self._check_ring(now) + self.publisher.flush(now))
+        effects = self._for_others(effects + self._check_ring() + self.publisher.flush(now))
         left = OWN_MESSAGES_PER_STEP
         while True:
             for sessions in self._in_use:
@@ -124,19 +124,15 @@ class FeedServer(Mechanism):
         self.active = self.due < inf
         return effects
 
-    def _check_ring(self, now: float) -> list[Effect]:
-        """End the sessions that cannot be served, or else ask for the releases of new members."""
-        state = self._state
+    def _check_ring(self) -> list[Effect]:
+        """End the sessions that cannot be served."""
         if why_not := self._why_not():
             failed = m.Failed.because(0, m.FailedCode.UNAVAILABLE, why_not)
             return [it for sessions in self._feeds.values() for it in sessions.end_all(failed)]
-        if not (self.keys.sessions or self.channels.sessions):
-            return []
-        if outdated := self._outdated():
+        if (self.keys.sessions or self.channels.sessions) and (outdated := self._outdated()):
             feeds = self._for_applications.values()
             return [it for sessions in feeds for it in sessions.end_all(outdated)]
-        unknown = state.up.difference(state.features.levels, [state.node_id])
-        return state.features.ask(sorted(unknown), now) if unknown else []
+        return []
 
     def _outdated(self) -> m.Failed | None:
         """The failure of every request, if a member is known to be of an earlier release."""

@@ -167,7 +167,8 @@ class MemberNode:
             state, pending, self.gate, life.changes, self._coordinate, self._may_write
         )
         self.mechanisms = self._in_order()
-        state.topology_listeners += [it.on_topology_changed for it in (pending, *self.mechanisms)]
+        state.topology_listeners.append(pending.on_topology_changed)
+        state.topology_listeners += [part.on_topology_changed for part in self.mechanisms]
         self._steady, self._next_upkeep = False, 0.0
         self.forwards = False
         self._background_due: float | None = None
@@ -192,9 +193,10 @@ class MemberNode:
         state, pending, parts = self.state, self.pending, self.mechanisms
         return {
             **{kind: handler for part in parts for kind, handler in part.events.items()},
-            e.Forget: lambda event: [
-                effect for part in (pending, *parts) for effect in part.forget(event.ticket)
-            ],
+            e.Forget: lambda event: (
+                pending.forget(event.ticket)
+                + [it for part in parts for it in part.forget(event.ticket)]
+            ),
             e.PeerUp: self._on_peer_up,
             e.PeerDown: self._on_peer_down,
             e.Undelivered: self._on_undelivered,
@@ -225,9 +227,7 @@ class MemberNode:
             marks.Marked: lambda peer, message: (
                 self.witnesses.on_marked(peer, message) + self.read_leases.on_witness(NodeId(peer))
             ),
-            m.Identify: lambda peer, message: (
-                life.on_identify(peer, message) + self.witnesses.on_link(NodeId(peer))
-            ),
+            m.Identify: self._on_identify,
             m.WrongCluster: self._on_other_ring,
             **dict.fromkeys((Inspect, ReadSample, SlowCall), _observe),
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
@@ -381,6 +381,8 @@ class MemberNode:
             return effects
         ready = self.ready
         self._next_upkeep = self.state.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
+        if not self.state.refusal:
+            effects += self.state.features.repeat(self.state.member_ids)
         if ready:
             effects += self.reach.set_passed_over(self.eviction.is_passed_over)
         for part in self.mechanisms:
@@ -491,11 +493,14 @@ class MemberNode:
         return self._on_features(peer, message) + self.life.adopt(message.topology, peer)
 
     def _on_features(self, peer: bytes, message: m.Features | m.TopologyReply) -> list[Effect]:
-        level = self.state.features.receive(peer, message)
-        if level is None:
+        if not self.state.features.receive(peer, message):
             return []
-        effects = self.witnesses.on_features(NodeId(peer), level)
-        return effects + self.read_leases.on_features(NodeId(peer), level)
+        return self.witnesses.on_link(NodeId(peer)) + self.read_leases.on_features(NodeId(peer))
+
+    def _on_identify(self, peer: bytes, message: m.Identify) -> list[Effect]:
+        """The peer's own connection is new. Its answers may have been lost until now."""
+        effects = self.life.on_identify(peer, message) + self.state.features.repeat([peer])
+        return effects + self.witnesses.on_link(NodeId(peer))
 
     def _on_mark(self, peer: bytes, message: marks.Mark) -> list[Effect]:
         waits = self.read_leases.on_mark(NodeId(peer), message)
@@ -543,14 +548,14 @@ class MemberNode:
             return self.life.on_link_up(peer)
         # Addresses are reused: the executor drops the link if another process answers.
         greeting = [Send(peer, m.Identify(0)), Send(peer, m.KnownEpoch(state.epoch))]
-        effects = [*greeting, *self.collector.gossip.greet(peer)]
+        effects = [*greeting, *state.features.on_peer_up(peer), *self.collector.gossip.greet(peer)]
         return effects + self.reach.on_link(peer, up=True) + self.witnesses.on_peer_up(peer)
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
         peer = NodeId(event.peer)
         effects = self.reach.on_link(peer, up=False)
         self.state.load.queue_delay.forget(peer)
-        self.state.features.forget(peer)
+        self.state.features.on_peer_down(peer)
         for part in self.mechanisms:
             part.on_peer_down(peer)
         # Last, because a request that begins again must find the peer gone everywhere.

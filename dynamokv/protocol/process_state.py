@@ -212,4 +212,5 @@ class ProcessState(Ownership):
         """Drop what is known of a former member."""
         self.seen_up.discard(peer)
         self.greeted_by.discard(peer)
+        self.features.on_peer_down(peer)
         self.features.last_levels.pop(peer, None)

@@ -32,7 +32,6 @@ from dynamokv.protocol.clearing.forward import EARLIER_RELEASE
 from dynamokv.protocol.coordinator.retries import NOT_SERVED, is_recent
 from dynamokv.protocol.effects import Effect, Event, Send
 from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
-from dynamokv.protocol.feeds.page_forward import understood
 from dynamokv.protocol.feeds.relay import PollRelay
 from dynamokv.protocol.lost_write import LostPutLookup, Next, is_lost_put
 from dynamokv.protocol.process_state import ProcessState
@@ -163,7 +162,9 @@ class WorkerNode:
         if kind is e.Request or kind is e.Manage:
             return self.request(*event)
         if kind is e.PeerUp:
-            return [Send(MEMBER, m.Identify(0)), self.ask_topology()]
+            # The member answers in this order, so its level is known before the topology is.
+            asked = self.state.features.on_peer_up(MEMBER)
+            return [Send(MEMBER, m.Identify(0)), *asked, self.ask_topology()]
         if kind is e.PeerDown:
             return self._on_member_lost()
         if type(event) is e.Undelivered:
@@ -208,15 +209,14 @@ class WorkerNode:
             return effects
         if type(message) in CALL_ANSWERS:
             return self._on_answer(message)
-        self.state.features.receive(peer, message)
+        if isinstance(message, (m.Features, m.TopologyReply)):
+            self.state.features.receive(peer, message)
         if type(message) is m.TopologyReply:
             return self._on_topology(message)
         if type(message) is m.Identified:
             self.member = NodeId(message.node_id)
         elif type(message) is SampleReads:
             return [e.Observe(e.Origin(peer, 0), message)]
-        elif type(message) is m.Features:
-            return self._send_waiting()
         elif type(message) is m.Refused and message.detail == m.CLOSING:
             self._unlink()
             if message.id in self._calls:
@@ -240,19 +240,12 @@ class WorkerNode:
             request = call.lookup.question(left_ms)
             left_ms = request.budget_ms
         request = type(request)(id, self.state.version, left_ms, *request[3:])
-        if type(request) in _OF_LATER_RELEASES:
-            asked = self.state.features.ask([MEMBER], self._now())
-            return asked + self._send_if_understood(call, request)
-        return [Send(MEMBER, request)]
-
-    def _send_if_understood(self, call: _Call, request: Any) -> list[Effect]:
-        features = self.state.features
+        needed = _OF_LATER_RELEASES.get(type(request))
+        if needed is None or self.state.features.supports(MEMBER, needed):
+            return [Send(MEMBER, request)]
         if type(request) is m.ReadPage:
-            return [Send(MEMBER, understood(self.state, MEMBER, request))]
-        if features.lacks(MEMBER, _OF_LATER_RELEASES[type(request)]):
-            failed = m.Failed.because(0, m.FailedCode.UNSUPPORTED, EARLIER_RELEASE)
-            return self._reply(request.id, call, failed)
-        return [Send(MEMBER, request)] if MEMBER in features.levels else self._pause(call)
+            return [Send(MEMBER, m.scan_of(request))]
+        return self._reply(id, call, m.Failed.because(0, m.FailedCode.UNSUPPORTED, EARLIER_RELEASE))
 
     def _look_up(self, call: _Call, put: m.PutRequest) -> LostPutLookup:
         # A copy, because other threads append.
@@ -327,7 +320,7 @@ class WorkerNode:
         if not self.ready:
             self.ready = True
             effects.append(e.Ready())
-        self.linked = True
+        self.linked = MEMBER in state.features.levels
         return effects + self._send_waiting() + self._feeds.flush()
 
     def _send_waiting(self) -> list[Effect]:
@@ -343,6 +336,7 @@ class WorkerNode:
             self.linked, self._unlinked_at = False, self._now()
 
     def _on_member_lost(self) -> list[Effect]:
+        self.state.features.on_peer_down(MEMBER)
         self._unlink()
         for call in self._calls.values():
             call.lost = call.lost or call.sent

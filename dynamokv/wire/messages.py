@@ -602,7 +602,7 @@ Message: TypeAlias = NamedTuple
 
 
 BEFORE_THE_RING: Final = (
-    *(TopologyRequest, TopologyReply, JoinRequest, JoinAnswer),
+    *(TopologyRequest, TopologyReply, Features, JoinRequest, JoinAnswer),
     *(WrongCluster, Identify, Identified, Introduction, Rival),
 )
 

@@ -29,6 +29,7 @@ from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Action
+from dynamokv.wire.features import FEATURE_LEVEL
 from dynamokv.wire.keys import atomic_name, partition_of, row_key
 from tests.cost.counting import Cost, cost_of
 from tests.cost.member import Loop, Member, Still, Writes
@@ -68,6 +69,7 @@ def _client() -> ClientNode:
     client.receive(HERE, m.Announce(encode(samples.topology(samples.NODES))))
     for node in samples.NODES:
         client.step(e.PeerUp(node))
+        client.receive(node, m.Features(FEATURE_LEVEL))
     return client
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from dynamokv.storage.memory import MemoryEngine
 from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Durability
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import FEATURE_LEVEL
 from tests.cost.member import Loop, Peers, Still
 
 TERM = 0.5
@@ -68,6 +70,8 @@ class Ring:
         assert self._worker.receive() == greeting
         scope = Scope(clock=self.clock).atomic("bucket", None, None)
         self.bucket = AtomicBucket(self._run, scope, ProcessSession(None, ""))
+        for member, peer in product(self.members, samples.NODES):
+            member.executor.core.receive(peer, m.Features(FEATURE_LEVEL))
         for _ in range(3 * leases):
             self._ask_for_leases()
         assert all(len(it.state.leases.grants.leases) == 2 * leases for it in self.members)

@@ -14,6 +14,7 @@ from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.testing.simulation.table import DictTable
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages import Message
 from tests.ring.records import ring_record
 
@@ -27,10 +28,16 @@ def shown(topology: RingRecord) -> list[Any]:
     return encode(replace(topology, context_key=b""))
 
 
-class Asking:
-    """A client by hand; ``known``: it has the topology, and all members are up."""
+def naming(level: int) -> Message:
+    """The answer of a member to the question for its feature level."""
+    return m.Features(level) if level else m.TopologyReply(ASKS_FEATURES, shown(RING))
 
-    def __init__(self, *, known: bool = True, **settings: Any) -> None:
+
+class Asking:
+    """A client by hand; ``known``: it has the topology, and all members are up, at this
+    feature level."""
+
+    def __init__(self, *, known: bool = True, level: int = FEATURE_LEVEL, **settings: Any) -> None:
         self.schedule = Schedule()
         seeds = (SEED.decode(), OTHER_SEED.decode())
         settings.setdefault("restart_seconds", 0.0)
@@ -42,7 +49,7 @@ class Asking:
         if known:
             self.learn(RING)
             for member in MEMBERS:
-                self.step(e.PeerUp(member))
+                self.link(member, level)
             self.after(0.0)
 
     def step(self, event: e.Event) -> list[Effect]:
@@ -50,6 +57,11 @@ class Asking:
 
     def receive(self, peer: bytes, message: Message) -> list[Effect]:
         return self.step(e.Received(peer, message))
+
+    def link(self, member: bytes, level: int = FEATURE_LEVEL) -> list[Effect]:
+        """A member is connected, and names its feature level."""
+        self.step(e.PeerUp(member))
+        return self.receive(member, naming(level))
 
     def learn(self, topology: RingRecord) -> list[Effect]:
         return self.receive(SEED, m.TopologyReply(0, shown(topology)))

@@ -24,6 +24,7 @@ from dynamokv.types import Actor, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.context import seal_of, token_of
+from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import PROBES
@@ -287,9 +288,10 @@ def reply(effects: Iterable[Effect]) -> Any:
 
 
 def beside_comparing(effects: Iterable[Effect]) -> list[Effect]:
-    """Without what a tick may always do: ask the questions of anti-entropy, and connect again to
-    members without a link."""
+    """Without what a tick may always do: ask the questions of anti-entropy, ask for feature levels
+    that no peer has named, and connect again to members without a link."""
     asked = [x for x in of(e.Send, effects) if isinstance(x.message, get_args(Question))]
+    asked += [x for x in of(e.Send, effects) if getattr(x.message, "id", 0) == ASKS_FEATURES]
     return [x for x in effects if x not in asked and type(x) is not e.Connect]
 
 

@@ -155,8 +155,10 @@ def test_it_follows_another_ring_once_its_own_has_been_silent_for_a_while() -> N
 
 def test_it_asks_who_is_there_when_its_links_return() -> None:
     asking = Asking()
-    for event in (*map(e.PeerDown, MEMBERS), *map(e.PeerUp, MEMBERS)):
-        asking.step(event)
+    for member in MEMBERS:
+        asking.step(e.PeerDown(member))
+    for member in MEMBERS:
+        asking.link(member)
     assert set(sent(m.TopologyRequest, asking.after(UPKEEP_SECONDS))) >= set(MEMBERS)
     asking.learn(RING)
     assert asking.after(UPKEEP_SECONDS) == []
@@ -289,7 +291,7 @@ def test_a_member_that_closes_is_not_asked_until_its_next_link() -> None:
     asking.after(CLOSE_SECONDS_MAX * 0.9)
     assert set(sent(m.PutRequest, asking.step(e.Request(6, put_request())))) == {other}
     asking.step(e.PeerDown(peer))
-    asking.step(e.PeerUp(peer))
+    asking.link(peer)
     assert set(sent(m.PutRequest, asking.step(e.Request(7, put_request())))) == {peer}
 
 
@@ -440,7 +442,7 @@ def test_requests_wait_for_a_link_to_a_new_owner(others: tuple[RingMember, ...])
     assert no_reply(asking.learn(moved_to(owners, *others)))
     asked_later = asking.step(e.Request(6, put_request()))
     assert (no_reply(asked_later), sent(m.PutRequest, asked_later)) == (True, {})
-    linked = of(e.Send, asking.step(e.PeerUp(owners[1])))
+    linked = of(e.Send, asking.link(owners[1]))
     assert [effect.peer for effect in linked] == [owners[1]] * 2
 
 
@@ -460,7 +462,7 @@ def test_a_link_starts_only_requests_that_wait_for_one() -> None:
     asking = Asking()
     assert sent(m.PutRequest, asking.step(e.Request(5, put_request())))
     asking.learn(moved_to(ids(*NEW), *RING.members))
-    assert asking.step(e.PeerUp(ids(*NEW)[0])) == []
+    assert asking.link(ids(*NEW)[0]) == []
 
 
 # --- attempts that callers send themselves --------------------------------------------------------

@@ -20,7 +20,7 @@ from dynamokv.wire.loans import (
     Recalled,
 )
 from dynamokv.wire.polls import Feed
-from tests.protocol.single_client import MEMBERS, RING, Asking
+from tests.protocol.single_client import RING, Asking
 from tests.protocol.single_node import NAME, get_request, only, put_request, sent
 from tests.ring.records import renewed
 
@@ -31,10 +31,8 @@ class Borrowing(Asking):
     """``lender`` is the first owner of ``NAME`` and of ``near``, and not of ``far``."""
 
     def __init__(self, level=Feature.LOANS, age=2, **settings):
-        super().__init__(**{"read_loans": True, "lease_reads_min": 1, **settings})
+        super().__init__(level=level, **{"read_loans": True, "lease_reads_min": 1, **settings})
         self.borrower, self.state = self.client.borrower, self.client.state
-        for member in MEMBERS if level else ():
-            self.state.features.levels[member] = level
         self.lender, self.second, _ = self.owners(NAME)
         names = [name_of(b"", b"%d" % number) for number in range(30)]
         self.near = next(it for it in names if self.owners(it)[0] == self.lender)
@@ -100,10 +98,9 @@ def test_a_loan_begins_when_reads_would_pay_for_its_renewals(pause, pays):
     assert bool(one.ask(NAME)) is pays
 
 
-def test_a_member_of_an_unknown_or_earlier_release_gets_no_message_of_loans():
-    one = Borrowing(level=None)
+def test_a_member_of_an_earlier_release_gets_no_message_of_loans():
+    one = Borrowing(level=Feature.LOANS - 1)
     assert not one.ask(NAME)
-    one.receive(one.lender, m.Features(Feature.LOANS - 1))
     assert one.ask() == sent(LoanReturned, one.last) == one.borrower.loans == {}
     assert one.borrower.why_not.endswith("runs an earlier release")
 

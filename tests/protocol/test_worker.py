@@ -16,10 +16,11 @@ from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action
+from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.atomic.requests import increment, read
-from tests.protocol.single_client import shown
+from tests.protocol.single_client import naming, shown
 from tests.protocol.single_node import (
     get_request,
     no_reply,
@@ -37,10 +38,10 @@ SEAL = bytes(range(16))
 class Worker:
     """A worker by hand; ``linked``: a member runs, and the worker knows the ring."""
 
-    def __init__(self, *, linked: bool = True) -> None:
+    def __init__(self, *, linked: bool = True, level: int = FEATURE_LEVEL) -> None:
         self.schedule = Schedule()
         state = ProcessState(Settings(cluster="test"), NodeClock(self.schedule), Random(0))
-        self.losses = 0
+        self.losses, self.level = 0, level
         self.node = WorkerNode(
             state, "ipc:/place", self._on_lost, lambda: "no process runs the shared member"
         )
@@ -54,6 +55,7 @@ class Worker:
     def link(self, topology: Any = RING) -> list[Effect]:
         """A member runs, and tells the topology."""
         self.step(e.PeerUp(MEMBER))
+        self.receive(naming(self.level))
         return self.receive(m.TopologyReply(0, shown(topology)))
 
     def lose(self) -> None:
@@ -99,7 +101,10 @@ def test_it_greets_the_member_and_serves_once_it_knows_the_ring() -> None:
     worker = Worker(linked=False)
     assert worker.links == [e.Connect(MEMBER, "ipc:/place")]
     greeting = [effect.message for effect in of(e.Send, worker.step(e.PeerUp(MEMBER)))]
-    assert greeting == [m.Identify(0), m.TopologyRequest(0, "test")]
+    assert greeting == [
+        m.Identify(0),
+        *(m.TopologyRequest(it, "test") for it in (ASKS_FEATURES, 0)),
+    ]
     assert "no process runs the shared member" in worker.node.why_not_ready()
     assert worker.receive(m.Identified(0, b"i" * 16, 1)) == []
     assert worker.receive(m.TopologyReply(0, shown(RING))) == [e.Ready()]

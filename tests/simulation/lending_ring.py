@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from itertools import permutations
 from typing import Any
 
 from dynamokv.protocol.effects import Tick
@@ -14,7 +13,6 @@ from dynamokv.protocol.read_leases.replies import reply_from
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import FEATURE_LEVEL
 from dynamokv.wire.keys import partition_of
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.inspection import local_copy
@@ -29,10 +27,6 @@ class LendingRing(LeasedRing):
         state = self.owners[0].state
         order = state.owners[partition_of(state.locate(self.name)[0])]
         self.owners.sort(key=lambda owner: order.index(owner.state.node_id))
-        # Or the first leases would go without those who have not named their releases.
-        for member, peer in permutations(self._processes, 2):
-            member.state.features.levels[peer.state.node_id] = FEATURE_LEVEL
-            member.state.features.last_levels[peer.state.node_id] = FEATURE_LEVEL
 
     def keep_leases(self, holder: Process) -> None:
         """From now on, the member wants leases, as if it read other keys."""

@@ -285,6 +285,6 @@ def test_numbers_on_the_wire_are_append_only(enum: type[IntEnum], numbers: dict[
 def test_only_these_travel_before_the_ring_is_known() -> None:
     assert {cls.__name__ for cls in m.BEFORE_THE_RING} == {
         "Introduction", "Rival",
-        "TopologyRequest", "TopologyReply", "JoinRequest", "JoinAnswer", "WrongCluster",
+        "TopologyRequest", "TopologyReply", "Features", "JoinRequest", "JoinAnswer", "WrongCluster",
         "Identify", "Identified",
     }  # fmt: skip

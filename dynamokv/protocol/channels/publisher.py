@@ -153,7 +153,7 @@ class ChannelPublisher:
         for owner in owners_in_order(state, call.request.names[0]):
             if owner in call.tried:
                 continue
-            if owner in state.up:
+            if owner in state.up and (owner in state.features.levels or owner == state.node_id):
                 return self._send(call, owner, now)
             if state.connecting.get(owner, 0) > now:
                 return []
@@ -164,13 +164,7 @@ class ChannelPublisher:
         return self._fail(call, "no owner of the channel has taken the message")
 
     def _send(self, call: PendingPublish, member: bytes, now: float) -> list[Effect]:
-        features = self._state.features
-        if member not in features.levels:
-            call.late = min(call.late, now + LATE_SECONDS)
-            if now >= call.late and self._has_choice(call, member):
-                self._again(call, "no answer in time", member)
-            return features.ask([member], now)
-        if features.lacks(member, Feature.CHANNELS):
+        if self._state.features.lacks(member, Feature.CHANNELS):
             return self._end(call, unsupported("a member"))
         self._unsent.remove(call.id)
         call.member, call.late = member, now + LATE_SECONDS
@@ -185,10 +179,10 @@ class ChannelPublisher:
     def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
         return failed.code != m.FailedCode.UNAVAILABLE
 
-    def _again(self, call: PendingPublish, why: str = "", member: bytes = b"") -> None:
+    def _again(self, call: PendingPublish, why: str = "") -> None:
         """Let a call wait to be sent again; with a reason, to another member."""
         if why:
-            call.tried[member or call.member] = why
+            call.tried[call.member] = why
         call.member, call.late = b"", inf
         self._unsent.add(call.id)
 
@@ -279,15 +273,11 @@ class MemberPublisher(ChannelPublisher):
         self._fan_out = fan_out
 
     def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
-        state, features = self._state, self._state.features
         if failed := self._outdated():
             return self._end(call, failed)
-        asked = features.ask(sorted(state.up - {state.node_id}), now)
-        if features.expects_answers(now):
-            return asked
         if call.origin.peer != LOCAL:
-            return asked + self._end(call, self._fan_out(call.request))
-        return asked + super()._attempt(call, now)
+            return self._end(call, self._fan_out(call.request))
+        return super()._attempt(call, now)
 
     def _send(self, call: PendingPublish, member: bytes, now: float) -> list[Effect]:
         if member != self._state.node_id:

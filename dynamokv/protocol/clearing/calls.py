@@ -113,8 +113,6 @@ class ClearCalls:
 
     def _version(self, call: _ClearCall) -> ClearReply | Failed | None:
         state = self._state
-        if state.member_ids_up() - {state.node_id} - state.features.levels.keys():
-            return None
         if obstacle := self._obstacle(call.request):
             return Failed.because(0, FailedCode.UNSUPPORTED, obstacle)
         agree = [peer for peer, version in call.versions.items() if version <= state.version]
@@ -138,9 +136,8 @@ class ClearCalls:
             return []
         call.sent = state.epoch, now
         peers = sorted(state.member_ids_up() - {state.node_id})
-        effects = state.features.ask(peers, now)
         # This member may have missed a record.
-        effects += [Send(peer, KnownEpoch(state.epoch)) for peer in peers]
+        effects: list[Effect] = [Send(peer, KnownEpoch(state.epoch)) for peer in peers]
         if call.mark is not None or not request.after:
             able = [peer for peer in peers if state.features.supports(peer, Feature.CLEARS)]
             effects += [Send(peer, AskVersion(id, state.epoch)) for peer in able]

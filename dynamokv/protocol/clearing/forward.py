@@ -6,7 +6,6 @@ from typing import Final
 
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.feeds.page_forward import FEATURES_SECONDS
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.features import Feature
@@ -19,14 +18,9 @@ class ClearForward(ForwardOp):
     """One forwarded ``ClearRequest``."""
 
     def start(self, state: ProcessState) -> list[Effect]:
-        now = state.clock.monotonic()
-        effects = state.features.ask(sorted(state.up), now)
         if self._candidates(state):
-            return effects + super().start(state)
-        if now < self.deadline and state.features.expects_answers(now):
-            self.waits_for_link, self.turn, self.epoch = True, now + FEATURES_SECONDS, 0
-            return effects
-        return effects + self._end(FailedCode.UNSUPPORTED, EARLIER_RELEASE)
+            return super().start(state)
+        return self._end(FailedCode.UNSUPPORTED, EARLIER_RELEASE)
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         return tuple([it for it in state.member_ids if state.features.supports(it, Feature.CLEARS)])

@@ -17,7 +17,7 @@ from dynamokv.wire.inspection import Inspect
 from dynamokv.wire.messages import Failed, FailedCode, TopologyRequest
 
 CHECK_SECONDS: Final = 0.005
-"""Time between two checks whether the member is linked, and has named its release."""
+"""Time between two checks whether the member is linked."""
 
 TOPOLOGY_SECONDS: Final = 0.1
 """The wait for a newer topology, for which two members are asked, in case one is frozen."""
@@ -46,12 +46,10 @@ class InspectForward(ForwardOp):
             self.turn = now + TOPOLOGY_SECONDS
             question = TopologyRequest(0, state.settings.cluster)
             return [Send(peer, question) for peer in sorted(state.up - {state.node_id})[:2]]
-        if member not in state.up:
-            return [] if state.connecting.get(member, now) > now else self._fail("down")
         if state.features.lacks(member, Feature.INSPECTION):
             return self._fail("runs an earlier release", FailedCode.UNSUPPORTED)
-        if not state.features.supports(member, Feature.INSPECTION):
-            return state.features.ask([member], now)
+        if member not in state.up or not state.features.supports(member, Feature.INSPECTION):
+            return [] if state.connecting.get(member, now) > now else self._fail("down")
         self.asked, self.turn = [member], self.deadline
         return [Send(member, self.request._replace(id=self.id))]
 

@@ -431,18 +431,14 @@ class PutOp(QuorumOperation):
         return [Send(owner, Invalidate(*head, *self._part(owner))) for owner in asked]
 
     def _pause(self, state: NodeState) -> list[Effect]:
-        """The level is out of reach: wait for a restart, or for what ``_level`` needs to know, or
-        fail."""
-        asked = state.up.intersection(self.quorum.owners if self.must_invalidate else ())
-        unknown = sorted(asked - state.features.levels.keys() - {state.node_id})
-        waits = self.has_waited or bool(unknown)
-        turn = next_attempt(state, self.request, self.deadline, has_waited=waits)
+        """The level is out of reach: wait for a restart, or fail."""
+        turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
         is_overload = any(NotAsked.NO_CREDIT.value in why for why in self.quorum.failed.values())
         if not turn or is_overload or not state.writable:
             return self._end(FailedCode.INDETERMINATE, "")
         self.turn = turn
         self.is_paused = self.has_waited = True
-        return state.features.ask(unknown, state.clock.monotonic())
+        return []
 
     def _receipt(self) -> Message:
         quorum = self.quorum

@@ -36,7 +36,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import ASKS_FEATURES, Feature
+from dynamokv.wire.features import Feature
 from dynamokv.wire.marks import Mark, Marked
 from dynamokv.wire.schema import REPLICA_ANSWERS, Trait, having
 
@@ -75,9 +75,6 @@ class Witnesses(Mechanism):
     ) -> None:
         self.awaited: set[NodeId] = set()
         self._state, self.marks = state, marks
-        # Not ``state.features``: a start waits for these answers, so a witness is asked at each new
-        # connection without a pause. And watches must not wait for a witness that is not up yet.
-        self._levels: dict[NodeId, int] = {}
         self._on_loss = on_loss
         self._on_heard = on_heard
         self._run = state.load.queue_delay.life
@@ -180,22 +177,15 @@ class Witnesses(Mechanism):
 
     def on_peer_down(self, peer: NodeId) -> None:
         self.awaited.discard(peer)
-        self._levels.pop(peer, None)
         self._state.peers_in_doubt.discard(peer)
         self._held = [event for event in self._held if event.peer != peer]
 
     def on_link(self, peer: NodeId) -> list[Effect]:
-        """One of the two connections with a member is new. An answer needs both."""
+        """A member has named its release, or one of the two connections with it is new. An answer
+        needs both."""
         state = self._state
         is_witness = peer in self._witnesses or peer in state.unheard
         return self._ask(peer) if is_witness and peer in state.linked else []
-
-    def on_features(self, peer: NodeId, level: int) -> list[Effect]:
-        """A member has named its release."""
-        if peer in self._levels or peer not in self._state.linked:
-            return []
-        self._levels[peer] = level
-        return self.on_link(peer)
 
     def upkeep(self, now: float) -> list[Effect]:
         """Raise the marks that are stale, and repeat what was not answered."""
@@ -213,11 +203,9 @@ class Witnesses(Mechanism):
 
     def _ask(self, peer: NodeId) -> list[Effect]:
         """The next message to a witness, if one is due."""
-        state, level = self._state, self._levels.get(peer)
-        if level is None:
-            return [Send(peer, m.TopologyRequest(ASKS_FEATURES, state.settings.cluster))]
-        if level < Feature.MARKS:
-            return self._hear(peer)
+        state = self._state
+        if not state.features.supports(peer, Feature.MARKS):
+            return self._hear(peer) if state.features.lacks(peer, Feature.MARKS) else []
         marks, in_doubt = self.marks[peer], bool(state.doubt.partitions)
         if marks.confirmed is None:
             return [Send(peer, Mark(self._run, 0, in_doubt))]

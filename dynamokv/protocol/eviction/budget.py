@@ -123,4 +123,4 @@ class EvictionBudget:
         ]
         able = [peer for peer in peers if state.features.supports(peer, Feature.CACHE_ROOM)]
         self._told.update(dict.fromkeys(able, (room, now)))
-        return [*state.features.ask(peers, now), *(Send(peer, CacheRoom(room)) for peer in able)]
+        return [Send(peer, CacheRoom(room)) for peer in able]

@@ -102,7 +102,7 @@ class Eviction(Mechanism):
         evictor, share = self._near[0], self._budget.used_share
         if share >= evictor.start_share:
             evictor.wake(now)
-        return self._budget.upkeep(now) + (self._greet(now) if share >= NEAR_SHARE else [])
+        return self._budget.upkeep(now) + (self._greet() if share >= NEAR_SHARE else [])
 
     @property
     def is_passed_over(self) -> bool:
@@ -181,8 +181,7 @@ class Eviction(Mechanism):
         reads = self._uses(inf).report(question.id, names)
         is_current = features.supports(peer, Feature.READ_COUNTS)
         answer = Send(peer, reads if is_current else Uses(reads.id, reads.ages_ms))
-        effects = features.ask([peer], self._state.clock.monotonic())
-        return [*effects, answer] if names else effects
+        return [answer] if names else []
 
     def _on_uses(self, peer: bytes, answer: Reads) -> list[Effect]:
         if self._near is not None:
@@ -194,13 +193,13 @@ class Eviction(Mechanism):
             self._budget.on_room(peer, message)
         return []
 
-    def _greet(self, now: float) -> list[Effect]:
+    def _greet(self) -> list[Effect]:
         """Have the other members note their reads, before the first of them matters."""
         state, features = self._state, self._state.features
         others = sorted(state.member_ids_up() - self._greeted - {state.node_id})
-        self._greeted.update(peer for peer in others if peer in features.levels)
         able = [peer for peer in others if features.supports(peer, Feature.USE_TIMES)]
-        return [*features.ask(others, now), *(Send(peer, AskUses(0, [])) for peer in able)]
+        self._greeted.update(able)
+        return [Send(peer, AskUses(0, [])) for peer in able]
 
     def _uses(self, room_bytes: float) -> UseTimes:
         state = self._state

@@ -80,14 +80,13 @@ class VitalSigns(Mechanism):
         turns = sorted(
             (told_at.get(peer, -inf), peer)
             for peer in state.member_ids_up() - state.slow - {state.node_id}
-            if not state.features.lacks(peer, Feature.VITALS)
+            if state.features.supports(peer, Feature.VITALS)
             and (self._own_lead_ms.get(peer) or now - told_at.get(peer, -inf) >= REPEAT_SECONDS)
         )
         peers = [peer for _, peer in turns[:FANOUT]]
-        told = [peer for peer in peers if state.features.supports(peer, Feature.VITALS)]
-        told_at.update(dict.fromkeys(told, now))
+        told_at.update(dict.fromkeys(peers, now))
         message = Vitals(max(wall_ms, wall_ms_of(state.hybrid.last)), is_full)
-        return state.features.ask(peers, now) + [Send(peer, message) for peer in told]
+        return [Send(peer, message) for peer in peers]
 
     def _on_vitals(self, peer: bytes, message: Vitals) -> list[Effect]:
         hybrid = self._state.hybrid

@@ -6,8 +6,6 @@ Rules:
       restarts, lost messages and cuts.
     - When any partition has new owners, all sessions begin again. An owner ends those that began
       under an earlier version of the topology.
-    - Nothing is sent while the release of a member is being asked for. So a ring with a member of
-      an earlier release refuses every subscription, and not only some.
 """
 
 from __future__ import annotations
@@ -103,12 +101,11 @@ class OwnerPolls:
             return []
         effects: list[Effect] = []
         state, self.due = self._state, inf
-        is_early = state.features.expects_answers(now)
         for owner, link in list(self._links.items()):
             if min(link.deadlines.values(), default=inf) <= now:
                 self._fail(owner)
             is_able = owner in state.up and state.features.supports(owner, Feature.POLLS)
-            may_begin = (is_able or owner == state.node_id) and not is_early
+            may_begin = is_able or owner == state.node_id
             may_poll = (may_begin or link.was_answered) and now >= link.retry_at
             if may_poll and (poll := link.poller.next_poll(now, hold)):
                 effects.append(self._send(owner, link, poll, now))

@@ -3,8 +3,7 @@
 Rules:
     - A page goes to an owner of its first partition, because only an owner can answer it from its
       own copy (``coordinator/scan.py``).
-    - A ``ReadPage`` waits a moment for members that were just asked for their features. A member
-      that has not said that it knows the message gets a ``Scan`` instead.
+    - A member that does not know ``ReadPage`` gets a ``Scan`` instead.
 """
 
 from __future__ import annotations
@@ -20,35 +19,21 @@ from dynamokv.wire.messages import ReadPage, Scan, scan_of
 
 PAGE_REQUESTS: Final = frozenset({Scan, ReadPage})
 
-FEATURES_SECONDS: Final = 0.002
-"""Time between two checks whether the members have named their features."""
-
 
 class PageForward(ForwardOp):
     """One forwarded ``Scan`` or ``ReadPage``."""
 
     request: Scan | ReadPage
 
-    def start(self, state: ProcessState) -> list[Effect]:
-        if type(self.request) is not ReadPage:
-            return super().start(state)
-        now = state.clock.monotonic()
-        effects = state.features.ask(sorted(state.up), now)
-        waits_until = self.deadline - self.request.budget_ms / 2000
-        if now < waits_until and state.features.expects_answers(now):
-            self.waits_for_link, self.turn, self.epoch = True, now + FEATURES_SECONDS, 0
-            return effects
-        return effects + super().start(state)
-
     def _next(self, state: ProcessState, now: float) -> list[Effect]:
         owners = state.owners_of(partition_of(self.request.start))
         self.untried.sort(key=lambda member: member not in owners)
         return [
-            Send(it.peer, understood(state, it.peer, it.message)) if type(it) is Send else it
+            Send(it.peer, _understood(state, it.peer, it.message)) if type(it) is Send else it
             for it in super()._next(state, now)
         ]
 
 
-def understood(state: ProcessState, member: bytes, request: Any) -> Any:
+def _understood(state: ProcessState, member: bytes, request: Any) -> Any:
     """The request in a form that this member is known to understand."""
     return request if state.features.supports(member, Feature.PAGES) else scan_of(request)

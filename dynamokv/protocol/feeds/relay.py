@@ -78,10 +78,9 @@ class PollRelay:
         self._on_change = on_change
         self._watched: dict[int, bytes] = {}
         self._routes: dict[int, _Route] = {}
-        self._unsent: list[int] = []
 
     def begin(self, ticket: int, poll: Poll) -> list[Effect]:
-        """Send a poll to the member of its session, once that is known to understand it."""
+        """Send a poll to the member of its session, if that understands it."""
         route, now = self._routes.setdefault(poll.feed, _Route()), self._state.clock.monotonic()
         if poll.number == 1:
             members = list(self._members(poll.names[0]))
@@ -93,11 +92,13 @@ class PollRelay:
         if not route.member:
             failed = Failed.because(ticket, FailedCode.UNAVAILABLE, self._why_absent())
             return [Reply(ticket, failed)]
+        if self._state.features.lacks(route.member, Feature.POLLS):
+            route.failed = route.member
+            return [Reply(ticket, unsupported("a member")._replace(id=ticket))]
         id, deadline = self._state.new_id(), now + poll.budget_ms / 1000
         self.polls[id] = _Relayed(ticket, poll, route.member, deadline)
-        self._unsent.append(id)
         self.due = min(self.due, deadline)
-        return self._state.features.ask([route.member], now) + self.send_waiting()
+        return [Send(route.member, poll._replace(id=id))]
 
     def _note_names(self, poll: Poll) -> None:
         if poll.number == 1:
@@ -135,20 +136,6 @@ class PollRelay:
 
     def _fail(self, id: int, why: str) -> list[Effect]:
         return self._reply(id, Failed.because(0, FailedCode.UNAVAILABLE, why))
-
-    def send_waiting(self) -> list[Effect]:
-        """Send the polls whose members have named their features."""
-        effects: list[Effect] = []
-        unsent, self._unsent = [id for id in self._unsent if id in self.polls], []
-        for id in unsent:
-            _, poll, member, _ = self.polls[id]
-            if self._state.features.supports(member, Feature.POLLS):
-                effects.append(Send(member, poll._replace(id=id)))
-            elif self._state.features.lacks(member, Feature.POLLS):
-                effects += self._reply(id, unsupported("a member"))
-            else:
-                self._unsent.append(id)
-        return effects
 
     def _should_move(self, route: _Route, news: News) -> bool:
         now = self._state.clock.monotonic()

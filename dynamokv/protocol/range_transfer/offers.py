@@ -43,10 +43,10 @@ class Offers:
         return any(now < self._since.get(owner, now) + PATIENCE_SECONDS for owner in unknown)
 
     def ask(self, owners: Sequence[NodeId], now: float) -> list[Effect]:
-        """Ask those of these owners whose offer is unknown, first for their release."""
+        """Ask those of these owners whose offer is unknown."""
         features = self._state.features
         unknown = [owner for owner in owners if owner not in self._offered]
-        effects = features.ask(unknown, now)
+        effects: list[Effect] = []
         for owner in unknown:
             self._since.setdefault(owner, now)
             question = self._open.get(owner)

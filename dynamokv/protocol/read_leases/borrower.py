@@ -156,7 +156,7 @@ class Borrower:
         if any(self._may_ask(peer, now) for peer in others):
             for name, seconds in self.demand.frequent(now):
                 self._want(name, seconds, now)
-        effects = self._state.features.ask(self.loans, now)
+        effects: list[Effect] = []
         for lender in [*self.loans]:
             effects += self._renew(lender, now)
         self.due = self._not_before if self.loans else inf
@@ -188,7 +188,7 @@ class Borrower:
 
     def _may_ask(self, peer: bytes, now: float) -> bool:
         state = self._state
-        if peer not in state.up or state.features.lacks(peer, Feature.LOANS):
+        if peer not in state.up or not state.features.supports(peer, Feature.LOANS):
             return False
         is_paused = self._pauses.left_ms(peer, now) or now < self._refusals.get(peer, (now, 0))[0]
         return not is_paused and (peer in self.loans or len(self.loans) < LENDERS_MAX)
@@ -204,8 +204,6 @@ class Borrower:
             self._late.begin(lender, now)
         if is_late or not self._may_ask(lender, now):
             return self._return(lender)
-        if not state.features.supports(lender, Feature.LOANS):
-            return []
         self._number += 1
         wanted = dict(islice(loan.wanted.items(), ASKED_KEYS))
         if loan.generation is not None:

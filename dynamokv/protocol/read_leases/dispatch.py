@@ -133,10 +133,10 @@ class ReadLeases(Mechanism):
         if self.holder is not None:
             self.holder.on_topology_changed()
 
-    def on_features(self, peer: NodeId, level: int) -> list[Effect]:
+    def on_features(self, peer: NodeId) -> list[Effect]:
         """A member has named its release. The witnesses have been told."""
         if self.holder is not None:
-            self.holder.on_features(peer, level)
+            self.holder.on_features(peer)
         return self.on_witness(peer)
 
     def on_mark(self, peer: NodeId, message: Mark) -> list[Effect] | None:

@@ -105,7 +105,6 @@ class LeaseHolder:
         self._grantors: dict[NodeId, _Grantor] = {}
         self._runs: dict[NodeId, int] = {}
         self._refusals: dict[NodeId, tuple[float, str]] = {}
-        self._outdated: set[NodeId] = set()
         # By other owners: the partitions that this member shares with them, and that do not move.
         self._shares: dict[frozenset[NodeId], list[int]] = {}
         self._number = self._borrowed = 0
@@ -153,13 +152,12 @@ class LeaseHolder:
         state, self.why_not = self._state, self._why_none()
         if self.why_not:
             return self._ask((), now)
-        others = [peer for peer in state.member_ids if peer != state.node_id]
-        effects = state.features.ask(filter(state.up.__contains__, others), now)
-        self._outdated.intersection_update(others)
-        if self._outdated:
-            self.why_not = f"{state.address_of(min(self._outdated))} runs an earlier release"
-            return effects + self._ask((), now)
-        return effects + self._choose(now)
+        # The last level counts also while a member is down.
+        levels, needed = state.features.last_levels, Feature.READ_LEASES
+        if outdated := [peer for peer in state.member_ids if levels.get(peer, needed) < needed]:
+            self.why_not = f"{state.address_of(min(outdated))} runs an earlier release"
+            return self._ask((), now)
+        return self._choose(now)
 
     def _choose(self, now: float) -> list[Effect]:
         """Decide whose leases to ask for, and whom to go without."""
@@ -312,13 +310,10 @@ class LeaseHolder:
             self._on_due()
         return []
 
-    def on_features(self, peer: NodeId, level: int) -> None:
-        """A member has named its release. That is remembered while it is down."""
-        if level < Feature.READ_LEASES:
-            self._outdated.add(peer)
+    def on_features(self, peer: NodeId) -> None:
+        """A member has named its release."""
+        if self._state.features.lacks(peer, Feature.READ_LEASES):
             self._forget(self._grantors)  # they were asked before this answer came
-        else:
-            self._outdated.discard(peer)
 
     def on_run(self, peer: NodeId, run: int) -> None:
         """A member names its run. A new one does not know what the last has granted."""

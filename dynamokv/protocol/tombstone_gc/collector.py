@@ -140,12 +140,11 @@ class TombstoneCollector(Mechanism):
             return []
         others = [member for member in state.member_ids if member != state.node_id]
         is_busy, features = self._is_busy(partitions), state.features
-        effects = features.ask(others, now) if is_busy else []
         if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
             self._driver = BusyRoundDriver(state, self._notes, self.serve_round, time, partitions)
         else:
             self._driver = RoundDriver(state, self.serve_round, time, partitions)
-        return effects + self._after(self._driver.start())
+        return self._after(self._driver.start())
 
     def _is_busy(self, partitions: list[int]) -> bool:
         """Whether one of these has left a plain round, and has been written since."""

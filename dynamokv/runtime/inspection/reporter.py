@@ -63,14 +63,10 @@ class CallReporter(CallObserver):
             self._send([ReadSample(0, [], []), *self._take_slow()])
 
     def _choose_member(self) -> bytes:
-        """A member that takes reports; empty until one is known."""
-        runtime, features = self._runtime, self._runtime.state.features
-        members = [it for it in self._members() if not features.lacks(it, Feature.INSPECTION)]
-        if able := [it for it in members if features.supports(it, Feature.INSPECTION)]:
-            return able[int(runtime.state.rng.random() * len(able))]
-        runtime.executor.perform(features.ask(members, runtime.state.clock.monotonic()))
-        runtime.flush()
-        return b""
+        """A member that takes reports; empty if there is none."""
+        state = self._runtime.state
+        able = [it for it in self._members() if state.features.supports(it, Feature.INSPECTION)]
+        return able[int(state.rng.random() * len(able))] if able else b""
 
     def _on_asked(self, asked: Observe) -> None:
         runtime = self._runtime

@@ -40,6 +40,7 @@ def all_linked(state: ProcessState, *, member: bool) -> bool:
     if member and state.node_id not in peers:
         return True  # it has left, and needs no links
     linked = (state.linked & state.greeted_by) - state.slow if member else state.linked
+    linked = linked - state.features.awaited
     return all(peer in linked or peer == state.node_id for peer in peers)
 
 

@@ -15,7 +15,7 @@ from dynamokv.types import Actor
 from tests.merkle.stores import leaf_of
 from tests.protocol.anti_entropy.pair import Pair, held, row, some
 from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying
-from tests.protocol.single_node import NOW, SingleNode, of, record
+from tests.protocol.single_node import NOW, SingleNode, record, sent
 
 # --- what it is for -------------------------------------------------------------------------------
 
@@ -96,6 +96,7 @@ def test_one_key_among_a_million_moves_less_than_64_kib() -> None:
 
 
 NOT_COMPARING = {"Probe", "ProbeAck", "KnownEpoch", "Horizons", "Identify", "Identified"}
+NOT_COMPARING |= {"TopologyRequest", "Features"}
 
 
 @pytest.mark.unmeasured
@@ -216,11 +217,9 @@ def test_so_many_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EXCHANGES_PER_PEER", 2)
     monkeypatch.setattr(limits, "EXCHANGES_MAX", 3)
     lone = SingleNode()
-    repeated = lone.after(limits.EXCHANGE_RETRY_SECONDS)
-    asked = {effect.peer: effect.message for effect in of(e.Send, repeated)}
+    asked = sent(CompareRoots, lone.after(limits.EXCHANGE_RETRY_SECONDS))
     assert not lone.node.anti_entropy.sessions, "all roots are compared first"
     for peer, question in asked.items():
-        assert type(question) is CompareRoots
         lone.receive(peer, SameRoots(question.id, []))
     lone.after(1.0)
     assert len(lone.node.anti_entropy.sessions) == 3

@@ -45,6 +45,12 @@ class Member(SingleNode):
                     self.receive(peer, m.Features(level) if level else old)
         return effects
 
+    def relink(self, peer, level):
+        """A peer is connected anew, and names this feature level; None for no answer."""
+        self.levels[peer] = level
+        self.step(e.PeerDown(peer))
+        self.step(e.PeerUp(peer))
+
     def take(self, kind, peer=e.LOCAL):
         """The messages of this kind for a peer, or for the application."""
         found = [it for it in self.out if it[0] == peer and type(it[1]) is kind]

@@ -7,10 +7,9 @@ from dynamokv.protocol.channels import publisher
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import channels
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.messages import FailedCode
 from tests.protocol.channels.members import ME, A, B, C, D, Member, publish
-from tests.protocol.single_client import MEMBERS, RING, Asking, shown
+from tests.protocol.single_client import MEMBERS, RING, Asking
 from tests.protocol.single_node import CLIENT, NAME, failed, no_reply, of, only, reply, sent
 from tests.protocol.test_worker import Worker
 from tests.ring.records import joint_with, owned_by, renewed
@@ -28,55 +27,37 @@ def refusal(id, code=FailedCode.UNAVAILABLE):
 
 
 class Client(Asking):
-    """A client whose members name their releases at once."""
+    """A client whose members own everything in their order."""
 
     def __init__(self):
         super().__init__()
         self.learn(OWNED)
 
-    def step(self, event):
-        effects = super().step(event)
-        for member, asked in of(e.Send, effects):
-            if type(asked) is m.TopologyRequest and asked.id == ASKS_FEATURES:
-                effects = effects + self.receive(member, m.Features(1))
-        return effects
-
     def publish(self, name=NAME):
         return only(m.Publish, self.step(e.Request(1, publish(name=name))))
 
 
-def test_messages_wait_in_order_until_the_first_owner_has_named_its_release():
-    client = Asking()
+def test_messages_wait_in_order_for_the_link_to_the_first_owner():
+    client = Asking(known=False)
     client.learn(OWNED)
-    effects = [it for n in (1, 2) for it in client.step(e.Request(n, publish(value=b"%d" % n)))]
-    assert (list(sent(m.TopologyRequest, effects)), published(effects)) == ([FIRST], [])
-    (_, one), (_, other) = published(client.receive(FIRST, m.Features(1)))
+    client.link(SECOND)
+    assert not [it for n in (1, 2) for it in client.step(e.Request(n, publish(value=b"%d" % n)))]
+    (_, one), (_, other) = published(client.link(FIRST))
     assert (one.value, one.previous, other.value, other.previous) == (b"1", 0, b"2", one.number)
     assert one.publisher == other.publisher != 0
     assert reply(client.receive(FIRST, m.Published(other.id))) == m.Published(2)
 
 
 def test_a_member_of_an_earlier_release_is_sent_no_message():
-    client = Asking()
-    [member] = sent(m.TopologyRequest, client.step(e.Request(1, publish())))
-    effects = client.receive(member, m.TopologyReply(ASKS_FEATURES, shown(RING)))
+    effects = Asking(level=0).step(e.Request(1, publish()))
     assert (failed(effects), published(effects)) == (FailedCode.UNSUPPORTED, [])
 
 
 def test_an_owner_that_does_not_name_its_release_is_passed_over():
-    client = Asking()
-    client.learn(OWNED)
-    client.step(e.Request(1, publish()))
-    client.after(1.0)
-    assert SECOND in sent(m.TopologyRequest, client.after(0.05))
-
-
-def test_a_new_client_waits_for_the_link_to_the_first_owner():
-    client = Asking(known=False)
-    client.learn(OWNED)
-    client.step(e.PeerUp(SECOND))
-    assert client.step(e.Request(1, publish())) == []
-    assert list(sent(m.TopologyRequest, client.step(e.PeerUp(FIRST)))) == [FIRST]
+    client = Client()
+    client.step(e.PeerDown(FIRST))
+    client.step(e.PeerUp(FIRST))
+    assert list(sent(m.Publish, client.step(e.Request(1, publish())))) == [SECOND]
 
 
 @pytest.mark.parametrize(
@@ -134,8 +115,7 @@ def test_the_memory_of_a_publisher_is_bounded(monkeypatch):
 
 
 def begin(worker):
-    worker.step(e.Request(1, publish()))
-    return only(m.Publish, worker.receive(m.Features(1)))
+    return only(m.Publish, worker.step(e.Request(1, publish())))
 
 
 def after(worker, seconds):
@@ -154,8 +134,7 @@ def test_a_worker_repeats_a_message_until_the_next_member_takes_it():
     assert not after(worker, 2.0)
     worker.lose()
     worker.link()
-    after(worker, 0.1)
-    assert only(m.Publish, worker.receive(m.Features(1)))[3:] == first[3:]
+    assert only(m.Publish, after(worker, 0.1))[3:] == first[3:]
     assert not worker.receive(refusal(first.id))
     assert only(m.Publish, after(worker, 0.1))[3:] == first[3:]
     assert not worker.step(e.Undelivered(MEMBER, first))
@@ -199,18 +178,22 @@ def test_a_member_keeps_the_numbers_of_a_worker_and_follows_the_topology():
 
 def test_an_owner_refuses_messages_while_any_member_is_of_an_earlier_release():
     node = Member(ME, A, B)
-    node.levels[C] = 0
+    node.relink(C, 0)
     node.send(CLIENT, publish(1))
     assert [it.code for it in node.take(m.Failed, CLIENT)] == [FailedCode.UNSUPPORTED]
 
 
-def test_an_owner_does_not_wait_long_for_the_release_of_a_silent_member():
+def test_an_owner_does_not_wait_for_the_release_of_a_silent_member():
     node = Member(ME, A, B)
-    node.levels[C] = None
+    node.relink(C, None)
     node.send(CLIENT, publish(1))
-    assert not node.take(m.Published, CLIENT)
-    node.after(0.5)
     assert node.take(m.Published, CLIENT) == [m.Published(1)]
+
+
+def test_a_member_passes_over_an_owner_that_has_not_named_its_release():
+    node = Member(A, B, C)
+    node.relink(A, None)
+    assert list(sent(m.Publish, node.step(e.Request(1, publish())))) == [B]
 
 
 def test_an_owner_that_a_move_replaces_is_tried_last():

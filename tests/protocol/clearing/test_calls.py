@@ -175,7 +175,8 @@ def test_a_ring_with_an_earlier_release_makes_no_mark() -> None:
     assert ring.ask(caller, ASK).code == m.FailedCode.UNSUPPORTED
     ring.ask(caller, ASK._replace(after=caller.state.version, budget_ms=100))
     assert not caller.state.clears
-    caller.state.features.forget(earlier.state.node_id)
+    caller.state.features.on_peer_up(earlier.state.node_id)
+    ring.cluster.run(1.1)
     assert type(ring.ask(caller, ASK)) is ClearReply
 
 
@@ -208,9 +209,5 @@ def test_a_client_clears_and_gets_a_record_that_earlier_releases_read() -> None:
 
 
 def test_a_worker_asks_only_a_member_that_understands_it() -> None:
-    worker, of_earlier = Worker(), Worker()
-    for it in (worker, of_earlier):
-        assert type(sent(it.ask(ASK))) is m.TopologyRequest
-    assert sent(worker.receive(m.Features(Feature.CLEARS))).prefix == PREFIX
-    refused = of_earlier.receive(m.Features(Feature.CLEARS - 1))
-    assert reply(refused).code == m.FailedCode.UNSUPPORTED
+    assert sent(Worker(level=Feature.CLEARS).ask(ASK)).prefix == PREFIX
+    assert reply(Worker(level=Feature.CLEARS - 1).ask(ASK)).code == m.FailedCode.UNSUPPORTED

@@ -159,7 +159,7 @@ def test_the_mark_stays_while_values_cannot_be_deleted_or_read() -> None:
 
 def test_no_report_goes_to_a_leader_of_an_unknown_release() -> None:
     leader, other, _ = CacheRing().owners
-    other.state.features.forget(leader.state.node_id)
+    other.state.features.on_peer_down(leader.state.node_id)
     assert other.core.clearing._tell_leader(Swept(1, True)) == []
 
 

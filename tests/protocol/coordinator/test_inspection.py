@@ -19,10 +19,8 @@ def question(member=TARGET):
 
 
 def asked(level):
-    client = Asking()
-    assert not sent(Inspect, client.step(e.Request(7, question())))
-    client.receive(TARGET, m.Features(level))
-    return client, client.after(0.01)
+    client = Asking(level=level)
+    return client, client.step(e.Request(7, question()))
 
 
 def test_only_the_named_member_is_asked():
@@ -74,9 +72,9 @@ def test_so_do_clients_and_workers():
 
 
 def test_a_worker_does_not_ask_a_member_of_an_earlier_release():
-    worker = Worker()
-    assert not sent(Inspect, worker.ask(question()))
-    assert reply(worker.receive(m.Features(Feature.LOANS))).code == m.FailedCode.UNSUPPORTED
+    effects = Worker(level=Feature.LOANS).ask(question())
+    assert not sent(Inspect, effects)
+    assert reply(effects).code == m.FailedCode.UNSUPPORTED
 
 
 def test_asking_whether_a_key_is_borrowed_is_no_hit():

@@ -363,7 +363,7 @@ def test_a_former_owners_put_fails_if_a_lease_outlasts_it() -> None:
 
 def test_a_former_owner_finishes_its_put_once_it_knows_the_releases_of_new_owners() -> None:
     """It took owners that had just joined for earlier releases, and needed the dead one too."""
-    lone = SingleNode(4, up=[0, 1])
+    lone = SingleNode(4, up=[0, 1], restart_seconds=1.0)
     lone.learn(before := owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.state.features.levels.clear()

@@ -157,7 +157,7 @@ def test_a_put_that_has_waited_for_its_link_is_not_hedged() -> None:
     client.learn(RING)
     effects = client.step(e.Request(1, put_request()._replace(budget_ms=5000)))
     for member in MEMBERS:
-        effects += client.step(e.PeerUp(member))
+        effects += client.link(member)
     assert len(sent(m.PutRequest, effects)) == 1
     assert not sent(m.PutRequest, client.after(1.1))
     assert failed(client.after(4)) == FailedCode.INDETERMINATE

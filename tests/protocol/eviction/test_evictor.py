@@ -4,7 +4,6 @@ import pytest
 
 from dynamokv.protocol.effects import Received
 from dynamokv.protocol.eviction import dispatch, evictor
-from dynamokv.wire import messages as m
 from dynamokv.wire.features import Feature
 from dynamokv.wire.uses import AskUses, Reads, Uses
 from tests.protocol.eviction.caching import BYTES_MAX, FITTING, PAGE_BYTES, Cache
@@ -123,10 +122,7 @@ def test_an_owner_that_does_not_answer_delays_no_write_for_long():
 def test_a_member_of_an_earlier_release_is_not_asked():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     earlier = cache.members[1]
-    earlier.core._messages[m.TopologyRequest] = lambda peer, _: [
-        dispatch.Send(peer, m.Features(Feature.USE_TIMES - 1))
-    ]
-    cache.first.state.features.forget(earlier.state.node_id)
+    cache.first.state.features.levels[earlier.state.node_id] = Feature.USE_TIMES - 1
     old = cache.fill_to_start()
     cache.run(2.5)
     cache.push()

@@ -3,12 +3,10 @@
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.features import PeerFeatures
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import ASKS_FEATURES
 from dynamokv.wire.polls import Feed
-from tests.protocol.single_client import MEMBERS, RING, Asking, shown
+from tests.protocol.single_client import MEMBERS, Asking
 from tests.protocol.single_node import NAME, failed, no_reply, only, reply, sent
 from tests.protocol.test_worker import Worker
 
@@ -26,27 +24,20 @@ def news(id, behind=()):
 
 def begin(client, number=1):
     """The member that gets a poll, and the poll. The member understands polls."""
-    effects = client.step(e.Request(number, poll(number)))
-    for member in sent(m.TopologyRequest, effects):
-        effects = client.receive(member, m.Features(1))
-    [found] = sent(m.Poll, effects).items()
+    [found] = sent(m.Poll, client.step(e.Request(number, poll(number)))).items()
     return found
 
 
-def test_a_poll_is_sent_only_after_the_member_has_named_its_features():
+def test_a_session_begins_at_the_first_owner_and_stays_there():
     client = Asking()
-    [(member, question)] = sent(m.TopologyRequest, client.step(e.Request(9, poll()))).items()
-    assert question.id == ASKS_FEATURES
+    [(member, sent_poll)] = sent(m.Poll, client.step(e.Request(9, poll()))).items()
     assert member == client.client.state.locate(NAME)[1][0]
-    sent_poll = only(m.Poll, client.receive(member, m.Features(1)))
     assert reply(client.receive(member, news(sent_poll.id))) == news(9)
     assert list(sent(m.Poll, client.step(e.Request(10, poll(2))))) == [member]
 
 
 def test_a_member_of_an_earlier_release_is_sent_no_poll():
-    client = Asking()
-    [member] = sent(m.TopologyRequest, client.step(e.Request(9, poll())))
-    effects = client.receive(member, m.TopologyReply(ASKS_FEATURES, shown(RING)))
+    effects = Asking(level=0).step(e.Request(9, poll()))
     assert failed(effects) == m.FailedCode.UNSUPPORTED
     assert not sent(m.Poll, effects)
 
@@ -109,15 +100,9 @@ def test_a_client_stays_with_a_member_whose_new_subscriptions_start_in_turn():
         assert type(reply(client.receive(member, news(waiting.id, behind=[number])))) is m.News
 
 
-def test_a_member_is_asked_for_its_features_at_any_time_of_the_clock():
-    for milliseconds in range(500):
-        assert PeerFeatures("test").ask(MEMBERS[:1], milliseconds / 1000)
-
-
 def test_a_worker_polls_its_member_and_fails_the_poll_when_that_is_lost():
     worker = Worker()
-    assert only(m.TopologyRequest, worker.step(e.Request(1, poll()))).id == ASKS_FEATURES
-    first = only(m.Poll, worker.receive(m.Features(1)))
+    first = only(m.Poll, worker.step(e.Request(1, poll())))
     assert reply(worker.receive(news(first.id))) == news(1)
     second = only(m.Poll, worker.step(e.Request(2, poll(2))))
     assert failed(worker.step(e.Undelivered(MEMBER, second))) == UNAVAILABLE

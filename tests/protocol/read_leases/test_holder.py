@@ -8,7 +8,6 @@ from dynamokv.protocol.read_leases.holder import NOT_READ
 from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.ring.record import MemberState
 from dynamokv.types import Consistency
-from dynamokv.wire import messages as m
 from dynamokv.wire.features import Feature
 from dynamokv.wire.marks import Mark
 from dynamokv.wire.read_leases import (
@@ -240,7 +239,7 @@ def test_a_member_that_closes_first_closes_its_table():
 def test_with_leases_off_a_member_only_refuses():
     lone = Leasing(read_lease=0)
     lone.read()
-    assert (lone.holder, sent(m.TopologyRequest, lone.after(TERM))) == (None, {})
+    assert (lone.holder, sent(LeaseRequest, lone.after(TERM))) == (None, {})
     assert sent(LeaseRefused, lone.lease_to(lone.peers[0]))[lone.peers[0]].reason == (
         RefusalReason.SWITCHED_OFF
     )

@@ -13,14 +13,12 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.stored import trees
 from dynamokv.protocol.tombstone_gc import busy_round
 from dynamokv.testing.simulation.clocks import START_MS
-from dynamokv.wire import messages as m
 from dynamokv.wire.blocks import BlockSummary
 from dynamokv.wire.features import Feature
 from dynamokv.wire.horizon_rules import part_below
 from dynamokv.wire.keys import name_of, partition_of
 from dynamokv.wire.record import ABSENT
 from dynamokv.wire.rounds import BusyRound, RoundStep
-from tests.protocol.single_node import SingleNode
 from tests.protocol.tombstone_gc.collecting_members import (
     GONE,
     GRACE,
@@ -157,22 +155,11 @@ def test_a_member_of_an_earlier_release_is_sent_no_busy_round() -> None:
     assert not council.sent
 
 
-def test_members_are_asked_for_their_release_first() -> None:
+def test_members_that_have_not_named_their_release_get_no_busy_round() -> None:
     council = BusyCouncil()
     council.driver.collector.state.features.levels.clear()
     assert not council.collects(4 * GRACE)
-    assert {type(message) for message in council.answers} == {m.TopologyRequest}
     assert not council.sent
-
-
-def test_a_member_may_return_with_another_release() -> None:
-    lone = SingleNode(3)
-    peer, features = lone.peers[0], lone.node.collector.state.features
-    features.ask([peer], 0.0)
-    lone.receive(peer, m.Features(Feature.BUSY_ROUNDS))
-    assert features.levels == {peer: Feature.BUSY_ROUNDS}
-    lone.step(e.PeerDown(peer))
-    assert features.levels == {}
 
 
 # --- what does not matter -------------------------------------------------------------------------

@@ -201,7 +201,9 @@ CHANNELS: Final = (
         "a member is sent only what it understands",
         (
             Edit(
-                ChannelPublisher._send, "if features.lacks(member, Feature.CHANNELS):", "if False:"
+                ChannelPublisher._send,
+                "self._state.features.lacks(member, Feature.CHANNELS)",
+                "False",
             ),
         ),
         trial=shown_by(test_publisher.test_a_member_of_an_earlier_release_is_sent_no_message),

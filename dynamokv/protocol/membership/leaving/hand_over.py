@@ -162,12 +162,11 @@ class HandOver:
         is_urgent = now - stop.began >= URGENT_SHARE * state.settings.grace_period
         notice = StopNotice(stop.for_good, is_urgent, stop.is_guess)
         peers = sorted(state.member_ids_up() - {me})
-        effects = state.features.ask(peers, now)
-        # A member that is only now asked for its release gets its notice before any request.
-        stop.notify_at = now + REPEAT_SECONDS / (5 if effects else 1)
+        stop.notify_at = now + REPEAT_SECONDS
         if state.address_of(me) != state.settings.address:
             # It may be a copy of a member that goes on, and the ring would take it for that one.
-            return effects
+            return []
+        effects: list[Effect] = []
         told = [peer for peer in peers if state.features.supports(peer, Feature.HAND_OVER)]
         if stop.for_good or told == peers:
             self._note(me, notice)

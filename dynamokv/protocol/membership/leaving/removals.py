@@ -118,8 +118,7 @@ class Removals:
             if self._is_declared_down(member)
         ]
         told = [peer for peer in peers if features.supports(peer, Feature.HAND_OVER)]
-        asks = features.ask(peers, now) if absences else []
-        return asks + [Send(peer, absence) for peer in told for absence in absences]
+        return [Send(peer, absence) for peer in told for absence in absences]
 
     def on_absence(self, _: bytes, message: Absence) -> list[Effect]:
         """Take the time over, of a member that this process has never reached."""
