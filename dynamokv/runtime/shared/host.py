@@ -392,7 +392,7 @@ class WorkerRuntime(DirectWorker):
         """Whether ``drain`` has something to do, as far as this process knows."""
         return hand_over.is_needed(self.host.member or self, for_good=for_good)
 
-    async def drain(self, *, for_good: bool, is_guess: bool = False) -> bool:
+    async def drain(self, *, for_good: bool, is_guess: hand_over.IsGuess = bool) -> bool:
         """``hand_over``, in whichever process the member runs."""
         await self.catch_up()
         call = asyncio.create_task(hand_over.hand_over(self, for_good=for_good, is_guess=is_guess))

@@ -19,6 +19,7 @@ from dynamokv.errors import StorageError
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.servers.base import lasts
 from dynamokv.runtime.shared.directory import SharedDirectory
+from dynamokv.runtime.shutdown.hand_over import IsGuess
 from dynamokv.runtime.shutdown.leaving import MemberStop, application_ends
 
 
@@ -27,7 +28,7 @@ class MemberLink(Protocol):
 
     async def catch_up(self, *, waits: bool = True) -> None: ...
     def needs_hand_over(self, *, for_good: bool) -> bool: ...
-    async def drain(self, *, for_good: bool, is_guess: bool) -> bool: ...
+    async def drain(self, *, for_good: bool, is_guess: IsGuess) -> bool: ...
 
 
 class SharedStop(MemberStop):
@@ -84,7 +85,7 @@ class SharedExit:
                     directory.drained.clear()  # after a wrong guess, the next worker joins at once
 
     async def _drain(self) -> None:
-        await self._worker.drain(for_good=self._for_good, is_guess=self._program.may_go_on())
+        await self._worker.drain(for_good=self._for_good, is_guess=self._program.may_go_on)
 
     def _is_needed(self) -> bool:
         return self._worker.needs_hand_over(for_good=self._for_good)

@@ -3,6 +3,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import TypeAlias
+
 from dynamokv.errors import ChangeRefused, DynamoKVError
 from dynamokv.logs import get_logger
 from dynamokv.ring.record_plan import depends_on
@@ -11,6 +14,8 @@ from dynamokv.runtime.process.management import manage
 from dynamokv.wire.messages import Management
 
 log = get_logger("dynamokv.ring")
+
+IsGuess: TypeAlias = Callable[[], bool]
 
 
 def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
@@ -24,21 +29,24 @@ def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
     return depends_on(record, runtime.node_id, or_soon=True)
 
 
-async def hand_over(runtime: Runtime, *, for_good: bool, is_guess: bool = False) -> bool:
+async def hand_over(runtime: Runtime, *, for_good: bool, is_guess: IsGuess = bool) -> bool:
     """Let the ring go on without this member, or log why it cannot. Returns whether it can.
 
     Args:
         for_good: the member leaves; otherwise it will return with its disk.
-        is_guess: its application may go on after all.
+        is_guess: whether its application may go on after all. A member that only guesses gives up
+            sooner, so it tries again if its host has meanwhile been told to stop.
     """
     if not is_needed(runtime, for_good=for_good):
         return True
     action = Management.HAND_OVER if for_good else Management.STEP_ASIDE
-    if for_good and is_guess:
+    if for_good and is_guess():
         action = Management.HAND_OVER_ON_GUESS
     try:
         await manage(runtime, action, [runtime.node_id.hex()], None)
     except ChangeRefused as error:
+        if action is Management.HAND_OVER_ON_GUESS and not is_guess():
+            return await hand_over(runtime, for_good=True)
         log.info("this member stays in the ring: %s", error)
     except DynamoKVError as error:
         log.warning("this member stops before its hand-over has ended: %s", error)

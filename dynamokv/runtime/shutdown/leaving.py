@@ -114,7 +114,7 @@ class MemberStop:
         if self._is_needed():
             stopping.note_begin(self._member.loop)
             if await application_ends(self._program):
-                await self._hand_over(is_guess=self._program.may_go_on())
+                await self._hand_over(is_guess=self._program.may_go_on)
         await self.finish()
 
     async def finish(self) -> None:
@@ -161,7 +161,7 @@ class MemberStop:
         await self._await_admission()
         result = "not_needed"
         if self._is_needed():
-            if await self._hand_over(is_guess=False):
+            if await self._hand_over(is_guess=bool):
                 result = "left" if self._for_good else "stepped_aside"
             elif len(self._member.state.member_ids) > 1:
                 result = "failed"
@@ -203,7 +203,7 @@ class MemberStop:
         stopping.note_begin(self._member.loop)
         if not await self._application_ends():
             return False
-        await self._hand_over(is_guess=self._program.may_go_on())
+        await self._hand_over(is_guess=self._program.may_go_on)
         return True
 
     async def _await_admission(self) -> None:
@@ -234,13 +234,13 @@ class MemberStop:
         stop = self._member.member.life.hand_over.stop
         return bool(stop and stop.callers) or (self._call is not None and not self._call.done())
 
-    async def _hand_over(self, *, is_guess: bool) -> bool:
+    async def _hand_over(self, *, is_guess: hand_over.IsGuess) -> bool:
         """Hand over, or wait for the hand-over that has begun."""
         if self._call is None or self._call.done():
             self._call = asyncio.create_task(self._call_member(is_guess=is_guess))
         return await asyncio.shield(self._call)
 
-    async def _call_member(self, *, is_guess: bool) -> bool:
+    async def _call_member(self, *, is_guess: hand_over.IsGuess) -> bool:
         if self._leaves() and not self._for_good:
             self._call_off()
         self.returns_at = math.inf if self._for_good else None

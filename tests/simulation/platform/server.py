@@ -167,6 +167,8 @@ class Server:
             self._log(f"{action.name} has failed: {reply.detail}")
             if reply.code == m.FailedCode.USAGE:
                 self.hosts.happened[f"{action.name} refused"] += 1
+                if action is m.Management.HAND_OVER_ON_GUESS and self._terminated:
+                    yield from self._hand_over(member)
                 return
             yield management.RETRY_SECONDS
         self._log(f"{action.name} is done")
