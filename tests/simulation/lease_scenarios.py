@@ -92,13 +92,17 @@ def a_lease_begins_during_a_write() -> None:
     ring.finish(writer, ticket)
 
 
-def an_earlier_release_touches_a_key_that_it_does_not_own() -> None:
-    """It sends the record to the owners itself, and two of them are enough for it."""
+def an_earlier_release_touches_a_key_that_it_does_not_own(*, answers_late: bool = False) -> None:
+    """It sends the record to the owners itself, and two of them are enough for it.
+    ``answers_late``: it names its release when the holder has its leases already."""
     ring = LeasedRing(4)
-    earlier = _start_earlier_release(ring, ring.others[0])
     *majority, holder = ring.owners
+    answers = [ring.hold(ring.others[0], holder, m.Features)] if answers_late else []
+    earlier = _start_earlier_release(ring, ring.others[0])
     ring.write(holder, ttl_ms=60_000)
     ring.ask_for_leases(holder)
+    for held in answers:
+        held.deliver()
     (record,) = ring.call(holder, ring.get_request()).records
     row, now_ms = holder.state.locate(ring.name)[0], earlier.clock.wall_ms()
     touched = records.extended(record, now_ms, now_ms + 120_000)

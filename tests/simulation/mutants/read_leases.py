@@ -364,7 +364,9 @@ _RESTARTS: Final = (
         "leases outlast the news of an earlier release",
         "they may have been asked for before that member named its release",
         (Edit(LeaseHolder.on_features, "self._forget(self._grantors)", "pass"),),
-        trial=when(scenarios.an_earlier_release_touches_a_key_that_it_does_not_own),
+        trial=when(
+            scenarios.an_earlier_release_touches_a_key_that_it_does_not_own, answers_late=True
+        ),
     ),
     Mutant(
         "an assumed holder is asked to drop its copies",
