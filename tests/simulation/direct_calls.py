@@ -1,5 +1,5 @@
 """Direct calls of simulated clients and workers, as their blocking calls make them
-(``runtime.client``, ``runtime.shared.direct_worker``).
+(``runtime.process.client``, ``runtime.shared.direct_worker``).
 
 A call borrows a line, which is a further connection of its process, and waits there past the core.
 Only the threads and sockets are simulated. The core decides which calls may go this way, and takes
