@@ -16,7 +16,7 @@ from tests.waiting import SECONDS
 
 GET = {
     "ThreadFuture.wait": 1,  # the caller, for its reply
-    "Selector.select": 3,  # its loop for the answer, and both loops for their next work
+    "Selector.poll": 3,  # its loop for the answer, and both loops for their next work
 }
 BOUNDS = {
     "get": GET,
@@ -25,8 +25,8 @@ BOUNDS = {
     "put": GET | {"RealAppendFile.append": 2},
     "synced put": {
         "ThreadFuture.wait": 1,
-        "Selector.select": 5,  # both loops wait for their commit threads as well
-        "_work": 2,  # each commit thread, for its next job
+        "Selector.poll": 5,  # both loops wait for their commit threads as well
+        "InlineCommits.next_job": 2,  # each commit thread, unless the loop syncs
         "RealAppendFile.append_synced": 2,
     },
 }

@@ -20,6 +20,8 @@ Rules:
     - If the engine raises anything, the write has failed, but the node keeps running.
     - The change listener gets the changes of a batch when it was applied, before any effect is
       released. It never gets the changes of a refused batch.
+    - With ``answers_first``, a batch that releases only acknowledgements is an exception, because
+      their callers wait. The listener gets it at the next ``commit``, once these are sent.
     - A row that a write builds on is read once, and kept for the change listener until its batch
       begins. A second read would also put it into the engine's cache, just before it is replaced.
 """
@@ -46,7 +48,7 @@ from dynamokv.ports import (
     Staged,
     StorageEngine,
 )
-from dynamokv.protocol.effects import After, Changed, Write, WriteFailed
+from dynamokv.protocol.effects import After, Changed, Send, Write, WriteFailed, Written
 from dynamokv.runtime.commits.stream_jobs import StreamJobs
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -63,6 +65,13 @@ that gets this text."""
 ERROR_TEXT_MAX = 300
 """Characters of an engine's error that are kept: it travels in messages, whose texts are limited.
 """
+
+
+LONE_BYTES = 32 * 1024
+"""A disk syncs a row of this size about as soon as a smaller one."""
+
+
+_ACKNOWLEDGEMENTS = frozenset({Send, Written})
 
 
 class EngineFailure(str):
@@ -94,9 +103,12 @@ class CommitQueue:
         stream_jobs: carries out the effects of streams; ``None`` if the engine has none.
         guard: refuses all batches once the store has lost its directory.
         last_error: the error of the last batch; empty if it succeeded.
+        answers_first: the owner sends what a job releases, and calls ``commit``, before it handles
+            any event but these acknowledgements.
     """
 
     release: Callable[[list[After]], None]
+    answers_first = False
 
     def __init__(self, engine: StorageEngine, durability: Durability) -> None:
         self.engine = engine
@@ -117,7 +129,9 @@ class CommitQueue:
         self._rows: list[Row] = []
         self._queue: list[Write] = []
         self._sync_wanted = self.synced_always
+        # What the change listener has noted: of the batch under way, and of one that is applied.
         self._changes: Changes | None = None
+        self._applied: Changes | None = None
         self._lost_track: list[bytes] = []
         self._quarantine = engine if isinstance(engine, Quarantines) else None
         self.quarantined: Callable[[], Sequence[Range]] = (
@@ -138,6 +152,11 @@ class CommitQueue:
         """Run the first half of the job, which may block. Then run the second half on the thread
         that owns this object."""
         raise NotImplementedError
+
+    def _start_batch(self, job: Job, *, is_lone: bool) -> None:
+        """``_start`` for a batch. ``is_lone``: it is one small write, which the engine has room
+        for."""
+        self._start(job)
 
     def _start_aside(self, job: Job) -> None:
         """``_start`` for a job that does not change the store, and may run beside any other."""
@@ -225,6 +244,8 @@ class CommitQueue:
 
     def commit(self) -> None:
         """Write the queued batch, unless a job is running. When that ends, it commits again."""
+        if self._applied is not None:
+            self._tell_listener()
         if not self._queue:
             if self._stored:
                 self._stored.clear()
@@ -238,16 +259,19 @@ class CommitQueue:
         self._note_changes(rows)
         self._stored.clear()
         loss = "" if self.guard is None else self.guard.check()
-        if synced or loss or self.engine.congested:
+        if (is_congested := self.engine.congested) or synced or loss:
             self._busy = True
             apply = partial(_failure, self.engine.apply, rows, sync=synced)
             if loss:
                 apply = partial(_failure, _refuse, loss)
-            self._start((apply, partial(self._committed, batch)))
+            is_lone = len(rows) == 1 and len(rows[0][1] or b"") <= LONE_BYTES and not is_congested
+            self._start_batch((apply, partial(self._committed, batch)), is_lone=is_lone)
             return
         error = _failure(self.engine.apply, rows, sync=False)
         self.staged.clear()
-        self.release(self._done(batch, error))
+        released = self._done(batch, error)
+        self._tell_listener()
+        self.release(released)
         if self._queue:
             # A released effect has queued further writes.
             self.commit()
@@ -362,6 +386,9 @@ class CommitQueue:
             # A task may have deleted rows.
             self._stored.clear()
         released = self._done(batch, error)
+        is_plain = self.answers_first and _ACKNOWLEDGEMENTS.issuperset(map(type, released))
+        if not is_plain or self._at_rest or self._tasks or self._flush_wanted:
+            self._tell_listener()
         # Before the release, which may start the next batch.
         if self._at_rest or self._tasks:
             actions, self._at_rest = self._at_rest, []
@@ -374,16 +401,20 @@ class CommitQueue:
         if self._flush_wanted:
             self.flush_soon()
 
+    def _tell_listener(self) -> None:
+        changes, self._applied = self._applied, None
+        if self.change_listener is not None and changes is not None:
+            self.change_listener.changed(changes)
+            while self._lost_track:
+                self.change_listener.lost_track(self._lost_track.pop(0))
+
     def _done(self, batch: list[Write], error: str) -> list[After]:
         """Account for a batch that was applied or refused. Returns the effects that wait for it."""
         self.commits += 1
         changes, self._changes = self._changes, None
         if not error:
             self.last_error = ""
-            if self.change_listener is not None and changes is not None:
-                self.change_listener.changed(changes)
-                while self._lost_track:
-                    self.change_listener.lost_track(self._lost_track.pop(0))
+            self._applied = changes
             released: list[After] = []
             for effect in batch:
                 if effect.then is not None:

@@ -3,7 +3,8 @@
 Rules:
     - Only one thread at a time uses the engine. The commit thread runs fsyncs and writes to a
       congested engine, so that neither blocks the event loop. While that thread is idle, the loop
-      applies batches that need no fsync itself, which saves a thread switch.
+      applies batches that need no fsync itself, which saves a thread switch. It may also sync a
+      lone write (``inline.py``).
     - Jobs of streams run on a second thread, which waits for the store's worker process. The first
       job starts it, and it stays: to start a thread blocks the loop until that thread has run.
     - All other code runs on the loop.
@@ -24,9 +25,10 @@ from dynamokv import gil
 from dynamokv.errors import ResourceExhausted
 from dynamokv.logs import get_logger
 from dynamokv.ports import StorageEngine
-from dynamokv.protocol.effects import Write
 from dynamokv.resources import start_thread
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job, text_of
+from dynamokv.runtime.commits.inline import InlineCommits
+from dynamokv.runtime.threads.event_loop import MayBlock
 from dynamokv.threads import OwnThread
 from dynamokv.types import Durability
 
@@ -38,8 +40,6 @@ class _Pipe:
     earlier, its descriptor number could belong to another file when the thread writes to it."""
 
     ends: tuple[int, ...] = ()
-    result = ""
-    """Of the job whose end a byte in the pipe announces."""
 
     def __init__(self) -> None:
         self.ends = self.readable, self.writable = os.pipe()
@@ -69,13 +69,14 @@ class Committer(CommitQueue):
     ) -> None:
         super().__init__(engine, durability)
         self.loop = loop
-        self._settled = asyncio.Event()
+        self._settled: asyncio.Event | None = None
         # Not a pool's thread: pools refuse work while the interpreter shuts down. The thread does
         # not refer to the committer, so that a committer that was never closed can be collected.
-        self._jobs: queue.SimpleQueue[Callable[[], str] | None] = queue.SimpleQueue()
+        self._inline, self._own_loop = InlineCommits(), loop if isinstance(loop, MayBlock) else None
+        self._jobs, self._then = self._inline.jobs, asyncio.Handle(self._end, (), loop)
         self._on_result: Callable[[str], None] | None = None
         self._answers = _Pipe()
-        self._thread = OwnThread("dynamokv-commit", _work, self._jobs, self._answers, engine)
+        self._thread = OwnThread("dynamokv-commit", _work, self._inline, self._answers, engine)
         start_thread(self._thread)
         weakref.finalize(self, self._jobs.put, None).atexit = False
         self._stream_jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -90,6 +91,7 @@ class Committer(CommitQueue):
 
     async def wait_idle(self) -> None:
         """Return when no write is queued or in progress."""
+        self._settled = self._settled or asyncio.Event()
         while not self.idle:
             self._settled.clear()
             await self._settled.wait()
@@ -121,6 +123,10 @@ class Committer(CommitQueue):
         work, self._on_result = job
         self._jobs.put(work)
 
+    def _start_batch(self, job: Job, *, is_lone: bool) -> None:
+        work, self._on_result = job
+        self._inline.begin(work, self._own_loop if is_lone else None, self._then)
+
     def _start_aside(self, job: Job) -> None:
         work, on_result = job
 
@@ -146,14 +152,15 @@ class Committer(CommitQueue):
     def _answered(self) -> None:
         """A job has finished. Called on the loop."""
         gil.read(self._answers.readable, 1)
+        self._end()
+
+    def _end(self) -> None:
         on_result, self._on_result = self._on_result, None
         assert on_result is not None, "there is one answer to each job"
-        on_result(self._answers.result)
+        on_result(self._inline.result)
         self.on_job_done()
-
-    def _committed(self, batch: list[Write], error: str) -> None:
-        super()._committed(batch, error)
-        self._settled.set()
+        if self._settled is not None:
+            self._settled.set()
 
 
 def _run_each(jobs: queue.SimpleQueue[Callable[[], None] | None]) -> None:
@@ -162,15 +169,14 @@ def _run_each(jobs: queue.SimpleQueue[Callable[[], None] | None]) -> None:
         del run  # it refers to the committer, and to a block
 
 
-def _work(
-    jobs: queue.SimpleQueue[Callable[[], str] | None], answers: _Pipe, engine: StorageEngine
-) -> None:
+def _work(inline: InlineCommits, answers: _Pipe, engine: StorageEngine) -> None:
     """The commit thread: run one job at a time, then close the engine."""
-    while (work := jobs.get()) is not None:
-        answers.result = work()
+    while (work := inline.next_job()) is not None:
+        inline.result = work()
         del work  # it refers to the rows, which may be large
         # The write cannot block: the byte of the previous job has been read.
         gil.write(answers.writable, b".")
+    inline.close()
     try:
         engine.close()
     except Exception as raised:  # nothing more can be done: the process drops its files anyway

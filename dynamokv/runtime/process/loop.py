@@ -111,7 +111,7 @@ class Runtime:
         if committer is not None:
             self.member = cast("MemberNode", core)
             committer.release = self.executor.release
-            committer.on_job_done = self.flush
+            committer.on_job_done, committer.answers_first = self.flush, True
             committer.change_listener = self.member.state.trees
             committer.watched = self.member.state.watched
 

@@ -9,6 +9,10 @@ Rules:
       an event, and it never has to be read.
     - A loop that always has work is like any thread that computes: Python takes the GIL from it
       after the switch interval.
+    - While only a reader is due, the loop calls it without asyncio's round, whose code would have
+      to be fetched into the CPU's caches at each wake-up.
+    - The loop's thread can do a short blocking job between two rounds, which saves two thread
+      switches. If the job takes long after all, another thread stands in and runs the loop.
     - Without epoll, ``ctypes`` or a GIL, the loop is asyncio's own.
 """
 
@@ -19,9 +23,14 @@ import os
 import select
 import selectors
 import sys
+import threading
+from _asyncio import _set_running_loop
+from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from struct import Struct
-from typing import Final
+from time import monotonic
+from typing import Any, Final, Protocol, runtime_checkable
 
 from dynamokv.gil import c_function
 
@@ -41,6 +50,19 @@ KEEPS_GIL = (
 )
 
 
+@runtime_checkable
+class MayBlock(Protocol):
+    """A loop whose thread belongs to this library, and may wait for the disk."""
+
+    job: Callable[[], asyncio.Handle] | None
+    """Set it, while it is ``None``, to have the loop's thread run it after this round. It must not
+    raise, and returns the callback that runs on the loop afterwards."""
+
+    def stand_in(self, job: object) -> None:
+        """If the loop's thread is in this job, run the loop on the calling thread until it ends."""
+        ...
+
+
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """A loop for a real thread of this library."""
     # gevent may have patched ``select`` since the import, even if it has left threads alone.
@@ -58,6 +80,9 @@ if sys.platform == "linux" and KEEPS_GIL:
 
     _EVENT: Final = Struct("=Ii4x" if _IS_X86 else "@I0Qi0Q")
     """``struct epoll_event``: the events, and a union with the descriptor. x86 packs it."""
+
+    _DAY_SECONDS: Final = 86_400
+    """A much longer timeout would overflow."""
 
     _NOT_READ: Final = ~select.EPOLLIN
     _NOT_WRITE: Final = ~select.EPOLLOUT
@@ -87,16 +112,19 @@ if sys.platform == "linux" and KEEPS_GIL:
             """End the current or the next ``select``. Any thread may call, also after ``close``."""
             _eventfd_write(self._wakeup, 1)
 
-        def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-            events: list[tuple[int, int]] = []
+        def poll(self, timeout: float | None) -> list[tuple[int, int]]:
+            """The descriptors that are ready, with their flags."""
             count = _epoll_wait(self._epoll.fileno(), self._events, EVENTS_MAX, 0)
+            if count == 1:
+                return [_EVENT.unpack_from(self._events)[::-1]]
             if count > 0:
                 found = _EVENT.iter_unpack(self._events.raw[: count * _EVENT.size])
-                events = [(descriptor, flags) for flags, descriptor in found]
-            elif timeout is None or timeout > 0:
-                events = self._epoll.poll(timeout, EVENTS_MAX)
+                return [(descriptor, flags) for flags, descriptor in found]
+            return self._epoll.poll(timeout, EVENTS_MAX) if timeout is None or timeout > 0 else []
+
+        def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
             ready = []
-            for descriptor, flags in events:
+            for descriptor, flags in self.poll(timeout):
                 if key := self._keys.get(descriptor):
                     # An error or a hang-up counts as both, as in ``selectors``.
                     reads = selectors.EVENT_READ if flags & _NOT_WRITE else 0
@@ -111,13 +139,70 @@ if sys.platform == "linux" and KEEPS_GIL:
             super().close()
 
     class _Loop(asyncio.SelectorEventLoop):
+        """``MayBlock``, on asyncio's private queues of callbacks and timers."""
+
+        _ready: deque[asyncio.Handle]
+        _scheduled: list[Any]
+        _stopping: bool
+        _thread_id: int | None
+
         def __init__(self) -> None:
             selector = Selector()
             # The hook by which ``call_soon_threadsafe`` wakes the loop. If a later Python renames
             # it, asyncio's self-pipe does the job again.
             self._write_to_self = selector.wake
+            self._poll, self._keys = selector.poll, selector._keys
+            self.job: Callable[[], asyncio.Handle] | None = None
+            # Held by the thread that may run the loop.
+            self._turn, self._wants_turn = threading.Lock(), False
+            self._turn.acquire()
             try:
+                self._run_round: Callable[[], None] = super()._run_once  # type: ignore[misc]
                 super().__init__(selector)
+                _ = self._ready, self._scheduled, self._stopping, asyncio.Handle._run
             except BaseException:
                 selector.close()
                 raise
+
+        def stand_in(self, job: object) -> None:
+            if self.job is not job or not self._turn.acquire(blocking=False):
+                return
+            # In its debug mode, asyncio refuses calls from any thread but this one.
+            owner, self._thread_id = self._thread_id, threading.get_ident()
+            _set_running_loop(self)
+            try:
+                while not (self._wants_turn or self._stopping):
+                    with suppress(SystemExit, KeyboardInterrupt):  # as on the loop's own thread
+                        self._run_round()
+            finally:
+                _set_running_loop(None)
+                self._thread_id = owner
+                self._turn.release()
+
+        def _take_turn_back(self) -> None:
+            self._wants_turn = True
+            self._write_to_self()
+            self._turn.acquire()
+            self._wants_turn = False
+
+        def _run_once(self) -> None:
+            ready, turn = self._ready, self._turn
+            while not self._stopping:
+                if self.job is not None:
+                    turn.release()
+                    then = self.job()
+                    if not turn.acquire(False):
+                        self._take_turn_back()
+                    self.job = None
+                    then._run()
+                    if self.job is not None and not ready:
+                        continue
+                left = self._scheduled[0]._when - monotonic() if self._scheduled else 0
+                if ready or not 0 < left < _DAY_SECONDS:
+                    break
+                events = self._poll(left)
+                if len(events) != 1 or events[0][1] != select.EPOLLIN:
+                    break  # asyncio's round finds them again
+                if key := self._keys.get(events[0][0]):
+                    key.data[0]._run()
+            self._run_round()

@@ -214,14 +214,36 @@ class LoopThread:
             return
         self._ending = True
         if last is None:
-            self.loop.stop()
+            self._stop()
         else:
             self.loop.create_task(last()).add_done_callback(self._finished)
 
     def _finished(self, last: asyncio.Task[None]) -> None:
         if not last.cancelled():
             self._failure = last.exception()
-        self.loop.stop()
+        self._stop()
+
+    def _stop(self) -> None:
+        if threading.get_ident() == self._thread.ident:
+            self.loop.stop()
+            return
+        # Another thread stands in for this one, which a stuck disk may never release.
+        cancelled = self._cancel_tasks()
+        cancelled.add_done_callback(lambda _: self.loop.stop())
+        cancelled.add_done_callback(lambda _: self._release_enders())
+
+    def _cancel_tasks(self) -> asyncio.Future[Any]:
+        self._ended = True
+        left = asyncio.all_tasks(self.loop)
+        for task in left:
+            if not task.cancelling():
+                task.cancel()
+        return asyncio.gather(*left, return_exceptions=True)
+
+    def _release_enders(self) -> None:
+        self._closed = True
+        while self._enders:
+            self._enders.popleft().set_result(None)
 
     def _serve(self) -> None:
         while True:
@@ -249,19 +271,12 @@ class LoopThread:
             self._serve()
         finally:
             try:
-                self._ended = True
-                left = asyncio.all_tasks(self.loop)
-                for task in left:
-                    if not task.cancelling():
-                        task.cancel()
-                self.loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
+                self.loop.run_until_complete(self._cancel_tasks())
                 # This is also the last round for callbacks that were posted before the end.
                 self.loop.run_until_complete(self.loop.shutdown_asyncgens())
                 self.loop.close()
             finally:
-                self._closed = True
-                while self._enders:
-                    self._enders.popleft().set_result(None)
+                self._release_enders()
 
 
 def _report(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

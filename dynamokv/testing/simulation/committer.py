@@ -30,6 +30,8 @@ class SimulatedCommitter(CommitQueue):
         held: no write is started before ``let_go``.
     """
 
+    answers_first = True
+
     def __init__(
         self, engine: StorageEngine, durability: Durability, latency: Delay, later: Later
     ) -> None:
@@ -41,6 +43,7 @@ class SimulatedCommitter(CommitQueue):
 
     def commit(self) -> None:
         """Start the queued writes, unless they are held."""
+        self._tell_listener()
         if self._queue and not self.held:
             super().commit()
 
@@ -54,6 +57,7 @@ class SimulatedCommitter(CommitQueue):
         """Finish the present job and all that follow from it, at once."""
         while self._job is not None:
             self._run_job()
+            self._tell_listener()
 
     def sync_every(self, seconds: float) -> None:
         """Fsync the writes that were made without one, periodically."""
@@ -90,6 +94,7 @@ class SimulatedCommitter(CommitQueue):
             # ``finish`` may have run the job earlier.
             if self._job is job:
                 self._run_job()
+            self._tell_listener()
 
         self._later(self._latency.sample(), when_due)
 

@@ -9,7 +9,7 @@ import pytest
 
 from dynamokv.errors import CorruptionError, DiskFull
 from dynamokv.ports import Changes, Quarantines, ReportsLoss, Row
-from dynamokv.protocol.effects import Write, Written
+from dynamokv.protocol.effects import TermsStored, Write, Written
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
@@ -326,3 +326,16 @@ def test_a_drop_that_is_missing_or_fails_is_no_failed_write(error: Exception | N
     queue = ImmediateQueue(engine, Durability.OS)
     queue.drop_range(b"a", b"b")
     assert (queue.failures, queue.idle, queue.is_changing(b"a", b"b")) == (0, True, False)
+
+
+@pytest.mark.parametrize(("then", "is_late"), [(Written(1), True), (TermsStored({}), False)])
+def test_the_listener_follows_acknowledgements_and_precedes_all_else(then, is_late) -> None:
+    queue, calls = Queue(), Mock()
+    queue.answers_first, queue.release, queue.change_listener = True, calls.release, calls.listener
+    queue.write(Write([(KEY, b"1")], then))
+    queue.commit()
+    queue.finish()
+    queue.put(b"2")
+    between = ["release", "listener.changed"][:: 1 if is_late else -1]
+    begins = "listener.about_to_change"
+    assert [it[0] for it in calls.mock_calls] == [begins, *between, begins]

@@ -93,3 +93,28 @@ def test_events_are_read_right_when_the_machine_claims_to_have_32_bits():
         pytest.skip("setarch cannot run a program as linux32 here")
     command = ["setarch", "linux32", sys.executable, "-c", TWO_EVENTS]
     assert subprocess.check_output(command, cwd=ROOT, text=True) == "2\n"
+
+
+def test_a_reader_that_is_always_due_holds_up_no_timer_callback_or_writer(caplog):
+    loop, (near, far), seen = event_loop.new_event_loop(), socket.socketpair(), set()
+
+    def read():
+        if not seen:
+            seen.add("reader")
+            loop.call_soon(seen.add, "callback")
+            loop.call_later(0.002, on_timer)
+            raise ValueError("of a reader")
+
+    def on_timer():
+        seen.add("timer")
+        loop.add_writer(near, loop.stop)
+
+    with near, far:
+        far.send(b".")
+        loop.add_reader(near, read)
+        loop.call_later(SECONDS, loop.stop)
+        loop.call_later(SECONDS, seen.add, "too late")
+        loop.run_forever()
+        loop.close()
+    assert seen == {"reader", "callback", "timer"}
+    assert "of a reader" in caplog.text
