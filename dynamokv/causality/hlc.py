@@ -55,7 +55,7 @@ class HybridClock:
         ahead of the wall clock."""
         if time <= self.last:
             return True
-        if wall_ms_of(time) - wall_ms > self.drift_max_ms:
+        if (time >> COUNTER_BITS) - wall_ms > self.drift_max_ms:
             return False
         if wall_ms << COUNTER_BITS > self.ceiling:
             self.needs_ceiling = True

@@ -27,7 +27,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.causality.hlc import COUNTER_BITS, wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Context, dominates
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
@@ -104,7 +104,7 @@ def supersede(
     if not (earliest and state.horizons.let_in(earliest) and state.hybrid.observe(latest, wall_ms)):
         return None
     if purpose is CALL:
-        state.lags_ms.append((wall_ms, wall_ms - wall_ms_of(latest)))
+        state.lags_ms.append((wall_ms, wall_ms - (latest >> COUNTER_BITS)))
     done = _new(Send, (peer, _new(Replicated, (id,))))
     refused = _new(Send, (peer, _new(Refused, (id, _STORAGE, DISK_REFUSED, True))))
     return [_new(Write, (reader.stage(zip(keys, found, strict=True)), done, refused, False))]

@@ -142,8 +142,8 @@ class CheckedRouter(Router):
     def take(self) -> None:
         """Take one frame, if the key of its sender is admitted now."""
         (source, *received), key = nonblocking.receive_with_user(self.socket)
-        self.readable()
-        transport, frame = self.transport, parts.join(received)
+        self.waits = nonblocking.readable(self.socket)
+        transport, frame = self.transport, parts.join(received) if received[1:] else received[0]
         if frame is None:
             transport.frames_rejected += 1
             return

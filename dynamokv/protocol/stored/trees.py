@@ -76,6 +76,7 @@ class PartitionTree:
     __slots__ = (
         "_before",
         "_index",
+        "_more_passing",
         "_noted",
         "_passing",
         "_rows",
@@ -96,11 +97,13 @@ class PartitionTree:
         self._tree = tree
         self._rows = rows
         self._passing = passing
+        # What the queue adds to that, once it is counted: each status asks for it.
+        self._more_passing: int | None = 0
         self._index = index or ExpiryIndex()
 
     def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """Queue the change of a record from ``old`` to ``new``; the head of ``old`` is enough."""
-        after = self.after
+        after, self._more_passing = self.after, None
         if key not in after:
             self._before[key] = head_of(old) if old is not None else None
         after[key] = head_of(new) if new is not None else None
@@ -125,7 +128,7 @@ class PartitionTree:
         before, after = self._before, self.after
         if not after:
             return self._tree
-        self._before, self.after = {}, {}
+        self._before, self.after, self._more_passing = {}, {}, 0
         if self.written is not None:
             self.written.update(after)
             if len(self.written) > WRITTEN_MAX:
@@ -181,11 +184,12 @@ class PartitionTree:
     @property
     def passing(self) -> int:
         """Number of rows that are tombstones, or hold only values that expire."""
-        before, passing = self._before, self._passing
-        # A loop, because ``sum`` with a generator takes longer for so few.
-        for key, new in self.after.items():
-            passing += _is_passing(new) - _is_passing(before[key])
-        return passing
+        if self._more_passing is None:
+            before, self._more_passing = self._before, 0
+            # A loop, because ``sum`` with a generator takes longer for so few.
+            for key, new in self.after.items():
+                self._more_passing += _is_passing(new) - _is_passing(before[key])
+        return self._passing + self._more_passing
 
     def expiry_index(self) -> ExpiryIndex:
         self._apply_pending()

@@ -211,7 +211,6 @@ class Workers(Watched):
         return m.StatusReply(0, codec.encode({}))
 
     def _answer(self, request: Any, began: float, send: Callable[[Any], None], reply: Any) -> None:
-        self._runtime.latencies.add(request, monotonic() - began)
         self.waiting -= 1
         if self._closing and type(reply) is m.Failed and reply.code in NOT_SERVED:
             reply = m.Refused(reply.id, m.RefusedReason.NOT_READY, m.CLOSING)
@@ -220,6 +219,7 @@ class Workers(Watched):
             first = fitting(reply.records)
             reply = reply._replace(records=first, seals=reply.seals[: len(first)])
         send(reply)
+        self._runtime.latencies.add(request, monotonic() - began)
 
     def _send(self, route: bytes, message: Any) -> None:
         if not self._outbox:

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -349,7 +350,7 @@ class LSMEngine:
     def written_paths(self) -> list[Path]:
         """Return the paths of the log and the manifest that the store appends to."""
         numbers = {FileType.WAL: self.log.number, FileType.MANIFEST: self.manifest.writer.number}
-        return [self.directory / file_name(kind, it) for kind, it in numbers.items() if it]
+        return [_path_of(self.directory, kind, it) for kind, it in numbers.items() if it]
 
     def fence(self, reason: str) -> None:
         """Refuse all further writes, and begin no flush or compaction. Reads go on."""
@@ -517,6 +518,12 @@ class LSMEngine:
                 self._files.close()
             if self._lock is not None:
                 self._lock.release()
+
+
+@lru_cache(maxsize=16)
+def _path_of(directory: Path, kind: FileType, number: int) -> Path:
+    """To make a path takes longer than to check its file, which writes wait for."""
+    return directory / file_name(kind, number)
 
 
 def _was_closed(directory: Path) -> StorageError:
