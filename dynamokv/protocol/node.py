@@ -27,6 +27,7 @@ from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.atomic.dispatch import REQUESTS, AtomicCoordinator
 from dynamokv.protocol.atomic.operation import AtomicState
 from dynamokv.protocol.atomic.replica import on_claim_stored
+from dynamokv.protocol.atomic.short_path import SubmittedWrite
 from dynamokv.protocol.clearing.dispatch import Clearing
 from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath
 from dynamokv.protocol.coordinator.get import GetOp
@@ -75,6 +76,7 @@ from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.inspection import Inspect, ReadSample, SlowCall
 from dynamokv.wire.probes import PROBES
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
+from dynamokv.wire.submissions import Proposal, Submit, propose_of, request_of
 from dynamokv.wire.votes import VoteRequest
 
 ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
@@ -126,7 +128,7 @@ class MemberNode:
         self._fast: dict[type[Any], Callable[[Origin, Any], list[Effect] | None]] = {
             m.GetRequest: self.fast_path.get,
             m.PutRequest: self.fast_path.put,
-            m.AtomicRequest: self.atomic.fast_path.begin,
+            **dict.fromkeys(REQUESTS, self.atomic.fast_path.begin),
         }
         self._served: dict[type[Any], FastHandler] = {}
         self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
@@ -217,6 +219,7 @@ class MemberNode:
             **dict.fromkeys((*_OPERATIONS, *REQUESTS), serve(self._coordinate_for)),
             **{kind: serve(handler) for kind, handler in self.atomic.questions.items()},
             **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _COPY_ANSWERS, self._on_reply),
+            Submit: lambda peer, submit: self._on_received(peer, request_of(submit)),
             m.Refused: self._on_reply,
             m.Refresh: self._on_refresh,
             m.SlowDown: partial(on_slow_down, self.state),
@@ -303,8 +306,21 @@ class MemberNode:
             if state.amnesia or state.horizons.doubtful or state.hybrid.needs_ceiling:
                 return self._after_event(effects)
             return effects
+        if kind is Proposal:
+            return self._on_proposal(peer, message)
         effects = self._on_received(peer, message)
         return self._after_feed_event(effects) if kind in _OF_FEEDS else self._after_event(effects)
+
+    def _on_proposal(self, peer: bytes, proposal: Proposal) -> list[Effect]:
+        """Serve it as if the caller's member had sent it, which may be this one."""
+        state, propose = self.state, propose_of(proposal)
+        if state.unheard and self.witnesses.holds_back(peer, proposal):
+            return self._after_event([])
+        if proposal.caller != state.node_id:
+            state.load.queue_delay.passed_on(peer, proposal.caller)
+        elif type(write := self.pending.operations.get(proposal.id)) is SubmittedWrite:
+            write.on_proposal(state, proposal, propose)
+        return self.receive(proposal.caller, propose)
 
     def _after_feed_event(self, effects: list[Effect]) -> list[Effect]:
         """``_after_event`` for an event that concerns only watches and channels. Unless it has met

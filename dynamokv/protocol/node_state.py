@@ -224,13 +224,8 @@ class NodeState(ProcessState):
             return None
 
     def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
-        if not self.leases.leased:
-            return
-        key = self.locate(request.names[0])[0]
-        if request.action == READ:
-            self.leases.after_forwarded_read(began, key, done)
-        else:
-            self.leases.after_forwarded_write(key, done)
+        if self.leases.leased and request.action == READ:
+            self.leases.after_forwarded_read(began, self.locate(request.names[0])[0], done)
 
     def readable(self, key: bytes) -> bytes | None:
         """As ``held``, for a write that may still be refused: damage has no consequences yet."""

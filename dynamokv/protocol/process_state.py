@@ -69,6 +69,7 @@ class Settings(NamedTuple):
     stream_block_bytes: int = limits.STREAM_BLOCK_BYTES
     tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
     fast_path: bool = True
+    one_round_trip: bool = True
 
     @property
     def rejoins(self) -> bool:

@@ -85,7 +85,7 @@ PROMISE: Final[Use] = (UNPREPARED, IN_DOUBT, DAMAGED)
 """Show an atomic key under a promise. A readable record may be an older one that repair brought."""
 
 PROPOSE: Final[Use] = (READ_ONLY, *PROMISE)
-"""Coordinate an atomic key, or confirm it in advance for its coordinator."""
+"""Coordinate an atomic key."""
 
 HOLD_LEASE: Final[Use] = (MOVING, ANY_DOUBT, READ_ONLY, REFUSING)
 """Hold read leases. A lease covers many partitions, and leaves out only those that move."""

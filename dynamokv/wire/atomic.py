@@ -33,8 +33,6 @@ from enum import IntEnum
 from struct import Struct
 from typing import Annotated, Final, TypeAlias
 
-from xxhash import xxh3_64_intdigest
-
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.classes import NamedTuple
@@ -340,7 +338,8 @@ _CALL: Final = Struct(f">B?QQ{TOKEN_BYTES}s")
 _OUTCOME: Final = Struct(">?QQ")
 
 CALL_BYTES: Final = _CALL.size
-"""Bytes of a call without its content."""
+OUTCOME_BYTES: Final = _OUTCOME.size
+"""Bytes of a call, and of an outcome, without their contents."""
 
 ALONE: Final = b""
 """The outcome of a call that has to be repeated by itself."""
@@ -355,8 +354,7 @@ class AtomicBatch(NamedTuple):
     ``AtomicBatchDone``. A ``Failed`` with ``REGROUP`` or ``REPEAT`` asks the sender to repeat each
     call by itself.
 
-    ``confirmed``: if the sender is an owner, the ``mark_of`` its promised term and its record, for
-    each name. That is its answer to a claim. Otherwise nothing."""
+    ``confirmed``: what an earlier release has sent in advance of a claim. It is ignored."""
 
     id: int
     epoch: int
@@ -397,11 +395,6 @@ class ProposeAll(NamedTuple):
     terms: Terms
     keys: Parallel[AtomicRows]
     records: Parallel[list[bytes]]
-
-
-def mark_of(term: bytes, digest: int) -> int:
-    """One number for a term and the digest of a record."""
-    return xxh3_64_intdigest(term, digest)
 
 
 def encode_call(request: AtomicRequest) -> bytes:

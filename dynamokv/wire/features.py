@@ -26,6 +26,7 @@ class Feature(IntEnum):
     PARTIAL_LEASES = SUMMARIES = LOANS = 8
     INSPECTION = 9
     FLOORS = COALESCING = 10
+    ONE_ROUND_TRIP = 11
 
 
 FEATURE_LEVEL: Final = max(Feature).value

@@ -76,13 +76,8 @@ def encode_timed(
             stamped = frame_head, b"\x82", *WRITERS[Stamp](stamp()), *WRITERS[kind](message)
             return b"".join(stamped)
         return b"".join((frame_head, b"\x81", *WRITERS[kind](message)))
-    if _TIMED.isdisjoint(map(type, messages)):
-        parts = [frame_head, list_of(len(messages))]
-    else:
-        parts = [frame_head, list_of(len(messages) + 1), *WRITERS[Stamp](stamp())]
-    for message in messages:
-        parts += WRITERS[type(message)](message)
-    return b"".join(parts)
+    is_timed = not _TIMED.isdisjoint(map(type, messages))
+    return encode_frame(frame_head, [Stamp._make(stamp()), *messages] if is_timed else messages)
 
 
 def read_head(frame: bytes) -> tuple[bytes, bytes]:

@@ -7,7 +7,6 @@ Rules: those of ``wire.messages``. Only members with ``Feature.LOANS`` are asked
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
 from dynamokv.wire.declaration import Parallel, Trait, message
@@ -97,8 +96,3 @@ class Recalling(NamedTuple):
     """To a coordinator: the answer to its request with this id only waits for borrowers."""
 
     id: int
-
-
-LoanMessage: TypeAlias = (
-    LoanRequest | LoanGranted | LoanRefused | LoanReturned | Recall | Recalled | Recalling
-)

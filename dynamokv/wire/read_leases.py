@@ -12,7 +12,6 @@ Rules: those of ``wire.messages``. The messages are sent only to members with
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TypeAlias
 
 from dynamokv.classes import NamedTuple
 from dynamokv.wire.atomic import Terms
@@ -176,20 +175,3 @@ class PromiseTerms(NamedTuple):
     epoch: int
     partitions: list[int]
     terms: Parallel[Terms]
-
-
-LeaseMessage: TypeAlias = (
-    LeaseRequest
-    | PartialLeaseRequest
-    | LeaseGranted
-    | LeaseRefused
-    | LeaseReturned
-    | DropCopies
-    | CopiesDropped
-    | Invalidate
-    | WritesSettled
-    | AskSummary
-    | StoreSummary
-    | TakeTerms
-    | PromiseTerms
-)

@@ -25,6 +25,7 @@ from dynamokv.wire import (  # noqa: F401
     rivals,
     rounds,
     stops,
+    submissions,
     uses,
     vitals,
 )

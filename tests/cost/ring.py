@@ -81,6 +81,7 @@ class Ring:
         core, _ = samples.node(number, disk, self.clock, **options)
         core.state.returned.clear()
         core.state.slow.clear()
+        core.state.features.levels.update(dict.fromkeys(samples.NODES, FEATURE_LEVEL))
         core.state.trees.unknown.clear()
         member = Runtime(self.loop, core, Wires(self, core.state.node_id), disk, lambda _: b"")
         member.executor.perform([])  # by which it learns the tag of its ring

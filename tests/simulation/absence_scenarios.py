@@ -9,7 +9,6 @@ from typing import Any
 
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import AtomicBatch, encode_call
 from dynamokv.wire.read_leases import DropCopies, PartialLeaseRequest
 from tests.simulation.leased_ring import MOMENT, TERM
 from tests.simulation.lending_ring import LendingRing
@@ -36,24 +35,12 @@ def the_absent_owner_reads_a_write_that_waits() -> None:
     ring.run(TERM / 4)
 
 
-def a_grantor_sends_a_batch_to_the_absent_owner() -> None:
-    ring, _, grantor = _with_a_write_that_has_timed_out()
-    send_a_refused_batch(ring, grantor)
-
-
 def _with_a_write_that_has_timed_out() -> tuple[LendingRing, Process, Process]:
     ring, absent, grantor, holder = _without_the_first_owner(is_atomic=True)
     ring.hold(grantor, holder, DropCopies)
     ring.begin_write(absent, budget_ms=20)
     ring.run(8 * MOMENT)
     return ring, absent, grantor
-
-
-def send_a_refused_batch(ring: LendingRing, sender: Process) -> None:
-    """Its compare-and-set fails, and so shows the value without a proposal."""
-    call = encode_call(ring.put_request(expected=ring.first_write.version))
-    ring.begin(sender, AtomicBatch(0, 0, 5_000, [ring.name], [call], []))
-    ring.run(TERM / 4)
 
 
 def the_only_grantor_restarts() -> None:

@@ -13,7 +13,6 @@ from dynamokv.wire import record as records
 from dynamokv.wire.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, Recall
 from dynamokv.wire.polls import Feed
 from dynamokv.wire.read_leases import DropCopies
-from tests.simulation.absence_scenarios import send_a_refused_batch
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.faults_leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM
@@ -150,16 +149,6 @@ def all_owners_have_a_write_that_waits_for_a_recall() -> None:
     ring.cluster.pause(ring.borrow(ring.client()))
     ring.begin_write(lender)
     ring.compare(holder)
-
-
-def a_lender_sends_a_batch_during_a_recall() -> None:
-    """The first owner coordinates the key, and lends nothing."""
-    ring = LendingRing(is_atomic=True)
-    coordinator, lender, _ = ring.owners
-    coordinator.state.has_rate_limits = True
-    ring.cluster.pause(ring.borrow(ring.client()))
-    ring.begin_write(coordinator)
-    send_a_refused_batch(ring, lender)
 
 
 def a_watch_is_ahead_of_the_lender(*, in_a_client: bool = False) -> None:

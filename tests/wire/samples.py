@@ -25,6 +25,7 @@ from dynamokv.wire import (
     rivals,
     rounds,
     stops,
+    submissions,
     uses,
     vitals,
     votes,
@@ -188,6 +189,11 @@ MESSAGES: tuple[Message, ...] = (
     inspection.SampleReads(248),
     inspection.ReadSample(250, [b"\0name"], [249]),
     inspection.SlowCall("web1/17", "put", b"\0name", 251, 252, 253, 254),
+    submissions.Submit(1, 2, 3, ATOMIC_NAMES * 2, [CALL, CALL]),
+    submissions.Proposal(
+        *(4, 5, 6, bytes(16), [TERM], ATOMIC_ROWS, [b"record"]),
+        [atomic.encode_outcome(True, 7, b"", 8)],
+    ),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -192,6 +192,8 @@ TAGS = [
         "cluster partitions n member address run ring epoch lineage size is_durable "
         "is_provisional reach stake rejoins is_home used_ms started_ms intent",
     ),
+    (135, "Submit", "id epoch budget_ms names calls"),
+    (136, "Proposal", "id epoch budget_ms caller terms keys records outcomes"),
 ]
 
 

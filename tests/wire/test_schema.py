@@ -19,6 +19,7 @@ from dynamokv.wire.loans import LoanRequest
 from dynamokv.wire.messages import Message
 from dynamokv.wire.probes import BOOT_MS_MAX, COUNTER_MAX
 from dynamokv.wire.schema import TAG_OF, Trait, having
+from dynamokv.wire.submissions import Proposal
 from tests.wire.samples import (
     CALL,
     MESSAGES,
@@ -465,7 +466,7 @@ def test_an_answer_has_no_trait_of_a_request():
 
 def test_every_request_with_a_time_budget_is_answered_at_close():
     with_budget = {kind for kind in TAG_OF if "budget_ms" in kind._fields}
-    assert having(Trait.ANSWERED_AT_CLOSE) >= with_budget
+    assert having(Trait.ANSWERED_AT_CLOSE) >= with_budget - {Proposal}  # its sender does not wait
     assert having(Trait.TIMED) == with_budget - {m.StatusRequest, m.ManageRequest, m.Inspect}
 
 

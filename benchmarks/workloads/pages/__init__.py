@@ -130,8 +130,8 @@ TARGETS: Final = {
     "pages.six.dynamokv.ratio": Target("a host borrows what it does not own", at_most=0.4),
     "pages.clients.dynamokv.ratio": Target("a client borrows what it reads often", at_most=0.4),
     "pages.wide.dynamokv.ratio": Target("a first read stays on its host", at_most=2.0),
-    "pages.mixed.dynamokv.ratio": Target("ten local reads pay for one write", at_most=1.6),
-    "pages.write.dynamokv.ratio": Target("only the two writes leave the host", at_most=4.5),
+    "pages.mixed.dynamokv.ratio": Target("ten local reads pay for one write", at_most=1.5),
+    "pages.write.dynamokv.ratio": Target("only the two writes leave the host", at_most=4.2),
 }
 
 

@@ -1,7 +1,8 @@
 """The critical path of an atomic write: the steps that its caller waits for.
 
-The *member* is that of the worker's host. The *coordinator* is the key's first owner, which may be
-the same member. The *replica* is the other owner whose acknowledgement came last before the answer.
+The *member* is that of the worker's host. The *coordinator* is the key's first owner. If these are
+the same member, the *replica* is the other owner whose acknowledgement came last before the answer.
+Otherwise the member stores the coordinator's proposal itself, and all owners answer it.
 """
 
 from __future__ import annotations
@@ -36,26 +37,28 @@ _FORWARD: Final = (
     Step("route", "core finds the coordinator", "member", "request done"),
     Step("forward", "encodes the request", "member", "send", "coordinator"),
     Step("to_coordinator", "is sent it, and wakes", "coordinator", "frame"),
-    Step("decode_request", "decodes it", "coordinator", "AtomicRequest", "member"),
+    Step("decode_request", "decodes it", "coordinator", "Submit", "member"),
+    Step("decide", "core makes the record", "coordinator", "Submit done", "member"),
+    Step("to_replica", "is sent the proposal, and wakes", "member", "frame"),
+    Step("decode_proposal", "decodes it", "member", "Proposal", "coordinator"),
+    Step("accept", "core accepts it", "member", "Proposal done", "coordinator"),
+    Step("commit", "begins the commit", "member", "log"),
+    Step("log", "writes the log, with fsync", "member", "log done"),
+    Step("committed", "ends the commit", "member", "release"),
+    Step("answer", "awaits the others, and answers", "member", "local send"),
 )
 _REPLICATE: Final = (
     Step("propose", "encodes the proposal", "coordinator", "send", "replica"),
     Step("to_replica", "is sent it, and wakes", "replica", "frame"),
     Step("decode_proposal", "decodes it", "replica", "Propose", "coordinator"),
     Step("accept", "core accepts it", "replica", "Propose done", "coordinator"),
-    Step("commit", "wakes the commit thread", "replica", "log"),
+    Step("commit", "begins the commit", "replica", "log"),
     Step("log", "writes the log, with fsync", "replica", "log done"),
-    Step("committed", "wakes the loop", "replica", "release"),
+    Step("committed", "ends the commit", "replica", "release"),
     Step("acknowledge", "encodes the acknowledgement", "replica", "send", "coordinator"),
     Step("from_replica", "is sent it, and wakes", "coordinator", "frame"),
     Step("decode_acknowledgement", "decodes it", "coordinator", "Replicated", "replica"),
     Step("count", "core counts it", "coordinator", "Replicated done", "replica"),
-)
-_BACK: Final = (
-    Step("answer", "awaits its own log, and answers", "coordinator", "send", "member"),
-    Step("from_coordinator", "is sent the answer, and wakes", "member", "frame"),
-    Step("decode_answer", "decodes it", "member", "AtomicDone", "coordinator"),
-    Step("relay", "passes it on", "member", "local send"),
 )
 _RETURN: Final = (
     Step("to_worker", "is sent the answer, and wakes", WORKER, "local receive"),
@@ -63,14 +66,7 @@ _RETURN: Final = (
 )
 
 PATHS: Final = {
-    "forwarded": (
-        *_CALL,
-        *_FORWARD,
-        Step("decide", "core makes the record", "coordinator", "AtomicRequest done", "member"),
-        *_REPLICATE,
-        *_BACK,
-        *_RETURN,
-    ),
+    "forwarded": (*_CALL, *_FORWARD, *_RETURN),
     "direct": (
         *_CALL,
         Step("decide", "core makes the record", "coordinator", "request done"),

@@ -40,5 +40,6 @@ Rules:
     - *Versions only grow*, whatever the clocks say: they are the fencing tokens of locks.
 
 Other requests go to the first owner that is up, which so keeps its term. Those that begin at the
-same time share their messages, as long as there is no conflict (``batch.py``).
+same time share their messages, as long as there is no conflict (``batch.py``). The usual write is
+answered by all owners to the member that has its caller (``short_path.py``).
 """

@@ -2,7 +2,7 @@
 
 The rules are those of a single request (``operation.py``), and so are its two steps. But an owner
 agrees to all keys, or refuses all: it has promised their terms already, and its records are those
-of the coordinator. If the sender is an owner, it says so with the batch, and no other is asked.
+of the coordinator.
 
 After a refusal, or a failure, the sender repeats each request by itself. Its token keeps it from
 being applied twice.
@@ -35,8 +35,8 @@ from dynamokv.wire.atomic import (
     Register,
     decode_call,
     encode_outcome,
-    mark_of,
 )
+from dynamokv.wire.keys import is_lock_row
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.registers import latest
 from dynamokv.wire.schema import is_write
@@ -87,7 +87,10 @@ class AtomicBatchOp(AtomicSteps):
         assert state.topology is not None
         newest = state.reader.newest
         self.calls = list(map(decode_call, self.request.names, self.request.calls))
-        knows_all = all(call.action != Action.READ for call in self.calls)
+        # A decision about a lock replaces its timer. If it were dropped for a claim, the lease of
+        # the last holder would begin anew. So a batch with locks is decided only after its claim.
+        has_locks = any(map(is_lock_row, self.keys))
+        knows_all = not has_locks and all(call.action != Action.READ for call in self.calls)
         for key in keys:
             if awaits_repair(state, key):
                 return self._repeat(UNREADABLE)
@@ -151,10 +154,6 @@ class AtomicBatchOp(AtomicSteps):
             return self._repeat("the coordinator has no Paxos term for these keys yet")
         others = self._begin(state, self.owners)
         self.quorum.add(state.node_id)
-        if self.origin.peer in others and self._sender_agrees():
-            sender = NodeId(self.origin.peer)
-            self.quorum.add(sender)
-            others.remove(sender)
         others = state.read_order(others, self.id, state.clock.monotonic())
         claims = [Send(owner, message) for owner in others]
         needed = max(0, self.quorum.missing((), others))
@@ -164,13 +163,6 @@ class AtomicBatchOp(AtomicSteps):
         self.spare = claims[needed:]
         self.turn = state.clock.monotonic() + state.load.hedging.delay
         return [*claims[:needed], *self._settle(state)]
-
-    def _sender_agrees(self) -> bool:
-        """Whether these were the sender's promises and records when it asked."""
-        terms, held = self.terms, self.records
-        return self.request.confirmed == [
-            mark_of(terms[key], records.digest(held[key])) for key in self.keys
-        ]
 
     def _decide(self, state: NodeState, *, sure: bool) -> list[Effect]:
         """Decide about the calls, each on top of those before it. ``sure``: a majority has

@@ -13,7 +13,6 @@ from dynamokv.protocol.atomic.operation import AtomicOp, AtomicState, first_up
 from dynamokv.protocol.atomic.reads import AtomicReadsOp
 from dynamokv.protocol.atomic.replica import (
     awaits_repair,
-    marks,
     serve_claim,
     serve_claim_all,
     serve_propose,
@@ -38,6 +37,7 @@ from dynamokv.wire.atomic import (
 )
 from dynamokv.wire.messages import Siblings
 from dynamokv.wire.schema import Trait, having
+from dynamokv.wire.submissions import Submit, request_of
 
 _new: Final = tuple.__new__
 
@@ -82,10 +82,12 @@ class AtomicCoordinator:
             return None
         if not self._is_new((peer, request.id, request.epoch)):
             return []
-        origin = _new(Origin, (peer, request.id))
-        if type(request) is AtomicBatch or state.load.queue_delay.late_since is not None:
+        origin, submitted = _new(Origin, (peer, request.id)), type(request) is Submit
+        if submitted:
+            request = request_of(request)
+        if state.load.queue_delay.late_since is not None:
             return self._start(origin, request)
-        return self.fast_path.begin(origin, request) or self._start(origin, request)
+        return self.fast_path.begin(origin, request, submitted) or self._start(origin, request)
 
     def _start(self, origin: Origin, request: Any) -> list[Effect]:
         state, pending, is_own = self._state, self._pending, origin.peer == LOCAL
@@ -94,9 +96,6 @@ class AtomicCoordinator:
             kind = AtomicReadsOp
         else:
             leads = not is_own or _leads(state, request.names[0])
-            if not leads and kind is AtomicBatchOp and not state.leases.delays_confirmations:
-                # This confirms the records in advance, so nothing may have to wait for that.
-                request = request._replace(confirmed=marks(state, request.names))
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:
                 return effects
         now = state.clock.monotonic()
@@ -117,7 +116,7 @@ class AtomicCoordinator:
         """Handlers of the messages for atomic keys, for the fast path."""
         state = self._state
         return {
-            **dict.fromkeys(REQUESTS, serve_current(state, self._begin_for)),
+            **dict.fromkeys((*REQUESTS, Submit), serve_current(state, self._begin_for)),
             **{kind: serve_current(state, serve) for kind, serve in self.questions.items()},
             **dict.fromkeys((Claimed, Outbid, Siblings, AtomicDone, AtomicBatchDone), answer),
         }

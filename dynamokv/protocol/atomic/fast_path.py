@@ -1,7 +1,7 @@
-"""The fast path of atomic keys: a first attempt for one key, whose owners are all healthy.
+"""The fast path of atomic keys: a first attempt, whose owners are all healthy.
 
-Its rules are those of ``coordinator/fast_path.py``. A write needs a key that its coordinator knows,
-and has to change it. A read needs a value of the promised term, which has not expired.
+Its rules are those of ``coordinator/fast_path.py``. A read is of one key, and needs a value of the
+promised term, which has not expired. Writes go on in ``short_path.py``.
 """
 
 from __future__ import annotations
@@ -10,68 +10,27 @@ from typing import Any, Final
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
-from dynamokv.protocol.atomic.decision import Outcome, Uncertain, decide
-from dynamokv.protocol.atomic.operation import AtomicOp, AtomicState, is_suspect, own_term, settle
+from dynamokv.protocol.atomic.decision import decide
+from dynamokv.protocol.atomic.operation import AtomicOp, AtomicState, own_term
 from dynamokv.protocol.atomic.reads import AtomicReadsOp, may_be_decided
 from dynamokv.protocol.atomic.replica import promised_for
+from dynamokv.protocol.atomic.short_path import CoordinatedWrite, ShortPath
 from dynamokv.protocol.coordinator.fast_path import FastPath, quorum_so_far
-from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import FastOperation
-from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
-from dynamokv.protocol.effects import Effect, Origin, Reply, Send
+from dynamokv.protocol.coordinator.write_path import acknowledge
+from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import READ, AtomicDone, AtomicRequest, Claim, ClaimAll, Propose, Register
+from dynamokv.wire.atomic import READ, AtomicDone, AtomicRequest, Claim, ClaimAll, Register
+from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import is_lock_row, partition_of
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
-from dynamokv.wire.messages import Replicated, Same
-from dynamokv.wire.registers import latest
+from dynamokv.wire.messages import Same
 
 _new: Final = tuple.__new__
-
-
-class FastForward(FastOperation):
-    """A request that its key's first owner coordinates."""
-
-    awaits = AtomicDone
-    version: int
-
-    def finish(self, state: NodeState, message: Any) -> list[Effect]:
-        if state.leases.dropped:
-            state.leases.after_forwarded_write(self.keys[0], message)
-        _, ticket = self.origin
-        return [_new(Reply, (ticket, _new(AtomicDone, (ticket, *message[1:]))))]
-
-    def full(self, state: NodeState) -> ForwardOp:
-        operation = ForwardOp(self.id, self.origin, self.request, self.deadline)
-        operation.epoch, operation.version, operation.starts = self.epoch, self.version, 1
-        at = self.owners.index(self.asked[0])
-        operation.asked, operation.began = [*self.asked], self.began
-        operation.untried = [*self.owners[at + 1 :], *self.owners[:at]]
-        return operation
-
-
-class FastProposal(FastOperation):
-    """A write that needs no claim."""
-
-    awaits = Replicated
-    atomic: AtomicState
-    proposal: Propose
-    outcome: Outcome
-
-    def finish(self, state: NodeState, message: Any) -> list[Effect]:
-        keys = () if is_lock_row(self.keys[0]) else self.keys
-        shown = _new(Shown, (keys, self.proposal.records, self.yes, self.owners, False, True))
-        return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *self.outcome)), shown)
-
-    def full(self, state: NodeState) -> AtomicOp:
-        it = AtomicOp(self.id, self.origin, self.request, self.began, self.atomic)
-        it.key, it.term, [it.record] = self.keys[0], self.proposal.term, self.proposal.records
-        it.epoch, it.quorum = self.epoch, quorum_so_far(self)
-        it.outcome, it.proposed = self.outcome, True
-        return it
+_ONE_ROUND_TRIP: Final = int(Feature.ONE_ROUND_TRIP)
 
 
 class FastRead(FastOperation):
@@ -122,69 +81,51 @@ class AtomicFastPath:
     def __init__(self, fast_path: FastPath, atomic: AtomicState) -> None:
         self._state, self._pending = fast_path.state, fast_path.pending
         self._others, self._atomic = fast_path.healthy_others, atomic
+        self._short = ShortPath(fast_path.pending, atomic)
 
-    def begin(self, origin: Origin, request: AtomicRequest) -> list[Effect] | None:
-        """Start a request; ``None`` if it does not qualify."""
-        state, [name] = self._state, request.names
-        size = MESSAGE_BYTES + len(name) + len(request.content)
-        if request.again or not request.budget_ms or state.memory_full or state.full:
+    def begin(self, origin: Origin, request: Any, submitted: bool = False) -> list[Effect] | None:
+        """Start a request or a batch; ``None`` if it does not qualify. ``submitted``: its sender
+        can count the answers of the owners."""
+        state, names, is_single = self._state, request.names, type(request) is AtomicRequest
+        if is_single and not request.again:
+            size = MESSAGE_BYTES + len(names[0]) + len(request.content)
+        elif not is_single and len(names) > 1 and request.calls[0][0] != READ:
+            size = message_bytes(request)
+        else:
             return None
-        if not self._pending.admits(size):
+        if not request.budget_ms or state.memory_full or state.full:
             return None
-        key, owners = state.locate(name)
-        partition = partition_of(key)
-        if (
-            not origin.peer
-            and (first := state.owners[partition][0]) != state.node_id
-            and (request.action != READ or state.node_id not in owners)
-        ):
-            return self._forward(FastForward(state, origin, request, [key], owners, size), first)
-        others = self._others[owners]
-        if not others or standing.why_not(state, standing.PROPOSE, (partition,)):
+        keys, owners = state.locate_all(names)
+        if not owners or not self._pending.admits(size):
             return None
-        try:
-            if request.action == READ:
-                return self._read(FastRead(state, origin, request, [key], owners, size), others)
-            return self._write(FastProposal(state, origin, request, [key], owners, size), others)
-        except StorageError:
+        if not is_single and any(map(is_lock_row, keys)):
+            return None  # see ``AtomicBatchOp._read_own``
+        first, others = state.owners[partition_of(keys[0])][0], self._others[owners]
+        is_read = is_single and request.action == READ
+        if not (origin.peer or first == state.node_id or (is_read and state.node_id in owners)):
+            if state.slow or state.stopping or not (state.writable and state.up.issuperset(owners)):
+                return None
+            if state.load.credit.is_silent(first, state.clock.monotonic()):
+                return None
+            is_short = bool(others) and self._are_current(others)
+            return self._short.submit(origin, request, owners, first, size, is_short)
+        if not others or standing.why_not(state, standing.PROPOSE, map(partition_of, keys)):
             return None
+        if is_read:
+            try:
+                return self._read(FastRead(state, origin, request, keys, owners, size), others)
+            except StorageError:
+                return None
+        if submitted and origin.peer in others and self._are_current(others):
+            return self._short.coordinate_for(origin, request, keys, others)
+        write = CoordinatedWrite(state, origin, request, keys, owners, size)
+        return self._short.coordinate(write, others)
 
-    def _forward(self, operation: FastForward, first: NodeId) -> list[Effect] | None:
-        state, request = self._state, operation.request
-        if state.slow or state.stopping or not state.up.issuperset(operation.owners):
-            return None
-        if not state.writable or state.load.credit.is_silent(first, operation.began):
-            return None
-        state.load.retries.earn()
-        operation.version = state.version
-        operation.yes = [state.node_id]
-        id = self._pending.enter(operation, (first,), operation.size)
-        message = _new(AtomicRequest, (id, state.version, *request[2:]))
-        operation.sent = [_new(Send, (first, message))]
-        return operation.sent
-
-    def _write(self, operation: FastProposal, others: tuple[NodeId, ...]) -> list[Effect] | None:
-        state, [key], request = self._state, operation.keys, operation.request
-        term, held = own_term(state, key), state.reader.newest(key) or records.ABSENT
-        atomic, register = self._atomic, latest(held)
-        if not atomic.surveys.knows(key, term, held, register):
-            return None
-        if is_suspect(atomic, key, register, request, term):
-            return None
-        time = state.hybrid.last
-        try:
-            operation.outcome, record = settle(state, atomic, key, held, register, request, term)
-        except (ValueError, Uncertain):
-            record = b""
-        if not record:
-            # Nobody has seen the time of this attempt, so the general path may take it again.
-            state.hybrid.last = time
-            return None
-        id = self._pending.enter(operation, others, MESSAGE_BYTES + len(key) + len(record))
-        proposal = _new(Propose, (id, state.version, request.budget_ms, term, [key], [record]))
-        operation.proposal, operation.atomic, operation.yes = proposal, atomic, []
-        operation.sent = effects = replicate(state, id, [(key, record)], proposal, others)
-        return effects
+    def _are_current(self, others: tuple[NodeId, ...]) -> bool:
+        """Whether these members know the messages of a write in one round trip."""
+        state = self._state
+        lowest = min(map(state.features.levels.get, others, (0, 0)))
+        return lowest >= _ONE_ROUND_TRIP and state.settings.one_round_trip
 
     def _read(self, operation: FastRead, others: tuple[NodeId, ...]) -> list[Effect] | None:
         state, [key], id = self._state, operation.keys, self._state.last_id + 1

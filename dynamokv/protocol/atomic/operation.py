@@ -51,7 +51,7 @@ _new: Final = tuple.__new__
 def own_term(state: NodeState, key: bytes) -> bytes:
     """The term under which this node coordinates requests for a key."""
     assert state.topology is not None
-    partition = partition_of(key)
+    partition = key[0] << 8 | key[1]  # ``partition_of``, inlined: each write comes here
     return state.terms.own(partition, state.topology.versions[partition], state.actor)
 
 

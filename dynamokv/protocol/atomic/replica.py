@@ -16,15 +16,7 @@ from dynamokv.protocol.membership.request_gate import catch_up_soon
 from dynamokv.protocol.node_state import Answered, NodeState
 from dynamokv.protocol.replica import DISK_REFUSED, serve_replicate, supersede
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import (
-    Claim,
-    ClaimAll,
-    Claimed,
-    Outbid,
-    Propose,
-    ProposeAll,
-    mark_of,
-)
+from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Outbid, Propose, ProposeAll
 from dynamokv.wire.keys import is_lock_row, partition_of
 from dynamokv.wire.messages import CALL, Message, Refused, RefusedReason, Replicate, Same
 from dynamokv.wire.registers import latest
@@ -40,7 +32,7 @@ DAMAGED: Final = (
 def promised_for(state: NodeState, key: bytes) -> bytes:
     """The term below which this node refuses requests for a key."""
     assert state.topology is not None
-    partition = partition_of(key)
+    partition = key[0] << 8 | key[1]  # ``partition_of``, inlined: each owner does it for each write
     return state.terms.promised_in(partition, state.topology.versions[partition])
 
 
@@ -113,30 +105,6 @@ def agrees(state: NodeState, message: ClaimAll) -> bool:
         except StorageError:
             return False
     return True
-
-
-def marks(state: NodeState, names: list[bytes]) -> list[int]:
-    """What this owner would answer to a claim of these keys; nothing if it cannot say. It travels
-    with a request to the coordinator, which then needs no other owner."""
-    assert state.topology is not None
-    versions, found = state.topology.versions, list[int]()
-    for name in names:
-        key, owners = state.locate(name)
-        partition = partition_of(key)
-        term = state.terms.stored.get(partition)
-        if (
-            term is None
-            or state.node_id not in owners
-            or awaits_repair(state, key, standing.PROPOSE)
-            or state.terms.promised_in(partition, versions[partition]) != term
-        ):
-            return []
-        try:
-            record = state.reader.visible(key) or records.ABSENT
-        except StorageError:
-            return []
-        found.append(mark_of(term, records.digest(record)))
-    return found
 
 
 def serve_claim_all(state: NodeState, peer: bytes, message: ClaimAll) -> list[Effect]:

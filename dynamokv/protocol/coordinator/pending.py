@@ -216,7 +216,15 @@ class PendingRequests(Generic[State]):
         self.state.load.admission.enter(id, began, size, reads=reads)
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
-        heapq.heappush(self.timers, (min(operation.turn, operation.deadline), id))
+        # ``_set_timer``, inlined: every request of a client comes here.
+        heapq.heappush(self.timers, (at := min(operation.turn, operation.deadline), id))
+        if at < self.state.idle_until:
+            self.state.idle_until = at
+
+    def _set_timer(self, at: float, id: int) -> None:
+        heapq.heappush(self.timers, (at, id))
+        if at < self.state.idle_until:
+            self.state.idle_until = at
 
     def admits(self, size: int, *, reads: bool = False) -> bool:
         """Whether the load allows a fast operation."""
@@ -252,7 +260,10 @@ class PendingRequests(Generic[State]):
             return []
         if type(message) in HEAVY_ANSWERS:
             load.admission.grow(id, message_bytes(message))
-        return self._account(id, operation, operation.on_reply(self.state, peer, message), now)
+        turn, effects = operation.turn, operation.on_reply(self.state, peer, message)
+        if operation.turn < turn and operation.id == id:
+            self._set_timer(operation.turn, id)
+        return self._account(id, operation, effects, now)
 
     def fail(
         self, id: int, peer: bytes, reason: str, *, untouched: bool, no_room: bool = False
@@ -274,14 +285,18 @@ class PendingRequests(Generic[State]):
         turn = operation.turn
         effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
         if operation.turn < turn:
-            heapq.heappush(self.timers, (operation.turn, id))
+            self._set_timer(operation.turn, id)
         return self._account(id, operation, effects, now)
 
     def refresh(self, id: int, peer: bytes, epoch: int) -> list[Effect]:
         """A peer refused a request, because it knows later owners, of this epoch. Restart the
         request as soon as this node knows them, too."""
+        operation = self.operations.get(id)
+        if isinstance(operation, ForwardOp) and peer not in operation.asked:
+            # Its coordinator has not refused it, so a restart could apply a write twice.
+            return self.fail(id, peer, "knows later owners", untouched=True)
         self.state.load.credit.give_back(peer, id, self.state.clock.monotonic())
-        if id in self.operations:
+        if operation is not None:
             self.outdated[id] = epoch
         return self.restart_outdated()
 
@@ -304,7 +319,7 @@ class PendingRequests(Generic[State]):
                 now = state.clock.monotonic()
                 effects += self._account(id, operation, operation.start(state), now)
                 if isinstance(operation, ForwardOp) and operation.waits_for_link:
-                    heapq.heappush(self.timers, (operation.turn, id))
+                    self._set_timer(operation.turn, id)
         return effects
 
     def restart_coordinated(self) -> list[Effect]:
@@ -412,7 +427,8 @@ class PendingRequests(Generic[State]):
     ) -> list[Effect]:
         """Account for one step of a request: take credit for what it sent, and free its slot once
         it is answered."""
-        self.state.idle_until = -inf
+        if not isinstance(operation, ForwardOp):
+            self.state.idle_until = -inf
         if Send in map(type, effects):
             effects = _charge(self.state, operation, effects, now)
             operation.sent = [*operation.sent, *effects] if operation.id == id else effects
@@ -422,7 +438,7 @@ class PendingRequests(Generic[State]):
             self.state.load.admission.rename(id, operation.id)
             if not operation.origin.peer:
                 self.by_ticket[operation.origin.id] = operation.id
-            heapq.heappush(self.timers, (min(operation.turn, operation.deadline), operation.id))
+            self._set_timer(min(operation.turn, operation.deadline), operation.id)
             self._drop_timers()
         if operation.done:
             self.end(operation.id, now)

@@ -1,7 +1,8 @@
 """Request draining: before a member closes, clients turn to other members.
 
-The member notifies its clients, finishes the requests that it coordinates for them, and refuses new
-ones. Otherwise a client could not know whether a write took effect before its coordinator stopped.
+The member notifies its clients, finishes the requests that it has to answer for them, and refuses
+new ones. Otherwise a client could not know whether a write took effect before its coordinator
+stopped.
 """
 
 from __future__ import annotations

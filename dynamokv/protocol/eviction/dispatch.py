@@ -24,6 +24,7 @@ from dynamokv.wire.features import Feature
 from dynamokv.wire.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.messages import CALL, Fetch
 from dynamokv.wire.schema import is_write
+from dynamokv.wire.submissions import Submit, request_of
 from dynamokv.wire.uses import AskUses, Reads, Uses
 from dynamokv.wire.vitals import CacheRoom
 
@@ -155,6 +156,8 @@ class Eviction(Mechanism):
         """Note a read, or let a write wait. ``None`` if the message goes on. ``id``: the ticket of
         a request of this process."""
         kind = type(message)
+        if kind is Submit:
+            return self._hold(Origin(peer, message.id), request_of(message))
         if kind in WRITES and is_write(message):
             return self._hold(Origin(peer, message.id if id is None else id), message)
         assert self.uses is not None

@@ -191,28 +191,15 @@ class LeasedCopies:
         self.ended.clear()
         return any(in_use)
 
-    def after_forward(self, key: bytes, done: AtomicDone) -> None:
-        """Take the answer to a forwarded write as its notice, if that write made the own record."""
-        if key in self.dropped and (record := self._record_showing(key, done)):
-            is_same = [dot.time for dot in records.dots_of(record)] == [done.version]
-            if is_same:
-                self.after_write([key], [records.digest(record)])
-
     def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
         """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
-        is_unchanged = self.settled.unsettled.get(key, -inf) < began
-        if is_unchanged and (record := self._record_showing(key, done)):
+        record = self.settled.unsettled.get(key, -inf) < began and self.durable(key)
+        if record and self._copy_of(key, record) == encode_outcome(*done[1:]):
             self.after_read(began, [key], [record], self._state.owners[partition_of(key)])
 
     def _record_with(self, key: bytes, digest: int) -> bytes | None:
         record = self.durable(key)
         return record if records.digest(record) == digest else None
-
-    def _record_showing(self, key: bytes, done: AtomicDone) -> bytes | None:
-        record = self.durable(key)
-        return (
-            record if record and self._copy_of(key, record) == encode_outcome(*done[1:]) else None
-        )
 
     def _cache(self, key: bytes, record: bytes) -> None:
         assert self.table is not None

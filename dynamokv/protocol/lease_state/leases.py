@@ -34,7 +34,6 @@ class Leases:
         recalls: flag: borrowers have yet to drop copies. With any of these three flags, an answer
             that has its quorum goes to ``hold_answer``.
         held: the ids of the requests whose answers wait. Their replies go to ``on_reply``.
-        dropped: flag: writes have taken keys from the table. Call ``after_forwarded_write``.
         unsent, untold: flags: ``messages_with_write`` may have something to send.
     """
 
@@ -49,13 +48,11 @@ class Leases:
         self.leased: Sized = copies.partitions
         self.recalls: Sized = loans.recalls
         self.held: Collection[int] = answers.held
-        self.dropped: Sized = copies.dropped
         self.unsent: Sized = loans.unsent
         self.untold: Sized = grants.untold
 
         self.hold_answer, self.on_reply = answers.answer, answers.on_reply
         self.after_read, self.after_forwarded_read = copies.after_read, copies.after_forwarded_read
-        self.after_forwarded_write = copies.after_forward
         self.lending_row = loans.row
 
     @property
@@ -67,11 +64,6 @@ class Leases:
     def has_outdated_copies(self) -> bool:
         """Whether a holder or a borrower may still read under an earlier topology."""
         return bool(self.grants.outdated or self.loans.total())
-
-    @property
-    def delays_confirmations(self) -> bool:
-        """Whether this member would now wait for copies before it confirms as a replica."""
-        return bool(self.grants.left_out or self.loans.recalls)
 
     @property
     def lacks_a_grantor(self) -> bool:

@@ -138,6 +138,11 @@ class QueueDelay:
         """Drop what is known of a closed connection."""
         self._senders.pop(peer, None)
 
+    def passed_on(self, peer: bytes, sender: bytes) -> None:
+        """A peer's last frame has a request of another sender, which has waited as long."""
+        if sender in self._senders and peer in self._senders:
+            self._senders[sender].age_ms = self._senders[peer].age_ms
+
     def is_over(self, peer: bytes, budget_ms: int) -> bool:
         """Whether a request in this peer's last frame has certainly outlived its budget."""
         sender = self._senders.get(peer)

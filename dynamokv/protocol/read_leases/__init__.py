@@ -11,9 +11,10 @@ Rules:
       asked, and the grantor counts longer, from when it granted (``holder.py``, ``grants.py``).
     - It can go without owners that are away, if its grantors are a majority together with it. They
       wait for it in the place of those owners (``confirmations.py``).
-    - A coordinator answers a write only when each holder has confirmed it, or its lease has ended.
-      So does every answer about an atomic key. Otherwise one member could show a new value, and a
-      holder the old one afterwards (``answers.py``).
+    - A write is answered only when each holder has confirmed it, or its lease has ended. So is
+      every request for an atomic key. Otherwise one member could show a new value, and a holder the
+      old one afterwards (``answers.py``). The owner that answers does the waiting: the coordinator,
+      or the caller's member (``atomic/short_path.py``).
     - A lease that has missed an answer is not renewed. The next one has a new *generation*, at
       which the holder drops all copies. A gap in which nothing was missed costs nothing.
     - A record is a copy once it has equalled those of the grantors (``comparison.py``), or the

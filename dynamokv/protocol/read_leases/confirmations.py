@@ -42,13 +42,18 @@ def _serve(
     state: NodeState, handler: Callable[[bytes, Any], Any], peer: bytes, request: Any
 ) -> list[Effect] | None:
     effects: list[Effect] | None = handler(peer, request)
-    if not effects or not (peer in state.leases.grants.left_out or state.leases.recalls):
+    return effects and delayed(state, peer, request, effects)
+
+
+def delayed(state: NodeState, peer: bytes, request: Any, effects: list[Effect]) -> list[Effect]:
+    """The effects of a peer's request, with a confirmation that waits if it has to."""
+    if not (peer in state.leases.grants.left_out or state.leases.recalls):
         return effects
     if getattr(request, "purpose", CALL) is not CALL or all(map(is_lock_row, request.keys)):
         return effects
     diverted = state.leases.loans.flush()
     for effect in effects:
-        if type(effect) is Send:
+        if type(effect) is Send and type(effect.message) in CONFIRMING:
             diverted += on_confirm(state, Confirm(request, effect))
         elif type(effect) is Write and isinstance(effect.then, (Send, ClaimStored)):
             diverted.append(effect._replace(then=Confirm(request, effect.then)))

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic.replica import marks
 from dynamokv.protocol.effects import Effect
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
@@ -252,52 +251,10 @@ def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
     assert failed(lone.step(e.PeerDown(owner))) == FailedCode.REPEAT
 
 
-# --- a sender that is an owner itself -------------------------------------------------------------
-
-
-def from_a_peer(one: Together, confirmed: list[int], *requests: AtomicRequest) -> list[Effect]:
-    names = [one.name_] * len(requests)
-    calls = list(map(encode_call, requests))
-    id = one.state.new_id()
-    batch = AtomicBatch(id, one.state.version, 1_000, names, calls, confirmed)
-    return one.receive(one.peers[0], batch)
-
-
-def test_an_owner_that_asks_confirms_at_once() -> None:
-    """It is a majority of three together with the coordinator."""
+def test_what_an_earlier_release_has_confirmed_in_advance_is_claimed_all_the_same() -> None:
     one = Together()
-    (mark,) = marks(one.state, [one.name_])
-    done = only(AtomicBatchDone, from_a_peer(one, [mark, mark], read(), read()))
-    assert [decode_outcome(0, it).content for it in done.outcomes] == [b"\0value"] * 2
-    effects = from_a_peer(one, [mark + 1, mark], read(), read())
-    assert len(sent(ClaimAll, effects)) == 1, "it holds something else"
-    assert len(sent(ClaimAll, from_a_peer(one, [], read()))) == 1
-
-
-def test_a_member_tells_what_it_holds_with_its_requests() -> None:
-    one = Together()
-    expected = marks(one.state, [one.name_])
-    assert len(expected) == 1
-    one.step(e.PeerDown(one.peers[1]))
-    names = (atomic_name(b"", b"%d" % number) for number in range(99))
-    theirs = next(it for it in names if one.owners_of(it)[0] == one.peers[0])
-    batch = AtomicBatch(0, 0, 1_000, [theirs], [encode_call(write(expected=0))], [])
-    assert only(AtomicBatch, one.step(e.Request(1, batch))).confirmed == [], "it promised nothing"
-    partition = partition_of(one.state.locate(theirs)[0])
-    one.state.terms.promise(partition, atomic.term_of(1, 1, OTHER))
-    one.state.terms.stored[partition] = atomic.term_of(1, 1, OTHER)
-    asked = only(AtomicBatch, one.step(e.Request(1, batch)))
-    assert asked.confirmed == marks(one.state, [theirs])
-    assert len(asked.confirmed) == 1
-
-
-def test_an_owner_that_cannot_tell_what_it_holds() -> None:
-    one = Together()
-    one.store.disk.quarantines = False
-    one.store.disk.damaged.add(one.key)
-    assert marks(one.state, [one.name_]) == []
-    one.state.writable = False
-    assert marks(one.state, [one.name_]) == []
+    batch = AtomicBatch(7, one.state.version, 1_000, [one.name_], [encode_call(read())], [1])
+    assert len(sent(ClaimAll, one.receive(one.peers[0], batch))) == 1
 
 
 # --- at the other owners --------------------------------------------------------------------------

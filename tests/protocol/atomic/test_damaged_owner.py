@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dynamokv.merkle.messages import CompareRoot, Differing
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic.replica import DAMAGED, agrees, awaits_repair, marks
+from dynamokv.protocol.atomic.replica import DAMAGED, agrees, awaits_repair
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -42,9 +42,9 @@ def test_it_confirms_nothing_until_it_is_restored() -> None:
     state, digest = one.state, records.digest(one.store.newest(one.key))
     term = state.terms.stored[partition_of(one.key)]
     claim = ClaimAll(7, state.version, 1_000, [term], [one.key], [digest])
-    assert (agrees(state, claim), len(marks(state, [one.name_]))) == (False, 0)
+    assert not agrees(state, claim)
     state.trees.unreadable.clear()
-    assert (agrees(state, claim), len(marks(state, [one.name_]))) == (True, 1)
+    assert agrees(state, claim)
 
 
 def test_it_passes_its_own_calls_on() -> None:

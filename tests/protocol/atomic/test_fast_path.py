@@ -7,7 +7,8 @@ from collections import Counter
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic.fast_path import FastForward, FastProposal, FastRead
+from dynamokv.protocol.atomic.fast_path import FastRead
+from dynamokv.protocol.atomic.short_path import CoordinatedWrite, SubmittedWrite
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, partition_of, partition_range
@@ -90,7 +91,7 @@ def test_both_ways_do_the_same(first):
             twins.random.choice(twins.random.choices((often, seldom, faults), (200, 10, 1))[0])()
         usual += twins.usual
         held += twins.short.state.counters["held_answers"]
-    assert min(held, usual[FastForward], usual[FastProposal], usual[FastRead]) > 10
+    assert min(held, usual[SubmittedWrite], usual[CoordinatedWrite], usual[FastRead]) > 10
 
 
 @pytest.mark.parametrize("quarantines", [False, True])
@@ -123,7 +124,7 @@ def test_a_member_whose_disk_refuses_forwards_on_the_general_path(writable):
     one.state.slow.clear()
     one.state.writable = writable
     [request] = sent(m.AtomicRequest, one.ask(requests.write())).values()
-    assert (type(one.node.pending.operations[request.id]) is FastForward) == writable
+    assert (type(one.node.pending.operations[request.id]) is SubmittedWrite) == writable
 
 
 @pytest.mark.parametrize("fast_path", [False, True])

@@ -23,6 +23,7 @@ from dynamokv.wire.atomic import (
     encode_call,
 )
 from dynamokv.wire.keys import atomic_name, partition_of, partition_range
+from dynamokv.wire.submissions import Proposal
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in, done_in, elsewhere
 from tests.protocol.atomic.requests import delete, increment, read, touch, write
 from tests.protocol.single_node import NOW, no_reply, of, only, sent
@@ -113,6 +114,7 @@ def test_a_first_write_takes_one_round_trip(members):
             questions.clear()
             assert all(call(ring[number % members], f"key {number}") for number in range(10))
             rounds = [questions[kind] for kind in (Claim, ClaimAll, m.Scan, Propose)]
+            rounds[-1] += questions[Proposal]
             assert rounds == [0, 0, 0, 10 if members > 1 else 0], name
 
 

@@ -39,6 +39,7 @@ class Twins:
             "in_flight_max": random.choice((3, 1024)),
             "credit_messages": random.choice((4, 99)),
             "read_lease": 0.5,
+            "one_round_trip": False,  # it has other messages; see test_short_path.py
         }
         self.short, self.long = (
             SingleNode(count, n=n, fast_path=short, **settings) for short in (True, False)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Effect
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -36,7 +37,7 @@ def test_calls_outlive_the_loss_of_their_answers() -> None:
     for fast_path in (True, False):
         cluster = plain_cluster()
         members = cluster.ring(2, fast_path=fast_path)
-        first = members[0].state.locate(ATOMIC_NAME)[1][0]
+        first = first_owner(members[0].state, ATOMIC_NAME)
         member, peer = sorted(members, key=lambda it: it.state.node_id != first)
         cluster.ask(member, increment(1))
         for request in (get_request(), put_request(), touch, increment(1), read()):

@@ -5,11 +5,10 @@ import pytest
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.lease_state.grants import MARGIN
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll, encode_call, term_of
-from dynamokv.wire.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of, partition_of
+from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll, term_of
+from dynamokv.wire.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of
 from dynamokv.wire.read_leases import CopiesDropped, DropCopies, LeaseGranted, LeaseReturned
 from tests.protocol.atomic.coordinating import elsewhere
-from tests.protocol.atomic.requests import write
 from tests.protocol.read_leases.leasing import (
     NEW,
     OLD,
@@ -122,17 +121,6 @@ def test_after_a_start_each_holder_may_go_without_each_other_owner():
     lone.after(TERM)
     assert not sent(m.Replicated, lone.replicate(NEW) + lone.durable())
     assert sent(m.Replicated, lone.after(TERM * (MARGIN - 1) + 0.001))
-
-
-@pytest.mark.parametrize("is_partial", [True, False])
-def test_a_forwarded_batch_confirms_nothing_in_advance_for_an_absent_owner(lone, is_partial):
-    names = (atomic_name(b"", b"%d" % number) for number in range(99))
-    name = next(it for it in names if lone.owners_of(it)[0] == lone.absent)
-    terms, partition = lone.state.terms, partition_of(lone.state.locate(name)[0])
-    terms.promised[partition] = terms.stored[partition] = PAXOS_TERM
-    lone.lease_to(lone.holder_id, [lone.absent] * is_partial)
-    batch = m.AtomicBatch(0, 0, 5000, [name], [encode_call(write())], [])
-    assert bool(only(m.AtomicBatch, lone.step(e.Request(1, batch))).confirmed) is not is_partial
 
 
 # --- as a holder

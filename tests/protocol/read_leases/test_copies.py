@@ -9,19 +9,15 @@ from dynamokv.protocol.lease_state import copies
 from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.protocol.read_leases.replies import reply_from
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, decode_outcome, encode_call
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of
 from dynamokv.wire.read_leases import CopiesDropped, DropCopies, WritesSettled
-from tests.protocol.atomic.coordinating import elsewhere
 from tests.protocol.atomic.requests import delete, read, write
 from tests.protocol.read_leases.leasing import NEW, OLD, Leasing, digests, holding, replies
 from tests.protocol.single_node import (
     CLIENT,
-    ELSE,
     NAME,
-    NOW,
     get_request,
     only,
     reply,
@@ -274,26 +270,3 @@ def test_a_lock_has_no_copy():
         lone.state.clock.monotonic(), [lone.state.locate(name)[0]], [b""], ()
     )
     assert not lone.has_copy(name)
-
-
-@pytest.mark.parametrize("surprise", ["", "missed write", "later touch", "other value", "damage"])
-@pytest.mark.parametrize("fast_path", [True, False])
-def test_the_answer_to_a_forwarded_write_is_its_notice(surprise, fast_path):
-    lone = holding(fast_path=fast_path)
-    lone.state.slow.clear()
-    names = (atomic_name(b"", b"%d" % number) for number in range(99))
-    name = next(it for it in names if lone.owners_of(it)[0] != lone.me)
-    key, term = lone.state.locate(name)[0], atomic.term_of(1, 1, ELSE)
-    lone.table.put(name, atomic.encode_outcome(False, 0, b"", 0))
-    [(first, request)] = lone.step(e.Request(1, write(names=[name])))
-    content = b"\0other" if surprise == "other value" else request.content
-    register = atomic.Register(term, NOW, 0, 0, b"", content)
-    lone.replicate(elsewhere(term, b"", NOW + (surprise == "later touch"), register), key)
-    lone.durable()
-    if surprise == "missed write":
-        lone.receive(first, DropCopies(8, [key], [5]))
-    if surprise == "damage":
-        lone.store.disk.damaged.add(key)
-    assert not lone.has_copy(name)
-    assert reply(lone.receive(first, m.AtomicDone(request.id, True, NOW, request.content, 0)))
-    assert lone.has_copy(name) == (not surprise)

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from dynamokv.protocol.atomic.fast_path import FastProposal
+from dynamokv.protocol.atomic.short_path import CoordinatedWrite
 from dynamokv.protocol.coordinator.fast_path import FastPut
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Propose, term_of
@@ -35,7 +35,8 @@ class LendingTwins(Twins):
 
     def __init__(self, seed):
         super().__init__(seed)
-        self.short, self.long = (lending(fast_path=it) for it in (True, False))
+        options = {"one_round_trip": False}
+        self.short, self.long = (lending(fast_path=it, **options) for it in (True, False))
         for lone in (self.short, self.long):
             lone.state.slow.clear()
             lone.state.returned.clear()
@@ -83,7 +84,7 @@ class AtomicLendingTwins(LendingTwins, AtomicTwins):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("kind", "fast"), [(LendingTwins, FastPut), (AtomicLendingTwins, FastProposal)]
+    ("kind", "fast"), [(LendingTwins, FastPut), (AtomicLendingTwins, CoordinatedWrite)]
 )
 def test_both_ways_do_the_same(kind, fast):
     seen = Counter()

@@ -8,14 +8,14 @@ which it does not know, so it must not be sent any.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import get_args
 
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.testing.simulation.process import Process
+from dynamokv.wire import loans
 from dynamokv.wire import messages as m
 from dynamokv.wire import read_leases as wire
 from dynamokv.wire.features import ASKS_FEATURES, Feature
-from dynamokv.wire.loans import LoanMessage
+from dynamokv.wire.schema import TAG_OF
 
 _SINCE_LOANS = (
     wire.PartialLeaseRequest,
@@ -24,6 +24,10 @@ _SINCE_LOANS = (
     wire.TakeTerms,
     wire.PromiseTerms,
 )
+
+
+def _messages_of(module):
+    return [kind for kind in TAG_OF if kind.__module__ == module.__name__]
 
 
 def make_earlier(member: Process, report: Callable[[str], None], level: int = 2) -> None:
@@ -42,7 +46,7 @@ def make_earlier(member: Process, report: Callable[[str], None], level: int = 2)
         return []
 
     if level < Feature.READ_LEASES:
-        unknown = get_args(wire.LeaseMessage)
+        unknown = _messages_of(wire)
         for holder in [*grants.leases]:
             grants.end(holder)
     else:
@@ -54,4 +58,4 @@ def make_earlier(member: Process, report: Callable[[str], None], level: int = 2)
             lease.without = grants.left_out = frozenset()
     core._messages[m.TopologyRequest] = name_level
     for handlers in (core._messages, core._guarded, core.fast_path.messages):
-        handlers.update(dict.fromkeys((*unknown, *get_args(LoanMessage)), on_unknown))
+        handlers.update(dict.fromkeys((*unknown, *_messages_of(loans)), on_unknown))

@@ -10,13 +10,14 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import atomic, loans, read_leases
 from dynamokv.wire import messages as m
 from dynamokv.wire.marks import Mark
+from dynamokv.wire.submissions import Proposal
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults_clock import ClockDrift
 
 RATE_PPM: Final = 50_000
 
 HELD_KINDS: Final = {
-    (m.Replicate, m.Hint, atomic.Propose, atomic.ProposeAll): 0.7,
+    (m.Replicate, m.Hint, atomic.Propose, atomic.ProposeAll, Proposal): 0.7,
     (m.Replicated, m.Siblings): 0.2,
     (m.Same, m.Fetched, atomic.Claimed): 0.3,
     (read_leases.DropCopies,): 0.4,

@@ -25,6 +25,7 @@ from dynamokv.wire import votes as v
 from dynamokv.wire.messages import Message
 from dynamokv.wire.polls import Feed
 from dynamokv.wire.probes import PROBES
+from dynamokv.wire.submissions import Submit
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
@@ -326,6 +327,8 @@ class Trace:
                 yield ", ".join(name[1:].decode() for name in message.names)
             case atomic.AtomicRequest():
                 yield atomic.Action(message.action).name
+            case Submit():
+                yield ", ".join(atomic.Action(call[0]).name for call in message.calls)
             case atomic.AtomicDone():
                 yield "applied" if message.applied else "not applied"
                 yield _shown(message.content.lstrip(b"\0"))

@@ -27,12 +27,15 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Propose, ProposeAll
 from dynamokv.wire.keys import is_atomic_row, is_data_row, partition_of
+from dynamokv.wire.submissions import Proposal
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
 from tests.simulation.campaign.history import History, Removal
 from tests.simulation.campaign.inspection import Noted, held
 from tests.simulation.campaign.key_history import Minted
 
 Records = dict[bytes, bytes | None]
+
+PROPOSALS: Final = (Propose, ProposeAll, Proposal)
 
 ANSWERS: Final = frozenset({m.Replicated, m.Siblings, m.Refused, e.Written})
 """After which a put may be made again."""
@@ -74,7 +77,7 @@ class Writes:
         for effect in writes:
             after, replaced = effect.then, reader.replaced_by(effect.rows)
             after = after.answer if type(after) is e.Confirm else after
-            if type(event) is e.Received and type(event.message) in (Propose, ProposeAll):
+            if type(event) is e.Received and type(event.message) in PROPOSALS:
                 continue
             # Atomic keys are looked at by themselves (``atomic_keys``).
             rows = [row for row in effect.rows if not is_atomic_row(row[0])]

@@ -6,7 +6,6 @@ from typing import Final
 
 from dynamokv.protocol.lease_state.copies import LeasedCopies
 from dynamokv.protocol.lease_state.grants import Grants
-from dynamokv.protocol.lease_state.leases import Leases
 from dynamokv.protocol.read_leases import confirmations
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from tests.protocol.read_leases import test_confirmations
@@ -18,7 +17,7 @@ ABSENT_OWNERS: Final = (
     Mutant(
         "a grantor confirms to the absent owner at once",
         "a grantor waits for the holder in the place of the absent owner",
-        (Edit(confirmations._serve, "peer in state.leases.grants.left_out or ", ""),),
+        (Edit(confirmations.delayed, "peer in state.leases.grants.left_out or ", ""),),
         trial=when(scenarios.the_absent_owner_writes, is_atomic=True),
     ),
     Mutant(
@@ -32,12 +31,6 @@ ABSENT_OWNERS: Final = (
         "the answer to a claim lets its coordinator show a value",
         (Edit(confirmations.guarded, "in _QUESTIONS", "in _QUESTIONS[:3]"),),
         trial=when(scenarios.the_absent_owner_reads_a_write_that_waits),
-    ),
-    Mutant(
-        "a batch confirms its records to the absent owner",
-        "the marks of a batch are a confirmation that cannot wait",
-        (Edit(Leases.delays_confirmations, "self.grants.left_out or ", ""),),
-        trial=when(scenarios.a_grantor_sends_a_batch_to_the_absent_owner),
     ),
     Mutant(
         "a restart forgets who was left out",

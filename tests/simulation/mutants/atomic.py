@@ -248,12 +248,6 @@ _MUTANTS: Final = (
         trial=shown_by(test_batch.test_an_owner_confirms_only_what_it_has, {"digests": [1]}),
     ),
     Mutant(
-        "a batch believes its sender without looking",
-        "what was found is proposed again before it is shown",
-        (Edit(AtomicBatchOp._sender_agrees, "self.request.confirmed ==", "bool(self.keys) or"),),
-        trial=shown_by(test_batch.test_an_owner_that_asks_confirms_at_once),
-    ),
-    Mutant(
         "a batch decides on what it claimed",
         "what other requests of the coordinator have proposed counts",
         (

@@ -92,7 +92,7 @@ LOANS: Final = (
     Mutant(
         "a lender confirms before its recall has ended",
         "a confirmation waits for the recalls of its keys",
-        (Edit(confirmations._serve, " or state.leases.recalls", ""),),
+        (Edit(confirmations.delayed, " or state.leases.recalls", ""),),
         trial=when(scenarios.another_owner_writes),
     ),
     Mutant(
@@ -142,12 +142,6 @@ LOANS: Final = (
         "no holder shows a new value while a borrower can show the old one",
         (Edit(summaries.summary_of, ", *recalled", ""),),
         trial=when(scenarios.all_owners_have_a_write_that_waits_for_a_recall),
-    ),
-    Mutant(
-        "a batch confirms its records during a recall",
-        "the marks of a batch are a confirmation that cannot wait",
-        (Edit(Leases.delays_confirmations, " or self.loans.recalls", ""),),
-        trial=when(scenarios.a_lender_sends_a_batch_during_a_recall),
     ),
     Mutant(
         "a watch leaves a borrowed copy in the table",

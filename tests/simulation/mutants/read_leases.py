@@ -27,7 +27,7 @@ from dynamokv.protocol.read_leases.replies import _records, reply_from
 from dynamokv.runtime.read_table.table import TableReader
 from dynamokv.testing.simulation.cluster import Cluster
 from tests.protocol.coordinator import test_touch
-from tests.protocol.read_leases import test_copies, test_holder
+from tests.protocol.read_leases import test_holder
 from tests.simulation import lease_scenarios as scenarios
 from tests.simulation import store_scenarios
 from tests.simulation.leased_ring import WrongAnswer
@@ -276,14 +276,6 @@ _COPIES: Final = (
         "a notice restores no copy once the holder may have missed a later write",
         (Edit(LeasedCopies.after_write, "key not in settled.missed and ", ""),),
         trial=when(store_scenarios.a_notice_is_late),
-    ),
-    Mutant(
-        "the answer to a forwarded write restores a copy despite a later touch",
-        "a write settles only its own record",
-        (Edit(LeasedCopies.after_forward, "if is_same:", "if True:"),),
-        trial=shown_by(
-            test_copies.test_the_answer_to_a_forwarded_write_is_its_notice, "later touch", True
-        ),
     ),
     Mutant(
         "a member that finds a loss keeps its copies",

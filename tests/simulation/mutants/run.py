@@ -56,6 +56,7 @@ from tests.simulation.mutants.retries import RETRIES
 from tests.simulation.mutants.ring import RING
 from tests.simulation.mutants.sets import SETS
 from tests.simulation.mutants.settled_keys import SETTLED_KEYS
+from tests.simulation.mutants.short_path import SHORT_PATH
 from tests.simulation.mutants.stopping import STOPPING
 from tests.simulation.mutants.storage import STORAGE
 from tests.simulation.mutants.streams import STREAMS
@@ -63,7 +64,7 @@ from tests.simulation.mutants.touch import TOUCHES
 from tests.simulation.mutants.watches import WATCHES
 from tests.simulation.mutants.workers import WORKERS
 
-LOCAL_READS: Final = (*READ_LEASES, *ABSENT_OWNERS, *SETTLED_KEYS, *LOANS)
+LOCAL_READS: Final = (*READ_LEASES, *ABSENT_OWNERS, *SETTLED_KEYS, *LOANS, *SHORT_PATH)
 
 KINDS: Final = (
     *(PROTOCOL, PUTS, LIVENESS, HINTS, REPAIR, RING),

@@ -1,0 +1,49 @@
+"""Schedules in which the caller of an atomic write is at an owner that does not coordinate it.
+
+Each raises ``WrongAnswer`` without one rule, as those of ``lease_scenarios.py`` do.
+"""
+
+from __future__ import annotations
+
+from dynamokv.testing.simulation.process import Process
+from dynamokv.wire import messages as m
+from dynamokv.wire.atomic import Claim, ClaimAll, Propose
+from dynamokv.wire.read_leases import DropCopies
+from dynamokv.wire.submissions import Proposal
+from tests.simulation.lending_ring import LendingRing
+from tests.simulation.store_scenarios import with_a_settled_key
+
+
+def _write_in_one_round_trip(ring: LendingRing, caller: Process) -> None:
+    proposals: list[Proposal] = []
+    ring.hold_if(ring.owners[0], caller, lambda it: type(it) is Proposal and proposals.append(it))
+    ring.write(caller)
+    assert proposals, "the write has taken the general path"
+
+
+def a_holder_hears_nothing_of_the_write() -> None:
+    ring, coordinator, caller, holder = with_a_settled_key(is_atomic=True)
+    ring.hold(coordinator, holder, Proposal)
+    ring.hold(caller, holder, DropCopies)
+    _write_in_one_round_trip(ring, caller)
+
+
+def a_holder_goes_without_the_callers_member() -> None:
+    ring, coordinator, caller, holder = with_a_settled_key(is_atomic=True)
+    ring.hold(holder, caller, but=(m.Fetch, Claim, ClaimAll))
+    ring.hold(caller, holder, but=(m.Same,))
+    ring.run_until(lambda: holder.state.leases.lacks_a_grantor and ring.read_locally(holder))
+    ring.hold(coordinator, holder, Proposal)
+    _write_in_one_round_trip(ring, caller)
+
+
+def a_borrower_of_the_coordinator_is_frozen() -> None:
+    ring = LendingRing(is_atomic=True)
+    ring.cluster.pause(ring.borrow(ring.client()))
+    _write_in_one_round_trip(ring, ring.owners[1])
+
+
+def the_callers_member_does_not_store_the_write() -> None:
+    ring, _, _, caller = with_a_settled_key(is_atomic=True)
+    ring.hold(caller, caller, Propose)
+    _write_in_one_round_trip(ring, caller)
