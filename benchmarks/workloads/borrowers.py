@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 from statistics import mean
-from typing import Final, cast, get_args
+from typing import Final, cast
 
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from dynamokv import limits
@@ -20,15 +20,14 @@ from dynamokv.protocol.read_leases.holder import RENEWALS
 from dynamokv.protocol.read_leases.lender import BORROWERS_MAX, REFUSAL_MS
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
+from dynamokv.wire import loans, read_leases
 from dynamokv.wire.keys import name_of
-from dynamokv.wire.loans import LoanMessage
-from dynamokv.wire.read_leases import LeaseMessage
+from dynamokv.wire.schema import TAG_OF
 
 STEP_SECONDS: Final = 0.05
 
-KINDS: Final = dict.fromkeys(get_args(LeaseMessage), "leases") | dict.fromkeys(
-    get_args(LoanMessage), "loans"
-)
+_BY_MODULE: Final = {read_leases.__name__: "leases", loans.__name__: "loans"}
+KINDS: Final = {it: _BY_MODULE[it.__module__] for it in TAG_OF if it.__module__ in _BY_MODULE}
 
 LABELS: Final = {
     "busiest": "the busiest member",
