@@ -181,6 +181,14 @@ def test_a_failure_of_atomic_keys_says_how_to_repeat_it(
     assert "python -m tests.simulation.campaign --atomic --seed 4" in out.getvalue()
 
 
+def test_power_cuts_are_added_to_what_a_seed_draws() -> None:
+    for seed in range(20):
+        drawn = dict(Campaign(atomic=True).plan(seed).families)
+        with_cuts = dict(Campaign(atomic=True, power_cuts=True).plan(seed).families)
+        assert with_cuts.keys() == drawn.keys() | {"power cut", "power cut everywhere"}
+        assert with_cuts.items() >= drawn.items()
+
+
 def test_the_pace_is_told_for_each_size_of_a_ring() -> None:
     summary = Summary()
     summary.merge(Summary(paces={5: Pace(40.0, 8.0, 1.0, 0.4)}))

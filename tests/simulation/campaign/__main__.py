@@ -37,6 +37,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--removals", action="store_true", help="runs of remove_after")
     parser.add_argument("--bounded", action="store_true", help="short runs of eviction")
     parser.add_argument("--clears", action="store_true", help="short runs of cleared caches")
+    parser.add_argument("--power-cuts", action="store_true", help="in every seed")
     parser.add_argument("--folder", type=Path, default=Path("sim-findings"), help="for traces")
     parser.add_argument("--fingerprints", action="store_true", help="print one for each seed")
     options = parser.parse_args(arguments)
@@ -53,6 +54,7 @@ def main(arguments: list[str]) -> int:
         removals=options.removals,
         bounded=options.bounded,
         clears=options.clears,
+        power_cuts=options.power_cuts,
     )
     if options.fingerprints:
         quietly()

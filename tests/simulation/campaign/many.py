@@ -69,6 +69,7 @@ class Campaign:
         removals: runs of ``remove_after`` (``draw_for_removals``).
         bounded: short runs of eviction (``draw_bounded``).
         clears: short runs of a cache that is cleared (``draw_for_clears``).
+        power_cuts: every seed has them, whatever it draws (``Plan.with_power_cuts``).
     """
 
     first: int = 0
@@ -84,6 +85,7 @@ class Campaign:
     removals: bool = False
     bounded: bool = False
     clears: bool = False
+    power_cuts: bool = False
 
     @property
     def short_kind(self) -> str:
@@ -94,6 +96,10 @@ class Campaign:
 
     def plan(self, seed: int) -> Plan:
         """Of one of its seeds."""
+        plan = self._drawn(seed)
+        return plan.with_power_cuts if self.power_cuts else plan
+
+    def _drawn(self, seed: int) -> Plan:
         plan = draw(seed, self.seconds, self.operations_per_second)
         if self.leases:
             plan = draw_for_leases(seed)
@@ -229,14 +235,13 @@ def explain(
 
 def _again(campaign: Campaign, seed: int) -> str:
     """A command. How long and how much is asked makes another run of a seed."""
+    command = "python -m tests.simulation.campaign" + " --power-cuts" * campaign.power_cuts
     if kind := campaign.short_kind:
-        return f"python -m tests.simulation.campaign --{kind} --seed {seed}"
-    if (campaign.seconds, campaign.operations_per_second) == (SECONDS, OPERATIONS_PER_SECOND):
+        return f"{command} --{kind} --seed {seed}"
+    seconds, rate = campaign.seconds, campaign.operations_per_second
+    if (seconds, rate) == (SECONDS, OPERATIONS_PER_SECOND) and not campaign.power_cuts:
         return f"make sim SEED={seed}"
-    return (
-        f"python -m tests.simulation.campaign --seed {seed} --seconds {campaign.seconds:g} "
-        f"--rate {campaign.operations_per_second:g}"
-    )
+    return f"{command} --seed {seed} --seconds {seconds:g} --rate {rate:g}"
 
 
 def _head(plan: Plan, findings: list[Finding]) -> list[str]:

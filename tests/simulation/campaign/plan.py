@@ -228,6 +228,12 @@ class Plan:
             aftermath=False,
         )
 
+    @property
+    def with_power_cuts(self) -> Plan:
+        """The same run, in which one machine loses its power now and then, or all of them do."""
+        cuts = {"power cut": 1.0, "power cut everywhere": 1.0}
+        return replace(self, families=tuple((cuts | dict(self.families)).items()))
+
     def __str__(self) -> str:
         """As Python source: what differs from the defaults."""
         return _source(self, Plan(seed=-1))
