@@ -50,7 +50,7 @@ SHRUNK_MAX: Final = 3
 """Of all failing seeds of a campaign, so many are made small: they mostly have one cause."""
 
 BOTH_PATHS: Final = 16
-"""The second run costs half of a seed: so a campaign takes 1.03 times as long."""
+"""The two more runs cost as much as a seed: so a campaign takes 1.06 times as long."""
 
 BAR: Final = 30
 

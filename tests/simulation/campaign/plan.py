@@ -119,8 +119,8 @@ class Plan:
         cache_users: writers of marked pages. With any, the other users mark most values too.
         clear_users: users of a cache that is cleared again and again.
         early_evictions: members also evict values that are in use, whatever room they have.
-        both_paths: the chaos is played a second time without the short path of usual requests, and
-            has to be the same.
+        both_paths: the chaos is played again, with and without the short path of usual requests,
+            and has to be the same.
         values_bytes: the largest value.
         stream_block_bytes: of first copies; with 0, they are made row by row.
         hint_bytes: that a member keeps for another one.
@@ -143,6 +143,7 @@ class Plan:
     stream_block_bytes: int = 0
     hedge_after: float = 0.03
     fast_path: bool = True
+    one_round_trip: bool = True
     both_paths: bool = False
     durability: Durability = Durability.FSYNC
     latency_us: tuple[int, int] = (100, 1_000)

@@ -110,8 +110,7 @@ class RingChanges(ProcessManager):
             "lease_reads_min": 1,
             "lease_time_scale": LEASE_TIME_SCALE,
             "fast_path": plan.fast_path,
-            # The general path sends other messages; test_short_path.py compares the results.
-            "one_round_trip": not plan.both_paths,
+            "one_round_trip": plan.one_round_trip,
             "sibling_cap": plan.sibling_cap,
             "in_flight_max": plan.in_flight_max,
             "tombstone_grace": plan.tombstone_grace,

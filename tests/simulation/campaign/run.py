@@ -14,7 +14,7 @@ from __future__ import annotations
 import time
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import TypeAlias
 
@@ -94,7 +94,6 @@ class _Run:
         self.world = world
         self._fingerprint = Fingerprint(world.cluster)
         self.chaos_real_seconds = 0.0
-        self.marks: list[str] = []
         self.history = history = world.history
         if checked:
             self._check(world, history)
@@ -132,7 +131,8 @@ class _Run:
     def play(self) -> None:
         began = time.perf_counter()
         try:
-            self.marks += self.chaos()
+            for _ in self.chaos():
+                pass
             self.chaos_real_seconds = time.perf_counter() - began
             self._trees_are_right()
             if self.world.plan.heals and not self.history.findings:
@@ -197,13 +197,13 @@ class _Run:
 
         Applications are left out of both, and so are locks, whose waiters watch. Any step on the
         general path may also answer or repeat a poll that is due, which would otherwise wait for
-        its timer.
+        its timer. Atomic writes are forwarded in both: one round trip has other messages than the
+        general path, so ``test_short_path.py`` compares its records and answers instead.
         """
-        plan, findings = self.world.plan, self.history.findings
-        marks: Iterable[str] = self.marks
-        if self.world.applications or plan.lock_users:
-            plan = replace(plan, lock_users=0, **{it.name: 0 for it in self.world.applications})
-            marks = _Run(World(plan), checked=False).chaos()
+        findings = self.history.findings
+        left_out = {it.name: 0 for it in self.world.applications}
+        plan = replace(self.world.plan, one_round_trip=False, lock_users=0, **left_out)
+        marks = _Run(World(plan), checked=False).chaos()
         other = _Run(World(replace(plan, fast_path=not plan.fast_path)), checked=False)
         for mark, again in zip(marks, other.chaos(), strict=True):
             self.world.happened["slices on both paths"] += 1

@@ -42,9 +42,9 @@ def trace_of(plan: Plan) -> tuple[list[str], list[Finding]]:
     """Play a plan, and tell what each process did until the first finding, and what was found."""
     lines, findings = _told(plan)
     if findings and findings[0].rule is Rule.SHORT_PATH:
+        plan = replace(plan, one_round_trip=False, both_paths=False)
         short, full = (
-            _told(replace(plan, fast_path=each, both_paths=False), findings[0].at_ns)[0]
-            for each in (True, False)
+            _told(replace(plan, fast_path=each), findings[0].at_ns)[0] for each in (True, False)
         )
         lines = _parted(short, full)
     return lines, findings
