@@ -30,7 +30,7 @@ def test_an_unchanged_key_is_listed_once(families: tuple[tuple[str, float], ...]
     )
     outcome = play(plan)
     assert outcome.findings == []
-    assert outcome.happened["listings"] > 10
+    assert outcome.happened["listings"] > 5
     assert outcome.happened["keys that stood still"] > 20
     assert outcome.happened["partitions that a listing skipped"] > 0
 

@@ -62,8 +62,10 @@ def test_latencies_are_what_the_caller_has_waited(caller, kind):
                 call(kv, f"key {number}")
                 waited.append(ring.seconds - began)
             assert kv.metrics()[name] == pytest.approx(percentile(waited, 0.99))
-            # The members do not see the way to the client and back.
-            assert 0 < max(it.metrics()[name] for it in ring) <= max(waited) + 1e-9
+            # The members do not see the way to the client and back. But a hedged read is timed by
+            # two of them, and the client does not wait for the slower one.
+            timed = [seconds for it in ring if (seconds := it.metrics()[name])]
+            assert (max if name == WRITE else min)(timed) <= max(waited) + 1e-9
         assert not any(it.session.process.latencies.unanswered for it in ring)
 
 
