@@ -237,6 +237,16 @@ def test_a_declaration_is_all_that_a_new_message_needs(monkeypatch):
         unpack(pack(Novel(True, [b"one"], [])))
 
 
+def test_each_message_gets_its_functions():
+    """The tables make them only at their first call, in whichever test that is."""
+    for one in MESSAGES:
+        written = b"".join(generated._make_writer(type(one))(one))
+        assert generated._make_check(type(one))(codec.decode(written)) == one
+        read = []
+        end = generated._make_reader(type(one))(written, 0, read)
+        assert (end, read) in ((None, []), (len(written), [one]))
+
+
 def test_a_tag_is_declared_once():
     with pytest.raises(AssertionError, match="tag 5"):
         declaration.message(5)(Novel)

@@ -178,3 +178,8 @@ def test_the_rows_of_a_bucket_share_a_prefix(partition: int, bucket: bytes, key:
         prefix = row_key(partition, name(bucket, b""))
         assert keys.bucket_prefix(prefix + key) == prefix
     assert keys.bucket_prefix(b"\0\1") == b"\0\1"
+
+
+def test_a_key_without_a_name_is_no_atomic_row():
+    assert keys.is_atomic_row(row_key(1, keys.atomic_name(b"", b"ada")))
+    assert not keys.is_atomic_row(row_key(1, b""))

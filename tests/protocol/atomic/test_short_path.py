@@ -160,6 +160,16 @@ def test_both_paths_give_the_same_records_and_answers(seed):
     assert not any(short.credit_taken())
 
 
+def test_a_batch_that_the_coordinator_answers_survives_an_owner_that_cannot_store_it():
+    trio = Trio()
+    trio.begin(batch_of(*[requests.write(names=[it]) for it in trio.names[:3]]), trio.coordinator)
+    trio.store(trio.third, failing="broken")
+    trio.deliver(trio.third, trio.coordinator)
+    trio.settle()
+    assert [decode_outcome(0, it).applied for it in trio.reply.outcomes] == [True] * 3
+    assert trio.records()[0] == trio.records()[1]
+
+
 def test_calls_of_one_key_in_a_batch_build_on_each_other():
     trio = Trio()
     done = trio.call(batch_of(*[requests.increment(1, names=trio.names[:1]) for _ in range(3)]))
@@ -200,6 +210,31 @@ def test_a_coordinator_that_is_not_steady_answers_itself():
     trio.coordinator.node._served = {}
     assert trio.call(requests.write(names=trio.names[:1])).applied
     assert trio.delivered[m.AtomicDone] == 1
+
+
+def test_a_coordinator_whose_frames_are_late_takes_the_general_path():
+    trio = Trio()
+    trio.coordinator.state.load.queue_delay.late_since = trio.coordinator.state.clock.monotonic()
+    assert trio.call(requests.write(names=trio.names[:1])).applied
+    assert not trio.delivered[Proposal]
+
+
+def test_a_write_for_a_silent_coordinator_goes_to_the_next_owner():
+    trio = Trio()
+    trio.begin()
+    trio.frames.clear()
+    trio.caller.wait(1)
+    trio.begin()
+    assert trio.frames
+    assert not any(type(message) is Submit for _, _, message in trio.frames)
+
+
+def test_a_read_of_an_unreadable_copy_leaves_the_fast_path():
+    trio = Trio()
+    disk, name = trio.coordinator.store.disk, trio.names[0]
+    disk.quarantines = False
+    disk.damaged.add(trio.coordinator.state.locate(name)[0])
+    assert type(trio.call(requests.read(names=[name]), trio.coordinator)) is m.Failed
 
 
 def test_a_submission_that_arrives_twice_is_decided_once():
@@ -337,10 +372,12 @@ def test_a_slow_write_is_waited_for_and_its_lost_proposal_is_sent_again():
     assert trio.reply.applied
 
 
-def test_a_write_without_answers_ends_at_its_deadline():
+@pytest.mark.parametrize("is_proposed", [False, True])
+def test_a_write_without_answers_ends_at_its_deadline(is_proposed):
     trio = Trio()
     trio.propose()
-    trio.deliver(trio.coordinator, trio.caller)
+    if is_proposed:
+        trio.deliver(trio.coordinator, trio.caller)
     trio.take(trio.caller, trio.caller.node.pending.tick(trio.caller.state.clock.monotonic() + 6))
     assert trio.reply.code == m.FailedCode.INDETERMINATE
 

@@ -8,7 +8,8 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll, term_of
 from dynamokv.wire.keys import BARRIER_BUCKET, LEASE_BUCKET, atomic_name, name_of
 from dynamokv.wire.read_leases import CopiesDropped, DropCopies, LeaseGranted, LeaseReturned
-from tests.protocol.atomic.coordinating import elsewhere
+from tests.protocol.atomic.coordinating import claim_in, done_in, elsewhere
+from tests.protocol.atomic.requests import read
 from tests.protocol.read_leases.leasing import (
     NEW,
     OLD,
@@ -19,7 +20,7 @@ from tests.protocol.read_leases.leasing import (
     holding,
     without_one,
 )
-from tests.protocol.single_node import ELSE, NAME, of, only, sent
+from tests.protocol.single_node import ELSE, NAME, of, only, record, sent
 
 PAXOS_TERM = term_of(1, 1, ELSE)
 VALUE = elsewhere(PAXOS_TERM, b"\0value")
@@ -157,6 +158,16 @@ def test_a_read_in_which_the_absent_owner_has_counted_makes_no_copy():
         now = lone.state.clock.monotonic()
         lone.state.leases.copies.after_read(now, [lone.row], [OLD], [lone.me, peer])
         assert lone.has_copy() is makes_copy
+
+
+def test_a_read_whose_owners_differ_about_a_missing_key_makes_no_copy():
+    """The answer counts only this member, so it cannot tell whether the absent owner agreed."""
+    lone = without_one()
+    claim = claim_in(lone.ask(read()))
+    lone.durable()
+    emptied = record(knows={ELSE: 1})
+    assert not done_in(lone.receive(lone.peers[0], Claimed(claim.id, [emptied]))).content
+    assert not lone.has_copy(lone.name_)
 
 
 def test_a_barrier_of_the_absent_owner_drops_all_copies():
