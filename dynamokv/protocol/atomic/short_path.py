@@ -236,7 +236,9 @@ class ShortPath:
         state.load.retries.earn()
         state.load.credit.take_from((first,), id, (size, now, write.deadline), fetches=False)
         if not is_short:
-            return [_new(Send, (first, _new(type(request), (id, state.version, *request[2:]))))]
+            forwarded = _new(type(request), (id, state.version, *request[2:]))
+            write.sent = [_new(Send, (first, forwarded))]
+            return [*write.sent]
         submit: Effect = _new(Send, (first, submit_of(id, state.version, request)))
         notices = state.leases.messages_with_write((first,)) if state.leases.untold else ()
         return [submit, *notices]

@@ -372,6 +372,18 @@ def test_a_slow_write_is_waited_for_and_its_lost_proposal_is_sent_again():
     assert trio.reply.applied
 
 
+@pytest.mark.parametrize("fast_path", [True, False])
+def test_a_forwarded_read_that_is_lost_is_sent_again(fast_path):
+    lone = SingleNode(4, fast_path=fast_path)
+    lone.state.slow.clear()
+    names = (atomic_name(b"", b"%d" % n) for n in range(99))
+    name = next(it for it in names if not lone.state.owns(it))
+    [first] = lone.step(e.Request(1, requests.read(names=[name])._replace(epoch=1)))
+    assert not lone.node.retransmission.upkeep(0.0)
+    [again] = lone.node.retransmission.upkeep(0.0)
+    assert (again.peer, again.message.id) == (first.peer, first.message.id)
+
+
 @pytest.mark.parametrize("is_proposed", [False, True])
 def test_a_write_without_answers_ends_at_its_deadline(is_proposed):
     trio = Trio()
