@@ -13,6 +13,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from random import Random
@@ -44,6 +45,10 @@ NAMES: Final = (name_of(b"", b"page"), name_of(b"", b"fragment"))
 COUNTERS: Final = ("visits", "likes")
 COUNTER_NAMES: Final = {atomic_name(b"", key.encode()): key for key in COUNTERS}
 ALL_NAMES: Final = (*NAMES, *COUNTER_NAMES)
+
+REPLIES_AT_ONCE_MAX: Final = 10
+"""A member that closes lets no repeated call wait. In virtual time, such a call would never reach
+its deadline, so its user gives up."""
 
 TURN_SECONDS: Final = 0.1
 """The mean time between two calls of one user."""
@@ -143,7 +148,12 @@ class LeaseReaders:
         return self.world.plan.budget_ms / 1_000
 
     def _run(self, shared: Shared, call: Call[int], then: Callable[[int], None]) -> None:
+        replies: Counter[int] = Counter()
+
         def on_reply(reply: m.Message) -> None:
+            replies[self.world.now_ns] += 1
+            if replies[self.world.now_ns] > REPLIES_AT_ONCE_MAX:
+                return
             try:
                 shared.ask(call.send(reply), on_reply)
                 shared.batcher.flush()
