@@ -37,7 +37,7 @@ class Writer:
         }
 
     def prepare(self, keys: int) -> None:
-        """Write so many atomic keys once, and as many ordinary ones."""
+        """Create ``keys`` atomic keys, and the same number of ordinary keys."""
         self._keys = calls.names(keys)
         entries = dict.fromkeys(self._keys, VALUE)
         for store in (self._buckets[0], self._workers[0]):

@@ -1,7 +1,7 @@
 """The interface by which a member passes events to its mechanisms, such as repair or eviction.
 
 ``node.py`` has one ordered tuple of them, and passes each event to all. A mechanism overrides what
-concerns it. So no event can miss a mechanism because somebody forgot it in a list.
+concerns it. A new mechanism is added to that tuple, and to no other list.
 """
 
 from __future__ import annotations

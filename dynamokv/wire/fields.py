@@ -26,7 +26,7 @@ Level: TypeAlias = Annotated[int, Bounds(most=int(Consistency.ALL))]
 PartitionNumber: TypeAlias = Annotated[int, Bounds(most=limits.PARTITIONS_MAX)]
 
 Bulk: TypeAlias = Annotated[int, Bounds(is_data=True)]
-"""A number in a list that can be so long that it counts in the size of its message."""
+"""An integer in a long list, which ``message_bytes`` counts as payload."""
 
 MemberId: TypeAlias = Annotated[bytes, exactly(NODE_ID_BYTES)]
 Value: TypeAlias = Annotated[bytes, Bounds(most=limits.VALUE_BYTES_MAX)]

@@ -36,7 +36,7 @@ LARGE_BYTES: Final = 1 << 14
 _U64, _BYTES, _LIST_OF_ONE, _FALSE = b"\x1b", b"\x5a", b"\x81", 0xF4
 
 KEY_BYTES: Final = 3
-"""So many first bytes of a message select its reader."""
+"""The length of the prefix by which a message is looked up in ``READERS``."""
 
 _Function: TypeAlias = Callable[..., Any]
 _Slot: TypeAlias = tuple[str, bytes | WireField]

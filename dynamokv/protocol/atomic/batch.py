@@ -87,8 +87,8 @@ class AtomicBatchOp(AtomicSteps):
         assert state.topology is not None
         newest = state.reader.newest
         self.calls = list(map(decode_call, self.request.names, self.request.calls))
-        # A decision about a lock replaces its timer. If it were dropped for a claim, the lease of
-        # the last holder would begin anew. So a batch with locks is decided only after its claim.
+        # Deciding on a lock resets its expiry timer, even if the decision is then discarded. So a
+        # batch with locks is decided only once, after its claim (the prepare phase of Paxos).
         has_locks = any(map(is_lock_row, self.keys))
         knows_all = not has_locks and all(call.action != Action.READ for call in self.calls)
         for key in keys:

@@ -46,7 +46,7 @@ class Member(SingleNode):
         return effects
 
     def relink(self, peer, level):
-        """A peer is connected anew, and names this feature level; None for no answer."""
+        """Reconnect a peer that announces this feature level; with None, it announces none."""
         self.levels[peer] = level
         self.step(e.PeerDown(peer))
         self.step(e.PeerUp(peer))
