@@ -54,11 +54,19 @@ def groups_at(
     return [(group, replicas_needed(level, len(group))) for group in groups]
 
 
-def no_copies_in(region: str) -> str:
+def no_copies_in(record: RingRecord | None, region: str) -> str:
     """Why a call at ``LOCAL_QUORUM`` is refused in a region that does not own its keys."""
+    assert record is not None
+    causes = {
+        Stage.WAITING: f"has none: check the setting region, or start n={record.n} members there",
+        Stage.LEAVING: "is being dropped: send the calls to another region",
+    }
+    cause = causes.get(
+        stage_of(record, region), "is still copying the data: wait until status() shows it serving"
+    )
     return (
-        f"LOCAL_QUORUM needs copies in this process's region, {region!r}, which has none: check "
-        "the setting region, and in status() whether the region is serving"
+        f"LOCAL_QUORUM needs copies in this process's region, {region!r}, which {cause}. Until "
+        "then, use QUORUM"
     )
 
 

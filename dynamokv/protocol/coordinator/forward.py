@@ -176,7 +176,7 @@ class ForwardOp:
             )
         self.untried, late = route(state, self.request, owners, self.id, now)
         if not self.untried:
-            return self._end(FailedCode.UNAVAILABLE, no_copies_in(state.region))
+            return self._end(FailedCode.UNAVAILABLE, no_copies_in(state.topology, state.region))
         if ahead is not None:
             self.untried.sort(key=ahead.__contains__, reverse=True)
             if self.untried[0] != usual:

@@ -182,8 +182,13 @@ class Quorum:
 
     def failed_as(self, id: int, code: FailedCode, detail: str) -> Failed:
         """The ``Failed`` answer to the request with this id, when it ends without reaching its
-        level."""
-        return Failed(id, code, self.needed, len(self.yes), self.failures(), detail)
+        level. Of several groups, it has the numbers of the one that lacks the most answers."""
+        counts = [
+            (needed, sum([owner in self.yes for owner in owners]))
+            for owners, needed in self.groups or [(self.owners, self.needed)]
+        ]
+        needed, got = max(counts, key=lambda count: count[0] - count[1])
+        return Failed(id, code, needed, got, self.failures(), detail)
 
     def why_not(self, state: NodeState) -> tuple[FailedCode, str]:
         """The error of a request that cannot start: ``OVERLOADED`` if credit is what is missing,
@@ -191,7 +196,7 @@ class Quorum:
         if self.short:
             return state.overloaded(state.load.credit.refusal(self.short))
         if not all(owners for owners, _ in self.groups or [(self.owners, 0)]):
-            return FailedCode.UNAVAILABLE, no_copies_in(state.region)
+            return FailedCode.UNAVAILABLE, no_copies_in(state.topology, state.region)
         asked = len(self.owners) - len(self.failed)
         text = f"only {asked} of {len(self.owners)} owners can answer"
         abroad = state.abroad.intersection(self.owners)

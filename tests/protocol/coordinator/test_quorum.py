@@ -9,6 +9,7 @@ import pytest
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.wire.messages import FailedCode
 from tests.protocol.single_node import SingleNode
 from tests.ring.records import ids
 from tests.ring.rings import node_id
@@ -172,3 +173,13 @@ def test_in_a_joint_move_a_stand_in_makes_the_quorum_sloppy_if_one_group_depends
     assert STRANGER in quorum.replicas()
     quorum.add(node_id(4))
     assert (quorum.sloppy, quorum.verdict) == (False, Verdict.WON)
+
+
+def test_a_failure_has_the_numbers_of_the_group_that_lacks_answers() -> None:
+    """Answers of all groups were set against the number of the first: "needed 2, got 4"."""
+    abroad = tuple(node_id(number) for number in range(3, 6))
+    quorum = Quorum(OWNERS, 2, [(abroad, 2)])
+    for owner in (*OWNERS, abroad[0]):
+        quorum.add(owner)
+    failed = quorum.failed_as(1, FailedCode.UNAVAILABLE, "")
+    assert (failed.needed, failed.got) == (2, 1)

@@ -151,6 +151,24 @@ def test_a_call_that_a_cut_refuses_names_the_level_that_works():
     assert type(site.cluster.ask(far, put_request(level=LOCAL_QUORUM))) is m.PutDone
 
 
+def test_local_quorum_says_why_a_new_region_does_not_serve_yet():
+    """While the region copied, a get failed with "needed 1, got 1", and blamed the setting."""
+    site = Site("eu")
+    cluster, us = site.cluster, site.add("us")
+
+    def assert_refused(cause):
+        for request in (get_request, put_request):
+            failed = cluster.ask(us, request(level=LOCAL_QUORUM, version=us.state.version))
+            assert failed.got < failed.needed
+            assert cause in failed.detail
+        assert type(cluster.ask(us, put_request(version=us.state.version))) is m.PutDone
+
+    assert_refused("start n=2 members")
+    cluster.member("n4", region="us", **site.settings)
+    cluster.run_until(lambda: all(us.state.node_id in us.state.replicas(it) for it in (0, 1)), 10)
+    assert_refused("still copying")
+
+
 def test_a_member_hands_over_within_its_region_and_the_last_one_keeps_its_data():
     site = Site("eu", "us")
     answers = [
