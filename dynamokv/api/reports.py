@@ -1,15 +1,15 @@
 """The calls that ask a member for its status and its metrics.
 
 Rules:
-    - ``healthy`` and ``ready`` refer to the caller's default level, which may differ from the
-      member's own.
+    - ``healthy``, ``ready`` and ``not_ready_because`` refer to the caller's default level, which
+      may differ from the member's own.
     - A member judges ``LOCAL_QUORUM`` for its own region. A client asks the members in turn, so it
       asks again until one of its region has answered.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.replies import error_of
@@ -18,6 +18,11 @@ from dynamokv.interrupts import raise_interrupt
 from dynamokv.types import REGIONAL, Consistency
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
+
+TOO_FEW_OWNERS: Final = (
+    "too few owners of some keys are reachable for this process's setting consistency: start the "
+    "members that are down, or choose a lower level"
+)
 
 
 def ask_status(scope: Scope) -> Call[dict[str, Any]]:
@@ -30,6 +35,9 @@ def ask_status(scope: Scope) -> Call[dict[str, Any]]:
     if "healthy_at" in document:
         found["healthy"] = level in document["healthy_at"] and not found.get("split")
         found["ready"] = level in found.get("ready_at", document["healthy_at"])
+        # The member's reason refers to its own level.
+        reason = found.get("not_ready_because") or TOO_FEW_OWNERS
+        found["not_ready_because"] = "" if found["healthy"] else reason
     return found
 
 

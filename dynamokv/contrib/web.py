@@ -66,7 +66,8 @@ def answer(path: str, found: Mapping[str, Any]) -> Response:
     if path == "/readyz":
         status = found["status"]
         ready = status.get("ready", status["healthy"])
-        return readiness(ready, status.get("not_ready_because", ""))
+        # The status also has a reason for a host that is ready, but not healthy.
+        return readiness(ready, "" if ready else status.get("not_ready_because", ""))
     if path == "/metrics":
         try:
             from dynamokv.contrib import prometheus

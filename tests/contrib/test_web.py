@@ -21,7 +21,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import dynamokv
 from dynamokv.contrib import asgi, wsgi
 from dynamokv.contrib.prometheus import Collector, exposition
-from dynamokv.testing import SimulatedNode
+from dynamokv.testing import Ring, SimulatedNode
 from tests.waiting import until
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
@@ -103,6 +103,31 @@ def test_a_member_that_is_not_ready_says_why(over: Any) -> None:
         assert (answer.status_code, answer.json()["reason"]) == (503, "too few owners")
         assert http.get("/metrics").status_code == 503
         assert http.get("/livez").status_code == 200
+
+
+def test_a_member_that_is_ready_but_not_healthy_gives_no_reason() -> None:
+    """The answer said ``ready: true``, and why the host is not ready."""
+    with Ring(3) as ring, over_wsgi(ring[0]) as http:
+        ring.crash("n2")
+        ring.crash("n3")
+        ring.advance(3)
+        assert "too few owners" in ring[0].status()["not_ready_because"]
+        assert http.get("/readyz").json() == {"ready": True, "reason": ""}
+
+
+def test_the_reason_refers_to_the_level_of_the_caller() -> None:
+    """It was that of the member: missing at a higher level, and untrue at a lower one."""
+    with Ring(3) as ring:
+        one, every = (ring.client(ring.nodes[:1], consistency=it) for it in ("one", "all"))
+        ring.crash("n3")
+        ring.advance(12)
+        with over_wsgi(every) as http:
+            answer = http.get("/readyz")
+        assert answer.status_code == 503
+        assert "consistency" in answer.json()["reason"]
+        ring.crash("n2")
+        ring.advance(12)
+        assert (one.status()["healthy"], one.status()["not_ready_because"]) == (True, "")
 
 
 def test_what_prometheus_reads(kv: dynamokv.Node) -> None:
