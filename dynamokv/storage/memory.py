@@ -120,12 +120,15 @@ class BoundedMemoryEngine(MemoryEngine):
 
     Args:
         is_essential: whether the row of this key is written however full the memory is.
+        bound: how errors describe ``bytes_max``, if it does not come from the setting.
     """
 
-    def __init__(self, bytes_max: int, is_essential: Callable[[bytes], bool]) -> None:
+    def __init__(
+        self, bytes_max: int, is_essential: Callable[[bytes], bool], bound: Bound | None = None
+    ) -> None:
         super().__init__()
         self.limit_bytes = bytes_max
-        self.bound = Bound.of("memory", "memory_bytes_max", bytes_max)
+        self.bound = bound or Bound.of("memory", "memory_bytes_max", bytes_max)
         self._on_full: Callable[[Bound | None], None] = lambda _: None
         self._is_essential = is_essential
         self._is_full = False

@@ -14,6 +14,7 @@ from typing import Final
 from dynamokv.config import NodeConfig
 from dynamokv.config.engines import MEMORY
 from dynamokv.limits import MiB
+from dynamokv.ports import Bound
 from dynamokv.runtime.system import container
 from dynamokv.storage.lsm.space import volume_bytes_at
 
@@ -36,6 +37,16 @@ def store_bound(config: NodeConfig) -> int | None:
         return bound
     is_needed = container.is_in_memory(directory) and not 0 < volume_bytes_at(directory) <= bound
     return bound if is_needed else setting
+
+
+def container_bound(config: NodeConfig, what: str) -> Bound | None:
+    """How errors describe a bound that comes from the container's limit. None for that of a
+    setting, which the engine names itself."""
+    bound = store_bound(config)
+    if bound == (config.memory_bytes_max or config.data_bytes_max):
+        return None
+    size = f"{bound:,} bytes, the share of the container's memory limit for data in memory"
+    return Bound(what, size, "delete keys, raise that limit, or add members")
 
 
 def buffer_sizes(config: NodeConfig) -> tuple[int, int]:

@@ -12,7 +12,7 @@ from dynamokv.protocol.eviction.candidates import candidate_of
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.engines.ownership import EngineClaim, check_mark
 from dynamokv.runtime.startup.access import close_to_others
-from dynamokv.runtime.startup.memory_bounds import buffer_sizes, store_bound
+from dynamokv.runtime.startup.memory_bounds import buffer_sizes, container_bound, store_bound
 from dynamokv.runtime.startup.set_aside import set_aside
 from dynamokv.runtime.system.path_lock import PathLock
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -68,8 +68,9 @@ def create_engine(config: NodeConfig, directory: Path) -> StorageEngine:
 
 
 def _memory_engine(config: NodeConfig) -> MemoryEngine:
-    bound = store_bound(config)
-    return MemoryEngine() if bound is None else BoundedMemoryEngine(bound, _is_bookkeeping)
+    if (bound := store_bound(config)) is None:
+        return MemoryEngine()
+    return BoundedMemoryEngine(bound, _is_bookkeeping, container_bound(config, "memory"))
 
 
 def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSMEngine:
@@ -85,6 +86,7 @@ def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSME
             _is_bookkeeping,
             bound,
             in_memory=in_memory,
+            bound=container_bound(config, "memory" if in_memory else "data directory"),
             room=room,
             lock=PathLock,
         )

@@ -1,11 +1,14 @@
 """Data in memory stays within the limit of the container, which these tests make of files."""
 
+from contextlib import closing
+
 import pytest
 
 import dynamokv
 from dynamokv.config import NodeConfig
 from dynamokv.limits import MiB
 from dynamokv.runtime.startup.memory_bounds import buffer_sizes, store_bound
+from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.system import container
 
 V1, V2 = "cgroup cgroup rw,memory", "cgroup2 cgroup2 rw"
@@ -74,3 +77,29 @@ def test_a_member_without_a_setting_evicts_within_the_limit(contain):
             pages.put(str(number), bytes(500_000))
         assert kv.status()["eviction_bound"] == 8 * MiB
         assert 0 < len(list(pages.keys())) < 17
+
+
+@pytest.mark.parametrize(
+    ("setting", "directory", "is_shared"),
+    [
+        ("memory_bytes_max", None, False),
+        ("data_bytes_max", "shm/ring", False),
+        ("data_bytes_max", "shm/ring", True),
+    ],
+)
+def test_a_full_store_names_where_its_bound_comes_from(
+    contain, tmp_path, setting, directory, is_shared
+):
+    """The error named a setting, with a value that nobody had set."""
+    contain("0::/", "/", V2, {"memory.max": 64 * MiB})
+
+    def error_with(bytes_max):
+        config = NodeConfig(data_dir=directory and tmp_path / directory, **{setting: bytes_max})
+        with closing(open_engine(config, in_memory=is_shared)) as engine:
+            return engine.bound.text()
+
+    for text in (error_with(None), error_with(100 * MiB)):
+        assert f"{32 * MiB:,} bytes" in text
+        assert "container's memory limit" in text
+        assert "bytes_max" not in text
+    assert f"bytes_max={32 * MiB:,}" in error_with(32 * MiB)
