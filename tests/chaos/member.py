@@ -157,12 +157,8 @@ class Worker:
     def end_load(self, name: str) -> dict[str, Any]:
         return self.loads.pop(name).stop()
 
-    def hold_gil(self, seconds: int) -> None:
-        """As an application does that calls C code which never lets go of it."""
-        ctypes.PyDLL(None).sleep(seconds)
-
     def hold_gil_until(self, pipe: str) -> None:
-        """The same, until the other end of this named pipe is opened."""
+        """Call C code that keeps the GIL, until the other end of this named pipe is opened."""
         os.close(ctypes.PyDLL(None).open(pipe.encode(), os.O_RDONLY))
 
     def close(self) -> None:
