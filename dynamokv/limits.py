@@ -134,7 +134,7 @@ READ_LEASE_STRETCH_MAX: Final = 3
 """Between far members, a lease lasts up to this many times ``read_lease``."""
 
 READ_LEASE_IDLE_SECONDS: Final = 60
-"""A member keeps its read leases for so long after its last read."""
+"""A member keeps its read leases for this long after its last read."""
 
 LOAN_KEYS_MAX: Final = 16_384
 """Keys that one process borrows from one member."""

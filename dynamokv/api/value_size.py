@@ -64,7 +64,8 @@ def check_size(value: object, bytes_max: int) -> None:
 
 
 def check_repeats(value: object, most: float = REPEATS_MAX) -> None:
-    """Raise ``ValueTooLarge`` if the shared parts of a value repeat more than ``most`` items."""
+    """Raise ``ValueTooLarge`` if encoding a value would repeat more than ``most`` items. A part
+    that the value refers to several times is encoded once for each reference."""
     _, repeats = _measure(value, most, TEXT_BYTES_PER_ITEM)
     if repeats > most:
         raise ValueTooLarge(

@@ -311,8 +311,9 @@ def evictable_value(data: bytes) -> bytes:
 
 
 def check_for(serializer: Serializer, value: object, bytes_max: float) -> None:
-    """Raise ``ValueTooLarge`` for a value with so many shared parts that an application's
-    serializer might never finish. One that keeps them shared, as pickle does, gets any value."""
+    """Raise ``ValueTooLarge`` if an application's serializer might never finish a value, because
+    it would encode shared parts once for each reference to them. A serializer that encodes each
+    part only once, as pickle does, gets any value."""
     if type(value) is Unencoded:
         raise ValueTooLarge(value.reason)
     if type(value) not in PLAIN:

@@ -184,7 +184,7 @@ class ProcessState(Ownership):
         return max(RELEASES[release], needed_level(self.topology)[0]) if release else FEATURE_LEVEL
 
     def may_use(self, feature: Feature) -> bool:
-        """Whether the ring keeps out all releases without this feature, for good. If not, this
+        """Whether the ring permanently keeps out all releases without this feature. If not, this
         member asks for that (``membership/agreeing/ring_level.py``)."""
         is_safe = self.topology is not None and self.topology.level >= feature
         self.wants_level |= not is_safe

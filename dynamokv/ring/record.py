@@ -214,7 +214,8 @@ class ClearMark(ByFields):
 
     Attributes:
         prefix: of their names, with the bucket.
-        lengths: if there are any, it covers only names in which so many bytes follow the prefix.
+        lengths: if there are any, it covers only names whose part after the prefix has one of these
+            lengths in bytes.
         epoch: of the record that brought it, in which every partition got a new version.
         absent: the members for which it, or a mark that it has replaced, has not waited; ascending.
 

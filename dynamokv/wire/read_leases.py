@@ -70,7 +70,8 @@ class RefusalReason(IntEnum):
 
 @message(88)
 class LeaseRefused(NamedTuple):
-    """The sender grants no lease to the receiver for so long; ``reason`` is a ``RefusalReason``."""
+    """The sender grants no lease to the receiver for ``pause_ms``; ``reason`` is a
+    ``RefusalReason``."""
 
     reason: int
     pause_ms: Duration

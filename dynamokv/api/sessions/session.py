@@ -50,8 +50,8 @@ from dynamokv.wire import messages as m
 T = TypeVar("T")
 
 HITS_IN_A_ROW: Final = 32
-"""After so many reads of the table, a task or a greenlet lets the others run. One of them may be
-the member, which has to renew its leases."""
+"""After this many reads of the table, a task or a greenlet lets the others run. One of them may
+be the member, which has to renew its leases."""
 
 OPEN_SECONDS: Final = 5.0
 """A worker that is stopped while it boots lets an opening last this long. It may have replaced the

@@ -40,7 +40,8 @@ SLOW_SHARE: Final = 1 / 50
 """A holder is slow if answers wait for it for this share of the lease time, on average."""
 
 STRIKES_MAX: Final = 4
-"""A holder is refused once it was slow between so many more renewals than it was quick."""
+"""A holder is refused once its slow intervals between renewals outnumber its quick ones by this
+many."""
 
 STALLS_SHARE: Final = 1 / 20
 """A holder may stall answers for this share of the time. It is refused once it has exceeded that by

@@ -31,7 +31,8 @@ ROUND_TRIPS: Final = 6
 """With fewer, the loan of a far borrower would end between two renewals."""
 
 MARGIN: Final = 1.15
-"""A grantor counts a lease so much longer than its holder, whose clock may run slower."""
+"""A grantor counts a lease longer than its holder by this factor, because the holder's clock may
+run slower."""
 
 
 class LeaseTerm:

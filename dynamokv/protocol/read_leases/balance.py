@@ -69,7 +69,7 @@ class Balance:
     """The account of one holder.
 
     Args:
-        least: leases begin when they would have saved so much.
+        least: what leases would have had to save before they begin.
 
     Attributes:
         pays: leases are worth asking for.

@@ -371,6 +371,6 @@ class LeaseHolder:
         return effects
 
     def close(self) -> list[Effect]:
-        """Close the table for good, and return the leases."""
+        """Close the table permanently, and return the leases."""
         self._is_closed = True
         return self._rest()

@@ -51,13 +51,13 @@ WAYS: Final = 8
 """Slots in a bucket. A ninth key replaces the oldest."""
 
 INDEX_SHARE: Final = 8
-"""The index takes one part in so many. It is full first if entries have under 224 bytes."""
+"""The index takes one part in this many. It is full first if entries have under 224 bytes."""
 
 USES_SHARE: Final = 32
 """The uses have one part in this many."""
 
 ENTRY_SHARE: Final = 128
-"""An entry that would take more than one part in so many is left out."""
+"""An entry that would take more than one part in this many is left out."""
 
 COUNTERS: Final = 256
 """A process counts its hits by its id modulo this. Two that share a counter may lose a few."""
@@ -298,5 +298,5 @@ def _memory_barrier() -> None:
 
 
 def _words(memory: mmap, at: int, lines: int) -> memoryview:
-    """The first 64-bit number of each of so many cache lines."""
+    """The first 64-bit number of each of ``lines`` cache lines."""
     return memoryview(memory)[at : at + lines * _LINE_BYTES].cast("Q")[:: _LINE_BYTES // _WORD.size]

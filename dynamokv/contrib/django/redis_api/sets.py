@@ -44,7 +44,8 @@ class SetMethods(CollectionCache):
 
     @command
     def spop(self, key: str, count: int | None = None, version: int | None = None) -> Any:
-        """Remove and return a random member, or None. With ``count``, a set of up to so many."""
+        """Remove and return a random member, or None if the set is empty. With ``count``, remove
+        at most that number of members, and return them as a set."""
         most = 1 if count is None else whole_number("count", count, may_be_negative=False)
 
         def pop(members: Members) -> Any:
@@ -106,8 +107,8 @@ class SetMethods(CollectionCache):
 
     @command
     def srandmember(self, key: str, count: int | None = None, version: int | None = None) -> Any:
-        """A random member, or None. With ``count``, a list of up to so many. A negative count
-        allows repetitions."""
+        """A random member, or None if the set is empty. With ``count``, a list of at most that
+        number of members. A negative count allows repetitions."""
         most = 1 if count is None else whole_number("count", count)
         members = list(self._members(SET, key, version))
         if most < 0 and members:

@@ -2,7 +2,7 @@
 
 ``features.needed_level`` reads it from the record. Clear marks and regions raise it while they
 last. Whatever else an earlier release would misread asks ``NodeState.may_use`` first, which raises
-it for good.
+it permanently.
 
 Rules:
     - The level rises only when a member needs that. Until then, the ring can go back to the

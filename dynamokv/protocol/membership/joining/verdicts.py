@@ -13,8 +13,8 @@ Rules:
       So a copy of an only member wins if it has admitted others while the original was out of
       reach. No fact tells that from a ring that was restored from an image on purpose, whose lost
       host returns: both sides have acknowledged writes. The original's store is kept.
-    - A process gives way for good only to a rival that serves, or if it has nothing to lose. So two
-      processes whose facts are a moment old never both give way.
+    - A process gives way permanently only to a rival that serves, or if it has nothing to lose. So
+      two processes whose facts are a moment old never both give way.
     - If two rings that are not provisional both hold writes, an operator has to choose. The weaker
       one only stops serving, and goes on once the other is gone.
 """
