@@ -17,8 +17,10 @@ SUITE = Suite(
     repository="https://github.com/coderedcorp/wagtail-cache",
     folders=["testproject"],
     arguments=["--noconftest", "testproject/home/tests.py"],
-    at_least=30,
+    at_least=41,
     quick=False,
+    # It allows 0.4 seconds for two requests.
+    timed=["::test_cache_keyring_no_uri_key_duplication"],
 )
 
 SETTINGS = "testproject.settings"
@@ -26,8 +28,9 @@ SETTINGS = "testproject.settings"
 
 def pytest_configure():
     sys.path.insert(0, str(Path("testproject").resolve()))
-    for alias, cache in import_module(SETTINGS).CACHES.items():
+    for cache in import_module(SETTINGS).CACHES.values():
         if cache["BACKEND"].endswith(".LocMemCache"):
-            cache.update(live(), KEY_PREFIX=alias)
+            # No KEY_PREFIX: these caches share their entries, and a test relies on that.
+            cache.update(live())
     os.environ["DJANGO_SETTINGS_MODULE"] = SETTINGS
     django.setup()
