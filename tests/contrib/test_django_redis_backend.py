@@ -238,6 +238,8 @@ def test_the_client_has_the_methods_of_the_cache_and_makes_keys(cache):
     assert (client.make_key(key), client.decode(client.encode([1]))) == (key, [1])
     with pytest.raises(dynamokv.UsageError, match="'another'"):
         client.make_key("a", prefix="another")
+    with pytest.raises(dynamokv.UsageError, match="another"):
+        client.make_pattern("a*", prefix="another")
 
 
 def test_a_local_async_read_takes_no_thread(other, monkeypatch):
@@ -321,15 +323,29 @@ def test_options_of_django_redis_stay_unless_they_would_be_broken(node, params):
         "CLIENT_CLASS": "django_redis.client.DefaultClient",
         "COMPRESSOR": "django_redis.compressors.zlib.ZlibCompressor",
         "CONNECTION_POOL_KWARGS": {"max_connections": 100},
+        "PARSER_CLASS": "redis.connection._HiredisParser",
     }
     assert DjangoRedisCache([node.address], {**params, "OPTIONS": kept}).set("a", 1)
     for name, value in {
         "CLIENT_CLASS": "django_redis.client.HerdClient",
-        "PASSWORD": "secret",
         "SERIALIZER": "no.such.Serializer",
     }.items():
         with pytest.raises(dynamokv.ConfigError, match=name):
             DjangoRedisCache([node.address], {"OPTIONS": {name: value}})
+
+
+@pytest.mark.parametrize(
+    ("name", "replacement"),
+    [
+        ("USERNAME", "secret_file"),
+        ("PASSWORD", "secret_file"),
+        ("SOCKET_TIMEOUT", "request_timeout"),
+        ("SOCKET_CONNECT_TIMEOUT", "connect_timeout"),
+    ],
+)
+def test_credentials_and_timeouts_are_refused_with_their_replacement(node, name, replacement):
+    with pytest.raises(dynamokv.ConfigError, match=f"{name}.*{replacement}"):
+        DjangoRedisCache([node.address], {"OPTIONS": {name: "5"}})
 
 
 def test_reverse_key_function_gives_the_keys_back(node, params):

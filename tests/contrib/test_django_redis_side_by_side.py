@@ -204,6 +204,40 @@ def test_it_has_every_method_of_django_redis_with_its_arguments():
         assert theirs in (ours, [*ours, ("client", theirs[-1][1], None)]), name
 
 
+def test_the_client_has_every_public_attribute_of_django_redis(both):
+    theirs, ours = (cache.client for cache in both())
+    missing = [it for it in dir(theirs) if not it.startswith("_") and not hasattr(ours, it)]
+    assert missing == ["connection_factory"]  # It makes raw clients.
+
+
+@pytest.mark.parametrize("options", [{}, {"SERIALIZER": JSON}], ids=["pickle", "json"])
+def test_the_client_makes_the_same_keys_patterns_and_values(both, options):
+    outcomes = []
+    for cache in both(PICKLE_VERSION=5, **options):
+        client = cache.client
+        cache.set_many({"user:1": 1, "user:2": 2, "page": 3}, version=2)
+        cache.set("user:3", 4)
+        key, pattern = client.make_key("user:1", 2), client.make_pattern("user:*", 2)
+        results = [key, pattern, client.make_pattern(pattern), client.reverse_key(key)]
+        results += [sorted(cache.keys(pattern)), sorted(cache.iter_keys(pattern))]
+        results += [cache.keys(client.make_key("user:*")), cache.delete_pattern(pattern)]
+        results += [client.disconnect(), client.do_close_clients(), cache.keys("*", version=2)]
+        for value in (7, 1 << 70, "text"):
+            data = client.encode(value, allow_int=False)
+            results += [client.encode(value), data, client.decode(data)]
+        outcomes.append(list(map(repr, results)))
+    assert outcomes[0] == outcomes[1]
+    assert outcomes[0][3:5] == ["'user:1'", "['user:1', 'user:2']"]
+
+
+def test_members_of_equal_score_have_the_same_order(both):
+    """Among texts, an integer was ranked by the pickle of a tuple, which is longer than its own."""
+    theirs, ours = caches = both()
+    for cache in caches:
+        cache.zadd("z", dict.fromkeys(MEMBERS, 1))
+    assert ours.zrange("z", 0, -1) == theirs.zrange("z", 0, -1)
+
+
 def test_calls_whose_results_depend_on_versions_types_or_one_member(both):
     calls = [
         call("set", "enum", Colour.RED),

@@ -369,9 +369,9 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             return None if entry.ttl is None else math.floor(entry.ttl + 0.5)
         return None
 
-    def _pattern(self, pattern: str, prefix: str, version: int | None) -> patterns.Pattern:
+    def _pattern(self, pattern: str, prefix: str, version: int | None) -> str:
         version_text = patterns.escaped(str(self.version if version is None else version))
-        return patterns.Pattern(self.key_func(pattern, patterns.escaped(prefix), version_text))
+        return str(self.key_func(pattern, patterns.escaped(prefix), version_text))
 
     def keys(self, search: str, version: int | None = None) -> list[str]:
         """The keys that match a pattern of Redis, such as ``"user:*"``."""
@@ -381,7 +381,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         self, search: str, itersize: int | None = None, version: int | None = None
     ) -> Iterator[str]:
         """Like ``keys``, but fetches the keys page by page. ``itersize`` has no effect."""
-        wanted = self._pattern(search, self.key_prefix, version)
+        wanted = patterns.Pattern(self._pattern(search, self.key_prefix, version))
         with self._ignoring():
             for name in filter(wanted.matches, self._bucket.keys(wanted.prefix)):
                 yield self._original_key(str(name), version)
@@ -405,7 +405,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         """
         checks.warn_if_shared(self)
         prefix = self.key_prefix if prefix is None else prefix
-        wanted = self._pattern(pattern, prefix, version)
+        wanted = patterns.Pattern(self._pattern(pattern, prefix, version))
         with self._ignoring():
             bucket, count = _bucket_of(self._source.store(hurried=self._ignores_all), prefix), 0
             names = filter(wanted.matches, bucket.keys_to_delete(wanted.prefix))

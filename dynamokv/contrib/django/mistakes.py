@@ -36,6 +36,7 @@ REPLACEMENTS: Final = {
     "MAX_ENTRIES": "the members' 'memory_bytes_max' or 'data_bytes_max' bounds the cache",
     "CULL_FREQUENCY": "a member near its bound evicts as many entries as it has to",
     "DB": NO_DATABASES,
+    "USERNAME": "a ring has no users, and is protected by 'secret_file'",
     "PASSWORD": "a ring is protected by 'secret_file'",
     "SOCKET_TIMEOUT": "'request_timeout' limits a call",
     "SOCKET_CONNECT_TIMEOUT": "'connect_timeout' limits the wait for the ring",

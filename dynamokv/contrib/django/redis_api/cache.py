@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, Final
 
-from django.core.cache.backends.base import DEFAULT_TIMEOUT, get_key_func
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, default_key_func, get_key_func
 
 from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
@@ -64,7 +64,9 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         location: as for ``DynamoCache``.
         params: as for ``DynamoCache``. django-redis's serializers, ``REVERSE_KEY_FUNCTION``, and
             its settings that ignore and log errors work too. Its own ``CLIENT_CLASS``, other than
-            ``HerdClient``, its ``COMPRESSOR`` and its options for connections have no effect.
+            ``HerdClient``, its ``COMPRESSOR`` and its options for pools, parsers and sentinels have
+            no effect. ``USERNAME``, ``PASSWORD``, ``SOCKET_TIMEOUT`` and ``SOCKET_CONNECT_TIMEOUT``
+            are refused, because they would protect nothing. The error names their replacements.
 
     Raises:
         ConfigError: a setting is wrong; the message names it.
@@ -80,7 +82,8 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
 
     @cached_property
     def client(self) -> CacheClient:
-        """Has the methods of the cache, and ``make_key``, ``encode`` and ``decode``."""
+        """Has the methods of the cache, and ``make_key``, ``make_pattern``, ``reverse_key``,
+        ``encode`` and ``decode``."""
         return CacheClient(self)
 
     def validate_key(self, key: str) -> None:
@@ -373,9 +376,14 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         with as_redis_errors():
             yield from super().iter_keys(search, itersize, version)
 
+    def _pattern(self, pattern: str, prefix: str, version: int | None) -> str:
+        return pattern if is_made(pattern) else super()._pattern(pattern, prefix, version)
+
     def _original_key(self, name: str, version: int | None) -> str:
         if self._reverse_key:
             return str(self._reverse_key(name))
+        if self.key_func is default_key_func:  # A made key or pattern may have any version.
+            return name.removeprefix(f"{self.key_prefix}:").partition(":")[2]
         return super()._original_key(name, version)
 
     @command

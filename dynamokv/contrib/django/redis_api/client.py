@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, NoReturn
+from typing import Any, NoReturn, cast
 
 from dynamokv.contrib.django.cache import DynamoCache
-from dynamokv.contrib.django.redis_api.errors import no_client
+from dynamokv.contrib.django.redis_api.errors import no_client, refuse_client
+from dynamokv.contrib.django.redis_api.options import RedisEncoding
 from dynamokv.errors import UsageError
 
 
@@ -38,23 +39,46 @@ class CacheClient:
 
     def make_key(self, key: str, version: int | None = None, prefix: str | None = None) -> str:
         """The key with its prefix and version. The methods of the cache take it as it is."""
+        self._check_prefix(prefix)
+        return key if is_made(key) else CacheKey(self._backend.make_key(key, version))
+
+    def make_pattern(
+        self, pattern: str, version: int | None = None, prefix: str | None = None
+    ) -> str:
+        """The pattern with its prefix and version. ``keys``, ``iter_keys`` and ``delete_pattern``
+        take it as it is."""
+        self._check_prefix(prefix)
+        return CacheKey(self._backend._pattern(pattern, self._backend.key_prefix, version))
+
+    def reverse_key(self, key: str) -> str:
+        """The reverse of ``make_key``."""
+        return self._backend._original_key(key, None)
+
+    def _check_prefix(self, prefix: str | None) -> None:
         if prefix not in (None, self._backend.key_prefix):
             raise UsageError(
                 f"the keys of the KEY_PREFIX {prefix!r} are in another bucket: use the entry of "
                 "CACHES that has this prefix"
             )
-        return key if is_made(key) else CacheKey(self._backend.make_key(key, version))
 
-    def encode(self, value: Any) -> Any:
-        """A value as it is stored."""
-        return self._backend._encoding.dump(value)
+    def encode(self, value: Any, *, allow_int: bool = True) -> Any:
+        """A value as it is stored. Without ``allow_int``, an integer is serialized too."""
+        encoding = cast(RedisEncoding, self._backend._encoding)
+        return encoding.dump(value) if allow_int else encoding.serialized(value)
 
     def decode(self, value: Any) -> Any:
         """The reverse of ``encode``."""
         return self._backend._encoding.load(value)
 
+    def disconnect(self, index: int = 0, client: None = None) -> None:
+        """Do nothing: all caches of a process share its connections to the ring."""
+        refuse_client(client)
+
+    def do_close_clients(self) -> None:
+        """Do nothing, like ``disconnect``."""
+
     def get_client(self, *arguments: Any, **options: Any) -> NoReturn:
         """Raise ``NoRedisClient``. ``get_redis_connection`` calls this."""
         no_client()
 
-    get_client_with_index = get_server = connect = get_client
+    get_client_with_index = get_next_client_index = get_server = connect = get_client

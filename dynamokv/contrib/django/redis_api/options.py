@@ -12,6 +12,7 @@ from django.core.cache.backends.redis import RedisSerializer
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+from dynamokv.api.large.encoding import by_pickle
 from dynamokv.contrib.django.cache import _Encoding
 from dynamokv.contrib.django.redis_api.stored import wrong_type
 from dynamokv.errors import ConfigError
@@ -96,10 +97,13 @@ class RedisEncoding(_Encoding):
             raise wrong_type(data, "value")
         return super().load(data)
 
+    def serialized(self, value: Any) -> Any:
+        """Encode a value, and serialize it even if it is an integer."""
+        data = super().dump(value)
+        # Django's serializer leaves an integer as it is, but reads its pickle.
+        return by_pickle(data, PICKLE_PROTOCOL) if type(data) is int else data
+
     def rank(self, member: Any) -> Any:
         """What orders the encoded members of equal score. Redis compares their bytes, and has them
-        serialized even if they are integers. Django pickles an integer only within a tuple."""
-        if type(member) is not int:
-            return member
-        data = super().dump(member)
-        return super().dump((member,)) if type(data) is int else data
+        serialized even if they are integers."""
+        return self.serialized(member) if type(member) is int else member
