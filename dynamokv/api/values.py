@@ -350,7 +350,7 @@ def decode_value(data: bytes, serializer: Serializer) -> Any:
         if serializer is CBOR:
             # The usual value, inlined: a local read takes only some microseconds in total.
             if data[-_MARK_BYTES:] == _DEFAULT:
-                if data[:1] >= _NESTED:
+                if data >= _NESTED:
                     return _load_closed(data)
                 return _loads(data) if len(data) < _LARGE_BYTES else _load_large(data)
         elif type(serializer) is TypedSerializer:

@@ -58,10 +58,10 @@ class Access(abc.ABC):
         """The record in this process's own replica, ``b""`` for none. ``None`` if this process does
         not own the key, or cannot read it. Any thread may call."""
         process = self.running()
-        state = process.state
-        began = state.clock.monotonic()
-        if (record := state.read_here(name)) is not None:
-            process.latencies.reads.add(state.clock.monotonic() - began)
+        now = process.state.clock.monotonic
+        began = now()
+        if (record := process.state.read_here(name)) is not None:
+            process.latencies.reads.add(now() - began)
         return record
 
     def copy_of(self, name: bytes) -> bytes | None:
