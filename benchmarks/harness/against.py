@@ -1,7 +1,7 @@
 """``--against``: a workload against the same with other settings, or with another revision.
 
-The two variants run alternately, in the order A B B A, so that a drift of the machine's speed
-affects both alike. Each run has new processes, and one round.
+The variants run in pairs, each with new processes and one round. The two runs of a pair take turns
+(``turns``). A workload that never gives up its turn runs as a whole, before or after the other.
 """
 
 from __future__ import annotations
@@ -12,13 +12,12 @@ import dataclasses
 import importlib
 import os
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from functools import partial
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from benchmarks.harness import revisions
+from benchmarks.harness import revisions, turns
 from benchmarks.harness.child import ROOT, Processes
 from benchmarks.harness.figures import Results, Row, Target, progress
 from benchmarks.harness.stores import SETTINGS_VARIABLE
@@ -33,43 +32,43 @@ Compared = tuple[list[Row], list[str]]
 """The ratio of each figure, with one value for each pair of runs, and the notes of the runs."""
 
 
+class Variant(NamedTuple):
+    """The folder of a run's package, and the settings that it adds, as in ``a=1 b=2``."""
+
+    root: Path = ROOT
+    settings: str = ""
+
+
 def other_settings(workload: ModuleType, counts: Any, settings: Sequence[str]) -> Compared:
-    return _compare(partial(_run, workload), counts, " ".join(settings))
+    given = " ".join(settings)
+    return _compare(workload, counts, Variant(settings=given), given)
 
 
 def other_revision(workload: ModuleType, counts: Any, revision: str) -> Compared:
-    """Both variants run in a child, because a workload may open a store in its own process."""
     with revisions.unpacked(revision) as root:
-
-        def run(counts: Any, variant: str) -> Results:
-            return asyncio.run(_run_in(root if variant else ROOT, workload.__name__, counts))
-
-        return _compare(run, counts, revision)
+        return _compare(workload, counts, Variant(root), revision)
 
 
-def _compare(run: Callable[[Any, str], Results], counts: Any, other: str) -> Compared:
-    """``run`` takes the counts and the variant, which is ``other`` or empty."""
+def _compare(workload: ModuleType, counts: Any, other: Variant, title: str) -> Compared:
     pairs = getattr(counts, "rounds", 1)
     if hasattr(counts, "rounds"):
         counts = dataclasses.replace(counts, rounds=1)
     ratios, rows, notes = defaultdict[str, list[float]](list), dict[str, Row](), list[str]()
     for number in range(pairs):
-        measured = {}
-        for variant in (other, "") if number % 2 else ("", other):
-            progress(
-                f"pair {number + 1} of {pairs}, {f'with {variant}' if variant else 'as usual'}"
-            )
-            results = run(counts, variant)
-            measured[variant] = {row.name: row for row in results.rows()}
-            notes += results.notes
-        for name, row in measured[""].items():
-            if (base := measured[other].get(name)) and base.median:
-                rows[name] = row
-                ratios[name].append(row.median / base.median)
+        progress(f"pair {number + 1} of {pairs}")
+        order = -1 if number % 2 else 1
+        pair = _run_together(workload.__name__, counts, (Variant(), other)[::order])
+        ours, theirs = asyncio.run(pair)[::order]
+        notes += ours.notes + theirs.notes
+        bases = {row.name: row.median for row in theirs.rows()}
+        for row in ours.rows():
+            if base := bases.get(row.name):
+                rows[row.name] = row
+                ratios[row.name].append(row.median / base)
     compared = [
         Row(
             f"{name}.against",
-            row.figure._replace(group=f"{row.figure.group}, relative to {other}", unit="x"),
+            row.figure._replace(group=f"{row.figure.group}, relative to {title}", unit="x"),
             tuple(ratios[name]),
             _target(row),
         )
@@ -78,25 +77,33 @@ def _compare(run: Callable[[Any, str], Results], counts: Any, other: str) -> Com
     return compared, list(dict.fromkeys(notes))
 
 
-def _run(workload: ModuleType, counts: Any, settings: str) -> Results:
-    results, before = Results(workload.FIGURES, workload.TARGETS), os.getenv(SETTINGS_VARIABLE, "")
-    os.environ[SETTINGS_VARIABLE] = f"{before} {settings}"
-    try:
-        asyncio.run(workload.measure(counts, results))
-    finally:
-        os.environ[SETTINGS_VARIABLE] = before
-    return results
+async def _run_together(workload: str, counts: Any, variants: Sequence[Variant]) -> list[Results]:
+    """Each variant runs in a child, because a workload may open a store in its own process."""
+    async with Processes() as stack:
+        path = stack.folder / "turns"
+        await stack.enter_async_context(turns.served(path))
+        children = []
+        for root, settings in variants:
+            processes = await stack.enter_async_context(Processes(root))
+            children.append(await processes.spawn(_imported, workload, settings))
+        return await asyncio.gather(*(child.run(_run, counts, path) for child in children))
 
 
-async def _run_in(root: Path, workload: str, counts: Any) -> Results:
-    async with Processes(root) as processes:
-        child = await processes.spawn(_imported, workload)
-        return await child.run(_run, counts, "")
-
-
-@contextlib.contextmanager
-def _imported(workload: str) -> Iterator[ModuleType]:
+@contextlib.asynccontextmanager
+async def _imported(workload: str, settings: str) -> AsyncIterator[ModuleType]:
+    os.environ[SETTINGS_VARIABLE] = f"{os.getenv(SETTINGS_VARIABLE, '')} {settings}"
     yield importlib.import_module(workload)
+
+
+async def _run(workload: ModuleType, counts: Any, path: Path) -> Results:
+    results = Results(workload.FIGURES, workload.TARGETS)
+    results.turns = turns.Turns(path)
+    await results.turns.next()
+    try:
+        await workload.measure(counts, results)
+    finally:
+        await results.turns.end()
+    return results
 
 
 def _target(row: Row) -> Target | None:

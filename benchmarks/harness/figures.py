@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any, Final, NamedTuple
 
+from benchmarks.harness.turns import Turns
+
 PERCENTILES: Final = {"p50": ("p50", 0.5), "p99": ("p99", 0.99), "p999": ("p99.9", 0.999)}
 """How a percentile ends a figure's name, with its label and fraction."""
 
@@ -85,12 +87,14 @@ class Results:
         figures: the figures in the order of the table. A workload may add to them as it runs.
         notes: lines to print below the table.
         details: further entries of the JSON document.
+        turns: a workload awaits ``turns.next()`` before each short measurement, for ``--against``.
     """
 
     def __init__(self, figures: Mapping[str, Figure], targets: Mapping[str, Target]) -> None:
         self.figures = dict(figures)
         self.notes: list[str] = []
         self.details: dict[str, Any] = {}
+        self.turns = Turns()
         self._targets = targets
         self._values: dict[str, list[float]] = {}
 

@@ -1,40 +1,54 @@
 """``--against`` alternates between two settings of the members, and reports ratios."""
 
-import json
-from dataclasses import replace
+import asyncio
 
 import pytest
 
 from benchmarks.__main__ import main
-from benchmarks.harness import stores
-from benchmarks.workloads import sustained
+from benchmarks.harness import against, stores, turns
+from tests.benchmarks import alternating
 
 pytestmark = pytest.mark.program
 
 
-def test_runs_alternate_and_each_figure_is_judged_in_its_own_direction(tmp_path, monkeypatch):
-    runs = []
-
-    async def measure(counts, results):
-        timeout = stores.node_config({}).request_timeout
-        runs.append((timeout, counts))
-        for name in ("put.ratio", "put.ours", "flushes"):
-            results.add(f"sustained.{name}", 20 / timeout)
-        results.add("sustained.merges", 0)
-
-    monkeypatch.setattr(sustained, "measure", measure)
+def test_each_figure_is_judged_in_its_own_direction(tmp_path, monkeypatch):
     monkeypatch.setenv(stores.SETTINGS_VARIABLE, "")
-    output = tmp_path / "latest.json"
-    assert main(["sustained", "--against=request_timeout=8", f"--output={output}", "--check"]) == 1
-    one_round = replace(sustained.FULL, rounds=1)
-    assert runs == [(timeout, one_round) for timeout in (10, 8, 8, 10)]
-    rows = json.loads(output.read_text("utf-8"))["rows"]
-    assert [(row["name"], row["values"], row["target"], row["verdict"]) for row in rows] == [
-        ("sustained.put.ratio.against", [0.8, 0.8], ">= 0.9", "missed"),
-        ("sustained.put.ours.against", [0.8, 0.8], ">= 0.9", "missed"),
-        ("sustained.flushes.against", [0.8, 0.8], None, None),
+    counts = alternating.Counts(log=tmp_path / "log", rounds=2, turns=3)
+    rows, _ = against.other_settings(alternating, counts, ["request_timeout=8"])
+    assert [(row.name, row.values, str(row.target), row.verdict) for row in rows] == [
+        ("sustained.put.ratio.against", (0.8, 0.8), ">= 0.9", "missed"),
+        ("sustained.put.ours.against", (0.8, 0.8), ">= 0.9", "missed"),
+        ("sustained.flushes.against", (0.8, 0.8), "None", ""),
     ]
     assert stores.node_config({}).request_timeout == 10
+    lines = (tmp_path / "log").read_text("utf-8").splitlines()
+    assert len({line.split()[0] for line in lines}) == 4, "each run has a process of its own"
+    assert [line.replace("begins", "ends") for line in lines[::2]] == lines[1::2]
+
+
+def test_a_run_waits_until_the_other_gives_up_its_turn(tmp_path_factory):
+    path, events = tmp_path_factory.mktemp("t") / "turns", []
+
+    async def run(name, mine):
+        for _ in range(3):
+            events.append(name)
+            await mine.next()
+        await mine.end()
+
+    async def both():
+        async with turns.served(path):
+            first, second = turns.Turns(path), turns.Turns(path)
+            await first.next()
+            waiting = asyncio.ensure_future(second.next())
+            for _ in range(100):
+                await asyncio.sleep(0)
+            assert not waiting.done()
+            running = asyncio.ensure_future(run("first", first))
+            await waiting
+            await asyncio.gather(run("second", second), running)
+
+    asyncio.run(both())
+    assert events == ["first", "second"] * 3
 
 
 @pytest.mark.parametrize(

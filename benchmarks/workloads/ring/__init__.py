@@ -1,8 +1,8 @@
 """Latency, throughput and CPU time of three members, against the round trip of bare sockets.
 
 Member a is an AsyncNode in this process. Members b and c are blocking Node objects in children,
-and a client runs in another child. Every figure is measured once per round, and ratios are taken
-within a round, so that noise from other programs affects both sides. Read leases are off, so
+and a client runs in another child. A round measures every figure once, in short slices. Ratios are
+taken within a round, so that noise from other programs affects both sides. Read leases are off, so
 every get asks a quorum.
 """
 
@@ -12,8 +12,9 @@ import contextlib
 import itertools
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass
+from statistics import harmonic_mean
 from typing import Final
 
 from benchmarks.harness import calls, stores
@@ -27,8 +28,6 @@ from dynamokv import AsyncNode, Consistency, Node
 
 THREADS: Final = 8
 _NEW_KEYS: Final = itertools.count()
-REPETITIONS: Final = 5
-"""Local reads are repeated this often. Noise can only slow them down, so the fastest counts."""
 
 ECHO: Final = "raw pyzmq echo of 1 KB over TCP loopback, DEALER to ROUTER"
 SEQUENTIAL: Final = "AsyncNode at QUORUM, sequential calls"
@@ -81,8 +80,8 @@ FIGURES: Final[dict[str, Figure]] = {
     "atomic.first.p50": Figure(FIRST, "first incr of a key, p50", "us"),
     "atomic.first.over_known": Figure(FIRST, "first incr / incr of a known key", "x"),
     "atomic.first.over_put": Figure(FIRST, "first incr / put at QUORUM", "x"),
-    "local.asyncio": Figure(LOCAL, "AsyncNode, awaited; best of 5", "us"),
-    "local.blocking": Figure(LOCAL, "blocking Node, called; best of 5", "us"),
+    "local.asyncio": Figure(LOCAL, "AsyncNode, awaited; best slice", "us"),
+    "local.blocking": Figure(LOCAL, "blocking Node, called; best slice", "us"),
     **_percentiles("blocking.get", BLOCKING, "get"),
     "blocking.get.threads": Figure(BLOCKING, "get, 8 threads", "ops/s"),
     **_percentiles("client.get", CLIENT, "get"),
@@ -122,30 +121,24 @@ TARGETS: Final = {
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
     """
-    slices: how often echoes and sequential calls alternate in a round.
-    in_slice: calls of each kind in a slice.
+    slices: in how many parts a round measures each figure. The other counts are of one slice.
+    in_slice: sequential calls of member a.
     sequential: sequential calls of the blocking member and of the client.
     concurrent: calls for a throughput figure.
-    batches: batch calls of 1,000 keys.
-    local: reads at ONE in each repetition.
+    local: reads at ONE.
     """
 
     rounds: int = 5
     slices: int = 10
     in_slice: int = 200
-    sequential: int = 1000
-    concurrent: int = 10_000
-    batches: int = 5
-    local: int = 20_000
+    sequential: int = 100
+    concurrent: int = 1000
+    local: int = 3000
 
 
 FULL: Final = Counts()
-WARM_UP: Final = Counts(
-    rounds=1, slices=2, in_slice=50, sequential=100, concurrent=500, batches=1, local=1000
-)
-QUICK: Final = Counts(
-    rounds=1, slices=2, in_slice=20, sequential=20, concurrent=100, batches=1, local=100
-)
+WARM_UP: Final = Counts(rounds=1, slices=1)
+QUICK: Final = Counts(rounds=1, slices=2, in_slice=20, sequential=10, concurrent=64, local=100)
 
 
 async def measure(counts: Counts, results: Results) -> None:
@@ -177,6 +170,7 @@ class Round:
         self.calls = stores.store_of(ring.node).calls
         self.counts = counts
         self.add = results.add
+        self._turns = results.turns
         self._cpu = defaultdict[str, float](float)
 
     async def run(self, client: Child, echoes: echo.Echoes) -> None:
@@ -192,22 +186,28 @@ class Round:
         for name, seconds in self._cpu.items() if HAS_PROC else ():
             self.add(f"cpu.{name}", seconds * MICROSECONDS)
 
+    async def slices(self) -> AsyncIterator[int]:
+        """The numbers of the slices. Each is a turn of its own."""
+        for number in range(self.counts.slices):
+            await self._turns.next()
+            yield number
+
     async def sequential(self, echoes: echo.Echoes) -> None:
         """Gets and puts in slices of milliseconds, with echoes before, between and after."""
-        count, slices = self.counts.in_slice, self.counts.slices
-        taken = defaultdict[str, list[float]](list)
+        count, taken = self.counts.in_slice, defaultdict[str, list[float]](list)
 
         async def time_echoes() -> None:
             taken["echo.blocking"] += echoes.blocking.latencies(count // 2)
             taken["echo.asyncio"] += await echoes.on_loop.latencies(count // 2)
 
-        for call in ("get", "put") * slices:
-            await time_echoes()
-            with self._members_charged(f"sequential.{call}", count * slices):
-                taken[f"sequential.{call}"] += await calls.latencies(self.calls[call], count)
+        async for _ in self.slices():
+            for call in ("get", "put"):
+                await time_echoes()
+                with self._members_charged(f"sequential.{call}", count):
+                    taken[f"sequential.{call}"] += await calls.latencies(self.calls[call], count)
         await time_echoes()
 
-        p50 = {name: self._add_pair(name, *calls.p50_p99(taken[name])) for name in taken}
+        p50 = {name: self._add_pair(name, taken[name]) for name in taken}
         self.add("echo.asyncio.over_blocking", p50["echo.asyncio"] / p50["echo.blocking"])
         for name in ("sequential.get", "sequential.put"):
             for kind in ("blocking", "asyncio"):
@@ -216,22 +216,26 @@ class Round:
     async def concurrent(self) -> None:
         """Throughput of plain keys, each call followed by its atomic counterpart."""
         count, atomic = self.counts.concurrent, self.a.atomic()
-        work, half = calls.keys(count), calls.keys(count // 2)
+        work, half = calls.keys(count), count // 2
+        rates = defaultdict[str, list[float]](list)
         counterparts: dict[str, tuple[str, calls.Call]] = {
             "get": ("atomic.get", lambda key: atomic.get(key, VALUE)),
             "put": ("atomic.incr", atomic.incr),
         }
         for call, (name, counterpart) in counterparts.items():
-            with self._members_charged(f"concurrent.{call}", count):
-                plain = await calls.throughput(self.calls[call], work)
-            rate = await calls.throughput(counterpart, half)
-            self.add(f"concurrent.{call}", plain)
-            self.add(name, rate)
-            self.add(f"{name}.over_{call}", rate / plain)
-        new = await calls.throughput(atomic.incr, [_new_key() for _ in half])
-        self.add("atomic.incr.new", new)
-        self.add("atomic.incr.new.over_known", new / rate)
-        self.add("atomic.incr.one", await calls.throughput(atomic.incr, ["one"] * len(half)))
+            async for _ in self.slices():
+                with self._members_charged(f"concurrent.{call}", count):
+                    rate = await calls.throughput(self.calls[call], work)
+                rates[f"concurrent.{call}"].append(rate)
+                rates[name].append(await calls.throughput(counterpart, work))
+        async for number in self.slices():
+            new, hot = [_new_key() for _ in range(half)], [f"hot-{number}"] * half
+            rates["atomic.incr.new"].append(await calls.throughput(atomic.incr, new))
+            rates["atomic.incr.one"].append(await calls.throughput(atomic.incr, hot))
+        overall = self._add_rates(rates)
+        for call, (name, _) in counterparts.items():
+            self.add(f"{name}.over_{call}", overall[name] / overall[f"concurrent.{call}"])
+        self.add("atomic.incr.new.over_known", overall["atomic.incr.new"] / overall["atomic.incr"])
 
     async def first_writes(self) -> None:
         """Puts, increments of known keys and increments of new keys, in alternating slices."""
@@ -241,7 +245,7 @@ class Round:
             "known": incr,
             "first": lambda _: incr(_new_key()),
         }
-        for _ in range(self.counts.slices):
+        async for _ in self.slices():
             for kind, call in kinds.items():
                 taken[kind] += await calls.latencies(call, self.counts.in_slice // 4)
         put, known, first = (calls.p50_p99(taken[kind])[0] for kind in kinds)
@@ -251,49 +255,72 @@ class Round:
         self.add("atomic.first.over_put", first / put)
 
     async def updates(self) -> None:
-        """Atomic updates by callers with a key each, and by callers that share one key."""
-        each = max(1, self.counts.concurrent // (5 * CALLERS))
-        spread, shared = [[key] * each for key in KEYS[:CALLERS]], [[KEYS[0]] * each] * CALLERS
-        rates = {
-            "tasks": [await _task_updates(self.a, parts) for parts in (spread, shared)],
-            "threads": [await self.b.run(_thread_updates, parts) for parts in (spread, shared)],
-        }
-        for callers, (many, one) in rates.items():
-            self.add(f"atomic.update.{callers}.many", many)
-            self.add(f"atomic.update.{callers}.one", one)
-            self.add(f"atomic.update.{callers}.one_over_many", one / many)
+        """Atomic updates by callers with a key each, and by callers that share one key.
+
+        The shared key changes often. Its rate depends on whether the callers' own member
+        coordinates it, which is chance.
+        """
+        spread = [[key] * (self.counts.concurrent // (4 * CALLERS) or 1) for key in KEYS[:CALLERS]]
+        hot, rates = iter(KEYS), defaultdict[str, list[float]](list)
+        async for _ in self.slices():
+            shared = [[[key]] * CALLERS for key in itertools.islice(hot, len(spread[0]))]
+            for name, parts in [("many", spread), *(("one", parts) for parts in shared)]:
+                rates[f"atomic.update.tasks.{name}"].append(await _task_updates(self.a, parts))
+                rate = await self.b.run(_thread_updates, parts)
+                rates[f"atomic.update.threads.{name}"].append(rate)
+        overall = self._add_rates(rates)
+        for name in ("atomic.update.tasks", "atomic.update.threads"):
+            self.add(f"{name}.one_over_many", overall[f"{name}.one"] / overall[f"{name}.many"])
 
     async def batches(self) -> None:
-        keys = len(KEYS) * self.counts.batches
-        started = time.perf_counter()
-        for _ in range(self.counts.batches):
+        rates = defaultdict[str, list[float]](list)
+        async for _ in self.slices():
+            started = time.perf_counter()
             await _batch_put(self.a, Consistency.QUORUM)
-        self.add("batch.put", keys / (time.perf_counter() - started))
-        started = time.perf_counter()
-        for _ in range(self.counts.batches):
+            rates["batch.put"].append(len(KEYS) / (time.perf_counter() - started))
+        async for _ in self.slices():
+            started = time.perf_counter()
             (await self.a.batch_get(KEYS)).raise_for_errors()
-        self.add("batch.get", keys / (time.perf_counter() - started))
+            rates["batch.get"].append(len(KEYS) / (time.perf_counter() - started))
+        self._add_rates(rates)
 
     async def local(self) -> None:
-        count, repetitions = self.counts.local, range(REPETITIONS)
-        awaited = [await _awaited_local_get(self.a, count) for _ in repetitions]
-        called = [await self.b.run(_blocking_local_get, count) for _ in repetitions]
+        """Noise can only slow these reads down, so the fastest slice counts."""
+        awaited, called = [], []
+        async for _ in self.slices():
+            awaited.append(await _awaited_local_get(self.a, self.counts.local))
+            called.append(await self.b.run(_blocking_local_get, self.counts.local))
         self.add("local.asyncio", min(awaited) * MICROSECONDS)
         self.add("local.blocking", min(called) * MICROSECONDS)
 
     async def blocking(self) -> None:
-        self._add_pair("blocking.get", *await self.b.run(_get_latency, self.counts.sequential))
-        rate = await self.b.run(_get_throughput, self.counts.concurrent // 2)
-        self.add("blocking.get.threads", rate)
+        taken, rates = [], []
+        async for _ in self.slices():
+            taken += await self.b.run(_get_latencies, self.counts.sequential)
+            rates.append(await self.b.run(_get_throughput, self.counts.concurrent // 2))
+        self._add_pair("blocking.get", taken)
+        self._add_rates({"blocking.get.threads": rates})
 
     async def client(self, client: Child) -> None:
         for call in ("get", "put"):
             name, count = f"client.{call}", self.counts.concurrent
-            self._add_pair(name, *await client.run(stores.latency, call, self.counts.sequential))
-            with self._charged({name: client.pid}, count):
-                self.add(f"{name}.concurrent", await client.run(stores.throughput, call, count))
+            taken, rates = [], []
+            async for _ in self.slices():
+                taken += await client.run(_client_latencies, call, self.counts.sequential)
+                with self._charged({name: client.pid}, count):
+                    rates.append(await client.run(stores.throughput, call, count))
+            self._add_pair(name, taken)
+            self._add_rates({f"{name}.concurrent": rates})
 
-    def _add_pair(self, name: str, p50: float, p99: float) -> float:
+    def _add_rates(self, rates: Mapping[str, list[float]]) -> dict[str, float]:
+        """Add and return the rates over all slices, which have equal numbers of calls."""
+        overall = {name: harmonic_mean(values) for name, values in rates.items()}
+        for name, rate in overall.items():
+            self.add(name, rate)
+        return overall
+
+    def _add_pair(self, name: str, durations: list[float]) -> float:
+        p50, p99 = calls.p50_p99(durations)
         self.add(f"{name}.p50", p50)
         self.add(f"{name}.p99", p99)
         return p50
@@ -303,11 +330,11 @@ class Round:
 
     @contextlib.contextmanager
     def _charged(self, pids: Mapping[str, int], count: int) -> Iterator[None]:
-        """Add each process's CPU time during the block, divided by ``count``, to its figure."""
+        """Add each process's CPU time during a slice of ``count`` calls to its figure."""
         before = {name: cpu_seconds(pid) for name, pid in pids.items()}
         yield
         for name, pid in pids.items():
-            self._cpu[name] += (cpu_seconds(pid) - before[name]) / count
+            self._cpu[name] += (cpu_seconds(pid) - before[name]) / (count * self.counts.slices)
 
 
 async def _awaited_local_get(node: AsyncNode, count: int) -> float:
@@ -327,8 +354,12 @@ def _blocking_local_get(node: Node, count: int) -> float:
     return (time.perf_counter() - started) / count
 
 
-def _get_latency(node: Node, count: int) -> tuple[float, float]:
-    return calls.p50_p99(calls.blocking_latencies(node.get, count))
+def _get_latencies(node: Node, count: int) -> list[float]:
+    return calls.blocking_latencies(node.get, count)
+
+
+async def _client_latencies(store: stores.Store, call: str, count: int) -> list[float]:
+    return await calls.latencies(store.calls[call], count)
 
 
 def _get_throughput(node: Node, count: int) -> float:

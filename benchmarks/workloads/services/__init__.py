@@ -192,7 +192,10 @@ async def _compare(
     order = list(sides)
     for number in rounds(counts.rounds):
         turn = Turn(SHAPES[name], counts.seconds, counts.keys, seed=number * counts.instances)
-        taken = {store: await _take(sides[store], turn) for store in order}
+        taken = {}
+        for store in order:
+            await results.turns.next()
+            taken[store] = await _take(sides[store], turn)
         order = order[1:] + order[:1]
         redis = taken.get("redis", {})
         for store, values in taken.items():
