@@ -65,8 +65,8 @@ def no_copies_in(record: RingRecord | None, region: str) -> str:
         stage_of(record, region), "is still copying the data: wait until status() shows it serving"
     )
     return (
-        f"LOCAL_QUORUM needs copies in this process's region, {region!r}, which {cause}. Until "
-        "then, use QUORUM"
+        f"LOCAL_QUORUM needs copies in this process's region, {region!r}, which {cause}. QUORUM "
+        "needs no copies there"
     )
 
 
