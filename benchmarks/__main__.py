@@ -114,7 +114,7 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
     if hasattr(workload, "SHORT"):
         add_exclusive("--short", const="SHORT", help="a shorter run with valid figures", **size)
     if workload is None or hasattr(workload, "pages"):
-        add_exclusive("--write-docs", action="store_true", help="update the figures in docs/")
+        add("--write-docs", action="store_true", help="update the figures in docs/")
     if workload:
         counts = parser.add_argument_group("size of the run", inspect.getdoc(workload.Counts))
         for name, value in dataclasses.asdict(workload.FULL).items():
@@ -128,6 +128,8 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
                 some = f"only some of: {', '.join(value)}"
                 counts.add_argument(option, nargs="+", choices=value, metavar="NAME", help=some)
     options = parser.parse_args(given)
+    if options.size == "QUICK" and options.write_docs:
+        parser.error("--quick measures nothing that --write-docs could use")
     if options.against and options.write_docs:
         parser.error("--against measures ratios, which --write-docs has no place for")
     options.revision = next((it for it in options.against or () if "=" not in it), None)

@@ -29,12 +29,16 @@ STOP_SECONDS: Final = 10.0
 JOB_SECONDS: Final = 3600.0
 """The longest job writes five gigabytes and waits for their compaction."""
 
+SHOWN_LINES: Final = 100
+"""A failed child's log is deleted with its folder, so the error keeps this many lines of it."""
+
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
 class ChildFailed(Exception):
-    """A child exited or timed out. The message has the last line of its output."""
+    """A child exited or timed out. The message has the last line of its output, and a note has
+    those before it."""
 
 
 class Child:
@@ -86,7 +90,9 @@ class Child:
         # A server that the child has started logs the cause of its failed request there too.
         if causes := [line for line in earlier if line.startswith("dynamokv.errors.")]:
             output += f", after {causes[-1]}"
-        raise ChildFailed(f"the child {self._log.stem} {problem}: {output or 'no output'}")
+        error = ChildFailed(f"the child {self._log.stem} {problem}: {output or 'no output'}")
+        error.add_note("\n".join(earlier[-SHOWN_LINES:]))
+        raise error
 
 
 class Processes(contextlib.AsyncExitStack):

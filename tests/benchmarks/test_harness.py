@@ -8,11 +8,11 @@ import os
 
 import pytest
 
-from benchmarks.__main__ import main
+from benchmarks.__main__ import _parse, main
 from benchmarks.harness import report
 from benchmarks.harness.child import ChildFailed, Processes
 from benchmarks.harness.figures import Figure, Results, Row, Target
-from benchmarks.workloads import newcomer, overload, ring
+from benchmarks.workloads import latency, newcomer, overload, ring
 
 
 @pytest.fixture
@@ -64,6 +64,11 @@ def test_an_option_that_does_not_apply_is_refused(line):
         main(line.split())
 
 
+def test_a_short_run_may_write_the_docs():
+    options = _parse(["latency", "--short", "--write-docs"], latency)
+    assert (options.size, options.write_docs) == ("SHORT", True)
+
+
 @pytest.mark.parametrize(
     ("values", "verdict"),
     [((1.0, 2.0, 9.0), "met"), ((1.0, 3.0, 3.0), "at best"), ((3.0, 3.0, 3.0), "missed")],
@@ -93,8 +98,9 @@ def test_a_child_runs_jobs_reports_its_failure_and_leaves_nothing_behind():
         async with Processes() as processes:
             child = await processes.spawn(contextlib.nullcontext, 6)
             assert await child.run(operator.mul, 7) == 42
-            with pytest.raises(ChildFailed, match="exited: ZeroDivisionError"):
+            with pytest.raises(ChildFailed, match="exited: ZeroDivisionError") as failure:
                 await child.run(operator.truediv, 0)
+            assert "Traceback" in failure.value.__notes__[0]
         return child.pid, processes.folder
 
     pid, folder = asyncio.run(run())

@@ -376,15 +376,7 @@ def _bytes_in(folder: Path) -> int:
     return total
 
 
-COLUMNS: Final = {
-    "hits": "hits, %",
-    "lru": "exact LRU",
-    "redis.hits": "Redis",
-    "fill": "pages, % of bound",
-    "peak": "peak, % of bound",
-    "failed": "failed",
-    "sessions": "lost sessions",
-}
+COLUMNS: Final = {"hits": "hits, %", "lru": "exact LRU", "redis.hits": "Redis"}
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
