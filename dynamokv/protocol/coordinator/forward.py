@@ -49,6 +49,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.interrupts import raise_interrupt
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
@@ -365,7 +366,8 @@ def route(
     first = first_owner(state, request.names[0])
     try:
         turn = owners.index(first)
-    except ValueError:  # The first owner is in another region.
+    except ValueError as error:  # The first owner is in another region.
+        raise_interrupt(error)
         ranked = state.owners[partition_of(state.locate(request.names[0])[0])]
         turn = owners.index(next(filter(owners.__contains__, ranked)))
     order = [*owners[turn:], *owners[:turn]]
