@@ -49,7 +49,6 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
 from dynamokv.protocol.effects import Effect, Origin, Send, answer
@@ -364,12 +363,10 @@ def route(
     # A write without a context replaces what its coordinator holds. If the writes of a key rotated
     # over the owners, a later write could reach an owner that lacks the earlier one.
     first = first_owner(state, request.names[0])
-    try:
-        turn = owners.index(first)
-    except ValueError as error:  # The first owner is in another region.
-        raise_interrupt(error)
+    if state.regional and first not in owners:
         ranked = state.owners[partition_of(state.locate(request.names[0])[0])]
-        turn = owners.index(next(filter(owners.__contains__, ranked)))
+        first = next(filter(owners.__contains__, ranked))
+    turn = owners.index(first)
     order = [*owners[turn:], *owners[:turn]]
     lags = None
     if answer_times.lags and kind is PutRequest and request.level in _OVERLAPPING:
