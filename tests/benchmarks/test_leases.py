@@ -51,7 +51,10 @@ def test_writes_are_timed_while_a_holder_restarts_and_is_killed(quick):
 
 
 def test_an_idle_ring_is_compared_with_one_without_leases(quick):
-    assert quick("leases", "--parts", "idle").keys() == figures("idle")
+    found = quick("leases", "--parts", "idle")
+    # In so short a time the other ring may use nothing, and then there is no ratio.
+    unused = {name.removesuffix(".off") for name, value in found.items() if not value}
+    assert found.keys() == figures("idle") - {f"{name}.ratio" for name in unused}
 
 
 @needs_redis
