@@ -7,7 +7,10 @@ or fails on its own, and one invalid key fails alone.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
 
 from dynamokv import limits
 from dynamokv.protocol.process_state import ProcessState
@@ -22,7 +25,7 @@ def first_owner(state: ProcessState, name: bytes) -> NodeId:
 
 def common_owners(state: ProcessState, name: bytes, *, writes: bool) -> object:
     """The grouping key that ``group`` uses: two names can share a request if it is equal for
-    both."""
+    both. It is ``None`` if all names can."""
     if state.owns_all or (state.shared_owners is not None and not writes):
         return None
     owners = state.locate(name)[1]
@@ -41,20 +44,22 @@ def group(
         sizes: bytes that each name adds to the message (its value).
         writes: forwarded puts of one group also share their coordinator (``first_owner``).
     """
-    groups: list[list[int]] = []
     # Owners are compared as they are: those of a partition that moves differ from plain ones.
-    open_groups: dict[object, tuple[list[int], int]] = {}
-    for position, (name, size) in enumerate(zip(names, sizes, strict=True)):
-        owners = state.shared_owners or state.locate(name)[1]
-        if writes and state.node_id not in owners:
-            shared: object = first_owner(state, name), owners
-        else:
-            shared = owners
-        members, total = open_groups.get(shared, ([], 0))
-        full = len(members) >= limits.BATCH_GROUP_ITEMS or total + size > limits.BATCH_GROUP_BYTES
-        if not members or full:
-            members, total = [], 0
-            groups.append(members)
-        members.append(position)
-        open_groups[shared] = (members, total + size)
-    return groups
+    by_owners: defaultdict[object, list[int]] = defaultdict(list)
+    if names and common_owners(state, names[0], writes=writes) is None:
+        by_owners[None] += range(len(names))
+    else:
+        for position, name in enumerate(names):
+            by_owners[common_owners(state, name, writes=writes)].append(position)
+    return sorted([part for positions in by_owners.values() for part in _cut(positions, sizes)])
+
+
+def _cut(positions: list[int], sizes: Sequence[int]) -> Iterator[list[int]]:
+    """The longest runs of these positions that fit into a message. Each has one at least."""
+    totals, start = [*accumulate(map(sizes.__getitem__, positions))], 0
+    while start < len(positions):
+        room = totals[start] - sizes[positions[start]] + limits.BATCH_GROUP_BYTES
+        most = min(start + limits.BATCH_GROUP_ITEMS, len(positions))
+        end = bisect_right(totals, room, start + 1, most)
+        yield positions[start:end]
+        start = end
