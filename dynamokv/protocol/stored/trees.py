@@ -20,7 +20,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
+from itertools import chain, islice
 from struct import Struct
 from typing import Final
 
@@ -192,7 +192,10 @@ class PartitionTree:
         return self._passing + self._more_passing
 
     def expiry_index(self) -> ExpiryIndex:
-        self._apply_pending()
+        # Each round of collection asks all trees in one step, so none hashes without need.
+        changes = chain(self._before.values(), self.after.values())
+        if any(map(records.is_passing, filter(None, changes))):
+            self._apply_pending()
         return self._index
 
     def root(self) -> bytes:

@@ -166,6 +166,13 @@ def test_a_partition_has_something_to_collect_from_its_first_dead_row_on() -> No
     assert not member.sweeper.has_dead(PARTITION, NOW + 10)
 
 
+def test_to_ask_a_partition_of_lasting_rows_hashes_none_of_its_changes() -> None:
+    member = Swept()
+    member.write([key_of(1)], LASTING)
+    assert not member.sweeper.has_dead(PARTITION, NOW)
+    assert key_of(1) in member.state.trees.tree(PARTITION).after
+
+
 @pytest.mark.parametrize("listed", [10, 0])
 def test_a_partition_that_cannot_be_read_is_left_to_repair(listed: int) -> None:
     member = Swept(listed)
