@@ -281,11 +281,11 @@ def read_here(
     is enough for this ``get``. ``None`` otherwise. It comes without a context."""
     if timeout is not None:
         scope.budget_of(timeout)
-    level = scope.level if consistency is None else consistency
-    if consistency is not None and consistency is not ONE:
-        level = scope.level_of(consistency)
-    if level not in LEASED_LEVELS and not means_quorum(session, level):
-        return None
+    level = consistency
+    if level is not ONE:
+        level = scope.level if consistency is None else scope.level_of(consistency)
+        if level not in LEASED_LEVELS and not means_quorum(session, level):
+            return None
     if scope.resolver is keep_all:
         return None
     name = scope.name(key)

@@ -28,6 +28,7 @@ from dynamokv.protocol.stored.hint_store import HintStore
 from dynamokv.protocol.stored.horizons import HorizonTable, KeptOut, has_ended
 from dynamokv.protocol.stored.terms import NodeTerms
 from dynamokv.protocol.stored.trees import MerkleTrees
+from dynamokv.ring.consistent_hashing import position_of
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import home_of
 from dynamokv.types import Actor, NodeId
@@ -217,13 +218,16 @@ class NodeState(ProcessState):
     def read_here(self, name: bytes) -> bytes | None:
         """The record in the own replica, ``b""`` for none. ``None`` if this node does not own the
         key, cannot read it, or is in doubt or may soon be. Any thread may call."""
-        key, owners = self.locate(name)
-        if self.node_id not in owners or standing.why_not(self, standing.READ_ALONE):
+        # ``locate``, inlined: such a read takes only some microseconds in total.
+        partition = position_of(name, self._seed) >> self._shift
+        if self.node_id not in self._owners[partition] or standing.why_not(
+            self, standing.READ_ALONE
+        ):
             return None
         if self.note_reads is not None:
             self.note_reads((name,))
         try:
-            return self.reader.visible(key) or b""
+            return self.reader.visible(self._prefixes[partition] + name) or b""
         except StorageError:
             # Another owner answers the read. The store has logged the damage.
             return None

@@ -225,6 +225,15 @@ class ProcessSession(BlockingAccess):
     def parts(self) -> dict[type[Any], Any]:
         return {} if self._scheduler is None else self._scheduler.parts
 
+    def read_here(self, name: bytes) -> bytes | None:
+        runtime = self._runtime
+        if runtime is None or self._origin.is_parent:
+            runtime = self.running()
+        began = monotonic()
+        if (record := runtime.state.read_here(name)) is not None:
+            runtime.latencies.reads.add(monotonic() - began)
+        return record
+
     def copy_of(self, name: bytes) -> bytes | None:
         runtime = self._runtime
         if runtime is None or (table := runtime.table) is None or self._origin.is_parent:
