@@ -27,7 +27,6 @@ from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.atomic.dispatch import REQUESTS, AtomicCoordinator
 from dynamokv.protocol.atomic.operation import AtomicState
 from dynamokv.protocol.atomic.replica import on_claim_stored
-from dynamokv.protocol.atomic.short_path import SubmittedWrite
 from dynamokv.protocol.clearing.dispatch import Clearing
 from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath
 from dynamokv.protocol.coordinator.get import GetOp
@@ -68,6 +67,7 @@ from dynamokv.protocol.read_leases import confirmations
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.read_leases.replies import is_nearer
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
+from dynamokv.protocol.short_path.roles import ShortPath
 from dynamokv.protocol.stored.doubt import Cause
 from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
 from dynamokv.ring.record import RingRecord
@@ -129,15 +129,16 @@ class MemberNode:
         self.pending = pending = PendingRequests(state)
         self.retransmission = Retransmission(pending)
         self.fast_path = FastPath(state, pending)
-        self.atomic = AtomicCoordinator(self.fast_path, AtomicState(state))
-        self._fast: dict[type[Any], Callable[[Origin, Any], list[Effect] | None]] = {
+        self.short_path = short_path = ShortPath(self.fast_path, atomic := AtomicState(state))
+        self.atomic = AtomicCoordinator(self.fast_path, atomic, short_path.begin)
+        self._usual: dict[type[Any], Callable[[Origin, Any], list[Effect] | None]] = {
             m.GetRequest: self.fast_path.get,
-            m.PutRequest: self.fast_path.put,
-            **dict.fromkeys(REQUESTS, self.atomic.fast_path.begin),
+            **dict.fromkeys((m.PutRequest, *REQUESTS), short_path.begin),
         }
         self._pings = Pings(state)
         self._served: dict[type[Any], FastHandler] = {}
         self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
+        self.fast_path.messages |= short_path.handlers
         self.reach = reach = Reachability(state)
         self.collector = collector = TombstoneCollector(state, pending)
         mark_table, greet = MarkTable(state.reader), collector.gossip.greet
@@ -269,7 +270,8 @@ class MemberNode:
 
     def step(self, event: Event) -> list[Effect]:
         if type(event) is e.Written:
-            if self._steady and (effects := self.fast_path.written(event)) is not None:
+            me, stored = self.state.node_id, _new(m.Replicated, event)
+            if self._steady and (effects := self.short_path.count(me, stored)) is not None:
                 return effects
         elif type(event) is e.Received:
             return self.receive(*event)
@@ -286,11 +288,13 @@ class MemberNode:
             effects = self.eviction.see(e.LOCAL, ticket, message)
             if effects is not None:
                 return effects
-        if kind in self._reads and (kind is not m.AtomicRequest or message.action == READ):
-            effects = self.read_leases.read(origin, message)
-            if effects:
+        begin = self._usual.get(kind)
+        if kind is not m.AtomicRequest or message.action == READ:
+            if kind in self._reads and (effects := self.read_leases.read(origin, message)):
                 return effects
-        if self._steady and kind in self._fast and (effects := self._fast[kind](origin, message)):
+            if kind is m.AtomicRequest:
+                begin = self.atomic.read
+        if self._steady and begin and (effects := begin(origin, message)):
             is_plain = not (state.amnesia or state.hybrid.needs_ceiling)
             return effects if is_plain else self._after_event(effects)
         effects = self._coordinate(origin, message)
@@ -327,8 +331,8 @@ class MemberNode:
             return self._after_event([])
         if proposal.caller != state.node_id:
             state.load.queue_delay.passed_on(peer, proposal.caller)
-        elif type(write := self.pending.operations.get(proposal.id)) is SubmittedWrite:
-            write.on_proposal(state, proposal, propose)
+        else:
+            self.short_path.on_proposal(proposal, propose)
         return self.receive(proposal.caller, propose)
 
     def _on_relay(self, peer: bytes, relay: AnyRelay) -> list[Effect]:

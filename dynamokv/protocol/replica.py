@@ -33,7 +33,7 @@ from dynamokv.causality.vector_clock import FLOOR, Context, KeyState, Version, d
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
 from dynamokv.protocol.cleared import as_listed
-from dynamokv.protocol.effects import Effect, Send, Write, refuse
+from dynamokv.protocol.effects import Effect, Send, Write, Written, refuse
 from dynamokv.protocol.nearby import pass_on
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.protocol.overload.memory import any_grows, atomic_grows, put_grows
@@ -108,7 +108,8 @@ def supersede(
         state.lags_ms.append((wall_ms, wall_ms - (latest >> COUNTER_BITS)))
     elif peer in state.abroad:
         return None
-    done = _new(Send, (peer, _new(Replicated, (id,))))
+    is_own = peer == state.node_id  # another owner has proposed this member's write
+    done = _new(Written, (id,)) if is_own else _new(Send, (peer, _new(Replicated, (id,))))
     refused = _new(Send, (peer, _new(Refused, (id, _STORAGE, DISK_REFUSED, True))))
     return [_new(Write, (reader.stage(zip(keys, found, strict=True)), done, refused, False))]
 

@@ -1,4 +1,4 @@
-"""The messages of a write in one round trip (``protocol/atomic/short_path.py``).
+"""The messages of a write in one round trip (``protocol/short_path/``).
 
 Each stands for an older message, which its receiver serves in its place. They need
 ``Feature.ONE_ROUND_TRIP``.

@@ -5,6 +5,7 @@ Each raises ``WrongAnswer`` without one rule, as those of ``lease_scenarios.py``
 
 from __future__ import annotations
 
+from dynamokv.protocol.short_path.submitted import OWN_DISK_SECONDS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Propose
@@ -46,4 +47,14 @@ def a_borrower_of_the_coordinator_is_frozen() -> None:
 def the_callers_member_does_not_store_the_write() -> None:
     ring, _, _, caller = with_a_settled_key(is_atomic=True)
     ring.hold(caller, caller, Propose)
+    _write_in_one_round_trip(ring, caller)
+
+
+def a_borrower_of_the_callers_member_is_frozen_and_its_disk_is_late() -> None:
+    ring = LendingRing(is_atomic=True)
+    client = ring.client()
+    ring.cluster.network.cut(client.address, ring.owners[0].address)
+    ring.cluster.pause(ring.borrow(client))
+    [caller] = [owner for owner in ring.owners if owner.state.leases.loans.running]
+    ring.slow_disk(caller, 2 * OWN_DISK_SECONDS)
     _write_in_one_round_trip(ring, caller)

@@ -42,6 +42,6 @@ Rules:
 
 Other requests go to the first owner that is up, which so keeps its term. Those that begin at the
 same time share their messages, as long as there is no conflict (``batch.py``). The usual write is
-answered by all owners to the member that has its caller (``short_path.py``). If the first owner is
+answered by all owners to the member that has its caller (``short_path/``). If the first owner is
 far, a process without a copy has a near owner ask for it (``coordinator/nearest_owner.py``).
 """

@@ -3,6 +3,7 @@ owner that does so, or to this node's part as an owner."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -26,9 +27,11 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.read_leases.replies import only_reads
 from dynamokv.ring.record import replicas_of
 from dynamokv.wire.atomic import (
+    READ,
     AtomicBatch,
     AtomicBatchDone,
     AtomicDone,
+    AtomicRequest,
     Claim,
     ClaimAll,
     Claimed,
@@ -62,11 +65,13 @@ def passes_on(state: NodeState, sender: bytes, name: bytes) -> bool:
 
 
 class AtomicCoordinator:
-    """Begins the requests for atomic keys of one node."""
+    """Begins the requests for atomic keys of one node. ``write`` tries the short path."""
 
-    def __init__(self, fast_path: FastPath, atomic: AtomicState) -> None:
+    def __init__(
+        self, fast_path: FastPath, atomic: AtomicState, write: Callable[..., list[Effect] | None]
+    ) -> None:
         self._state, self._pending = fast_path.state, fast_path.pending
-        self._atomic = atomic
+        self._atomic, self._write = atomic, write
         # What a coordinator asks the owners, and how they serve it.
         self.questions: dict[type[Any], Handler] = {
             Claim: serve_claim,
@@ -74,7 +79,7 @@ class AtomicCoordinator:
             Propose: partial(serve_propose, atomic.lock_timers),
             ProposeAll: partial(serve_propose_all, atomic.lock_timers),
         }
-        self.fast_path = AtomicFastPath(fast_path, self._atomic)
+        self.read = AtomicFastPath(fast_path, self._atomic).read
         # By sender, id and version. When the first set is full, it takes the place of the second.
         self._seen: tuple[set[tuple[bytes, int, int]], ...] = (set(), set())
 
@@ -101,7 +106,9 @@ class AtomicCoordinator:
             return self._pass_on(origin, request, is_steady=True)
         if state.load.queue_delay.late_since is not None:
             return self._start(origin, request)
-        return self.fast_path.begin(origin, request, submitted) or self._start(origin, request)
+        is_read = type(request) is AtomicRequest and request.action == READ
+        usual = self.read(origin, request) if is_read else self._write(origin, request, submitted)
+        return usual or self._start(origin, request)
 
     def _start(self, origin: Origin, request: Any) -> list[Effect]:
         state, pending, is_own = self._state, self._pending, origin.peer == LOCAL
@@ -123,7 +130,7 @@ class AtomicCoordinator:
             reads = AtomicReadsOp(state.new_id(), origin, request, now, self._atomic)
             return pending.start(reads, now)
         is_usual = is_steady and state.load.queue_delay.late_since is None
-        submitted = is_usual and self.fast_path.begin(origin, request, passed_on=True)
+        submitted = is_usual and self._write(origin, request, passed_on=True)
         return submitted or pending.forward(origin, request)
 
     def _is_new(self, request: tuple[bytes, int, int]) -> bool:

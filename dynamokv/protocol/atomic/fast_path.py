@@ -1,7 +1,7 @@
-"""The fast path of atomic keys: a first attempt, whose owners are all healthy.
+"""The fast path of atomic reads, and the way to a first owner that is healthy.
 
 Its rules are those of ``coordinator/fast_path.py``. A read is of one key, and needs a value of the
-promised term, which has not expired. Writes go on in ``short_path.py``.
+promised term, which has not expired.
 """
 
 from __future__ import annotations
@@ -14,34 +14,35 @@ from dynamokv.protocol.atomic.decision import decide
 from dynamokv.protocol.atomic.operation import AtomicOp, AtomicState, own_term
 from dynamokv.protocol.atomic.reads import AtomicReadsOp, may_be_decided
 from dynamokv.protocol.atomic.replica import promised_for
-from dynamokv.protocol.atomic.short_path import CoordinatedWrite, ShortPath
-from dynamokv.protocol.coordinator.fast_path import FastPath, quorum_so_far
-from dynamokv.protocol.coordinator.pending import FastOperation
+from dynamokv.protocol.coordinator.fast_path import (
+    FastPath,
+    FastReadOperation,
+    Owners,
+    quorum_so_far,
+)
+from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.write_path import acknowledge
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire import record as records
-from dynamokv.wire.atomic import READ, AtomicDone, AtomicRequest, Claim, ClaimAll, Register
-from dynamokv.wire.features import Feature
+from dynamokv.wire.atomic import AtomicDone, AtomicRequest, Claim, ClaimAll, Register
 from dynamokv.wire.keys import is_lock_row, partition_of
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
-from dynamokv.wire.messages import Same
 
 _new: Final = tuple.__new__
-_ONE_ROUND_TRIP: Final = int(Feature.ONE_ROUND_TRIP)
 
 
-class FastRead(FastOperation):
+class FastRead(FastReadOperation):
     """A read that completes when another owner confirms this node's term and record."""
 
-    awaits = Same
     atomic: AtomicState
     claim: Claim | ClaimAll
     found: tuple[bytes, bytes, Register | None]
 
-    def finish(self, state: NodeState, message: Any) -> list[Effect] | None:
+    def finish(self, state: NodeState) -> list[Effect] | None:
         _, record, register = self.found
         outcome, change = decide(register, self.request, 0, state.clock.wall_ms())
         if change is not None or self.epoch != state.epoch:
@@ -75,64 +76,66 @@ def _is_newest(state: NodeState, key: bytes, record: bytes) -> bool:
         return False
 
 
+def is_at_hand(state: NodeState, first: NodeId, owners: Owners, others: Owners) -> bool:
+    """Whether a request goes to the first owner of its keys, with no need to look at the others.
+    ``others``: those of ``HealthyOthers``."""
+    if state.slow or state.stopping or not (state.writable and state.up.issuperset(owners)):
+        return False
+    if not others and state.round_trips.distances:
+        return False  # a near owner may be quicker (``nearest_owner.py``)
+    return not state.load.credit.is_silent(first, state.clock.monotonic())
+
+
+def forward(
+    pending: PendingRequests[NodeState],
+    origin: Origin,
+    request: Any,
+    owners: Owners,
+    first: NodeId,
+    size: int,
+) -> list[Effect]:
+    """Forward a request to a first owner that ``is_at_hand``, which answers it."""
+    state, now = pending.state, pending.state.clock.monotonic()
+    state.last_id = id = state.last_id + 1
+    operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
+    operation.resume(owners, first, state.epoch, state.version, now)
+    pending.track(operation, now, size)
+    state.load.retries.earn()
+    state.load.credit.take_from((first,), id, (size, now, operation.deadline), fetches=False)
+    question: Effect = _new(Send, (first, _new(type(request), (id, state.version, *request[2:]))))
+    operation.sent = [question]
+    return [question]
+
+
 class AtomicFastPath:
-    """Starts the fast requests for atomic keys. ``FastPath`` handles their answers."""
+    """Starts the fast reads of atomic keys. ``FastPath`` handles their answers."""
 
     def __init__(self, fast_path: FastPath, atomic: AtomicState) -> None:
         self._state, self._pending = fast_path.state, fast_path.pending
         self._others, self._atomic = fast_path.healthy_others, atomic
-        self._short = ShortPath(fast_path.pending, atomic)
 
-    def begin(
-        self, origin: Origin, request: Any, submitted: bool = False, passed_on: bool = False
-    ) -> list[Effect] | None:
-        """Start a request or a batch; ``None`` if it does not qualify. ``submitted``: its sender
-        can count the answers of the owners. ``passed_on``: this node does that for its sender."""
-        state, names, is_single = self._state, request.names, type(request) is AtomicRequest
-        if is_single and not request.again:
-            size = MESSAGE_BYTES + len(names[0]) + len(request.content)
-        elif not is_single and len(names) > 1 and request.calls[0][0] != READ:
-            size = message_bytes(request)
-        else:
+    def read(self, origin: Origin, request: AtomicRequest) -> list[Effect] | None:
+        """Start a read; ``None`` if it does not qualify."""
+        state, size = self._state, MESSAGE_BYTES + len(request.names[0]) + len(request.content)
+        if request.again or not request.budget_ms or state.memory_full or state.full:
             return None
-        if not request.budget_ms or state.memory_full or state.full:
-            return None
-        keys, owners = state.locate_all(names)
+        keys, owners = state.locate_all(request.names)
         if not owners or not self._pending.admits(size):
             return None
-        if not is_single and any(map(is_lock_row, keys)):
-            return None  # see ``AtomicBatchOp._read_own``
-        first, others = state.owners[partition_of(keys[0])][0], self._others[owners]
-        is_read = is_single and request.action == READ
-        serves = origin.peer or first == state.node_id or (is_read and state.node_id in owners)
-        if passed_on or not serves:
-            if state.slow or state.stopping or not (state.writable and state.up.issuperset(owners)):
+        others = self._others[owners]
+        if not origin.peer and state.node_id not in owners:
+            first = state.owners[partition_of(keys[0])][0]
+            if not is_at_hand(state, first, owners, others):
                 return None
-            if not others and state.round_trips.distances:
-                return None  # a near owner may be quicker (``nearest_owner.py``)
-            if state.load.credit.is_silent(first, state.clock.monotonic()):
-                return None
-            is_short = bool(others) and self._are_current(others)
-            return self._short.submit(origin, request, owners, first, size, is_short)
+            return forward(self._pending, origin, request, owners, first, size)
         if not others or standing.why_not(state, standing.PROPOSE, map(partition_of, keys)):
             return None
-        if is_read:
-            try:
-                return self._read(FastRead(state, origin, request, keys, owners, size), others)
-            except StorageError:
-                return None
-        if submitted and origin.peer in others and self._are_current(others):
-            return self._short.coordinate_for(origin, request, keys, others)
-        write = CoordinatedWrite(state, origin, request, keys, owners, size)
-        return self._short.coordinate(write, others)
+        try:
+            return self._ask(FastRead(state, origin, request, keys, owners, size), others)
+        except StorageError:
+            return None
 
-    def _are_current(self, others: tuple[NodeId, ...]) -> bool:
-        """Whether these members know the messages of a write in one round trip."""
-        state = self._state
-        lowest = min(map(state.features.levels.get, others, (0, 0)))
-        return lowest >= _ONE_ROUND_TRIP and state.settings.one_round_trip
-
-    def _read(self, operation: FastRead, others: tuple[NodeId, ...]) -> list[Effect] | None:
+    def _ask(self, operation: FastRead, others: Owners) -> list[Effect] | None:
         state, [key], id = self._state, operation.keys, self._state.last_id + 1
         found = may_be_decided(state, key)
         if found is None or found[0] != promised_for(state, key) or is_lock_row(key):

@@ -2,5 +2,5 @@
 
 ``put``, ``get`` and ``forward`` each run one request; ``batch`` groups keys into requests.
 ``quorum`` counts answers. ``pending`` holds all requests in progress and their timers.
-``fast_path`` is the short route for the common request.
+``fast_path`` is the route of the usual read.
 """

@@ -1,9 +1,9 @@
-"""The coordinator's fast path: this node owns the keys, all owners are healthy, quorum of two.
+"""The fast path of reads: this node owns the keys, all owners are healthy, quorum of two.
 
-Nearly every request is like that from start to end, and needs little of what ``GetOp`` and
-``PutOp`` can do. So it starts as a ``FastGet`` or ``FastPut``, which handles only the expected
-answers. Before any other event (another answer, a timer, a lost link, a new topology) reaches the
-request, ``pending.py`` converts it into the full operation, in the same state.
+Nearly every read is like that from start to end, and needs little of what ``GetOp`` can do. So it
+starts as a ``FastGet``, which handles only the expected answer. Before any other event (another
+answer, a timer, a lost link, a new topology) reaches the read, ``pending.py`` converts it into the
+full operation, in the same state. Writes have the same conditions (``short_path/``).
 
 Rules:
     - Messages and accounting equal those of the full operation. Tests and simulations compare the
@@ -16,36 +16,29 @@ Rules:
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Callable
-from operator import attrgetter
 from typing import Any, Final, TypeAlias
 
 from dynamokv.errors import StorageError
 from dynamokv.protocol import effects as e
-from dynamokv.protocol import standing
 from dynamokv.protocol.coordinator.get import GetOp, seals_of
-from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
-from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import Quorum
-from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.effects import Effect, Origin
-from dynamokv.protocol.lease_state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import serve_fetch, serve_replicate
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import MAJORITIES, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import MESSAGE_BYTES
-from dynamokv.wire.messages import Message
 from dynamokv.wire.record import ABSENT
 
 _new: Final = tuple.__new__
 """Makes a named tuple without a call of its constructor, which is a Python function."""
 
-_RECORD, _TOKEN = attrgetter("record"), attrgetter("token")
+Owners: TypeAlias = tuple[NodeId, ...]
 
 MAJORITY: Final = 2
 """The quorum of such a request: this node and one other owner."""
@@ -63,16 +56,24 @@ def quorum_so_far(operation: FastOperation) -> Quorum:
     return quorum
 
 
-class FastGet(FastOperation):
+class FastReadOperation(FastOperation):
     """A read that completes when one other owner confirms this node's copy."""
 
-    awaits, reads = m.Same, True
+    @abstractmethod
+    def finish(self, state: NodeState) -> list[Effect] | None:
+        """Answer it; ``None`` if the full operation has to."""
+
+
+class FastGet(FastReadOperation):
+    """A read of ordinary keys."""
+
+    reads = True
     found: list[bytes]
     version: int
     raised: int
     delay: float
 
-    def finish(self, state: NodeState, message: Message) -> list[Effect] | None:
+    def finish(self, state: NodeState) -> list[Effect] | None:
         if self.raised != state.horizons.raised:
             return None
         found, seals = self.found, []
@@ -95,34 +96,13 @@ class FastGet(FastOperation):
         return get
 
 
-class FastPut(FastOperation):
-    """A write that completes when it is durable on this node and on one other owner."""
-
-    awaits = m.Replicated
-    made: list[NewVersion]
-    records: list[bytes]
-
-    def finish(self, state: NodeState, message: Message) -> list[Effect]:
-        tokens, yes = [*map(_TOKEN, self.made)], self.yes
-        done = _new(m.PutDone, (self.origin.id, self.epoch, MAJORITY, yes, False, [], tokens, []))
-        shown = _new(Shown, (self.keys, self.records, yes, self.owners, False, True))
-        return acknowledge(state, self, done, shown)
-
-    def full(self, state: NodeState) -> PutOp:
-        put = PutOp(self.id, self.origin, self.request, self.began)
-        put.resume(self.keys, self.made, may_reissue=True)
-        put.epoch, put.quorum, put.owner_sets = self.epoch, quorum_so_far(self), (self.owners,)
-        put.stored = state.node_id in self.yes
-        return put
-
-
-class HealthyOthers(dict[tuple[NodeId, ...], tuple[NodeId, ...]]):
+class HealthyOthers(dict[Owners, Owners]):
     """By the owners of a key: the other ones if the fast path may use them, else none."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
 
-    def __missing__(self, owners: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
+    def __missing__(self, owners: Owners) -> Owners:
         state = self._state
         others = tuple([owner for owner in owners if owner != state.node_id])
         is_usual = len(others) < len(owners) in OWNERS and type(owners) is not JointOwners
@@ -148,22 +128,10 @@ class FastPath:
         self.healthy_others = HealthyOthers(state)
         self.messages: dict[type[Any], FastHandler] = {
             m.Same: self.answer,
-            m.Replicated: self.answer,
-            m.GetRequest: self.begin_for,
-            m.PutRequest: self.begin_for,
+            m.GetRequest: begin_current(state, self.get),
             m.Fetch: serve_current(state, serve_fetch),
             m.Replicate: serve_current(state, serve_replicate),
         }
-
-    def begin_for(self, peer: bytes, request: Any) -> list[Effect] | None:
-        """Start a request that a client, or a member without a copy, sent to this node."""
-        state = self.state
-        queue_delay, now = state.load.queue_delay, state.clock.monotonic()
-        is_late = queue_delay.is_over(peer, request.budget_ms) or queue_delay.is_behind(now)
-        if request.version != state.version or is_late:
-            return None
-        begin = self.get if type(request) is m.GetRequest else self.put
-        return begin(_new(Origin, (peer, request.id)), request)
 
     def get(self, origin: Origin, request: m.GetRequest) -> list[Effect] | None:
         """Send digests of the local records to another owner; ``None`` if it does not qualify."""
@@ -195,70 +163,48 @@ class FastPath:
         get.sent = [_new(e.Send, (peer, _new(m.Fetch, fields)))]
         return get.sent
 
-    def put(self, origin: Origin, request: m.PutRequest) -> list[Effect] | None:
-        """Write locally, and at the other owners; ``None`` if the request does not qualify."""
-        state, pending, names = self.state, self.pending, request.names
-        if request.level not in LEVELS or request.contexts:
-            return None
-        size = sum(map(len, names + request.values), MESSAGE_BYTES)
-        if not state.writable or state.memory_full or not pending.admits(size):
-            return None
-        keys, owners = state.locate_all(names)
-        if not owners or not (others := self.healthy_others[owners]):
-            return None
-        put = FastPut(state, origin, request, keys, owners, size)
-        put.made, put.yes = make_plain(state, request, keys, request.values), []
-        put.records = made = [*map(_RECORD, put.made)]
-        id = pending.enter(put, others, sum(map(len, keys + made), MESSAGE_BYTES))
-        message = _new(m.Replicate, (id, state.version, request.budget_ms, keys, made, m.CALL))
-        put.sent = effects = replicate(state, id, zip(keys, made, strict=True), message, others)
-        if state.amnesia and standing.why_not(state, standing.COUNT, map(partition_of, keys)):
-            # A record that it replaces was damaged.
-            full = pending.operations[id] = put.full(state)
-            full.sent = effects
-            full.abstain(state)
-        return effects
-
     def answer(self, peer: Any, message: Any) -> list[Effect] | None:
-        """Handle an answer to a fast, light or ended request; ``None`` leaves it to the node."""
+        """Handle an answer to a fast read, or to a light or ended request; ``None`` leaves it to
+        the node."""
         id, state = message.id, self.state
         operation, now = self.pending.operations.get(id), state.clock.monotonic()
         effects: list[Effect] | None = []
-        if isinstance(operation, FastOperation):
-            yes = operation.yes
-            if type(message) is not operation.awaits or peer in yes or peer not in operation.asked:
+        if isinstance(operation, FastReadOperation):
+            if type(message) is not m.Same or peer not in operation.asked:
                 return None
-            yes.append(peer)
-            if state.node_id in yes:
-                if (effects := operation.finish(state, message)) is None:
-                    yes.pop()
-                    return None
-                self.pending.end(id, now)
+            operation.yes.append(peer)
+            if (effects := operation.finish(state)) is None:
+                operation.yes.pop()
+                return None
+            self.pending.end(id, now)
         elif operation is not None:
             return self.pending.reply(id, peer, message) if operation.is_light else None
         elif id in state.calls:
             return None
         else:
             state.counters["late_replies"] += 1
-            if id in state.leases.held:
+            # The own disk says nothing of the borrowers, for which a held answer may wait.
+            if id in state.leases.held and peer != state.node_id:
                 effects = state.leases.on_reply(peer, message)
         if (asked := state.load.credit.give_back(peer, id, now)) is not None:
             state.load.answer_times.answered(peer, type(message), now - asked, now)
         return effects
 
-    def written(self, event: e.Written) -> list[Effect] | None:
-        """Handle the durability of a local write, as ``answer`` handles that of another owner."""
-        state, id = self.state, event.id
-        operation = self.pending.operations.get(id)
-        if not isinstance(operation, FastOperation):
-            if operation is None or not operation.is_light:
-                return None
-            return self.pending.reply(id, state.node_id, _new(m.Replicated, (id,)))
-        operation.yes.append(state.node_id)
-        if len(operation.yes) < MAJORITY:
-            return []
-        self.pending.end(id, state.clock.monotonic())
-        return operation.finish(state, event)
+
+def begin_current(
+    state: NodeState, begin: Callable[[Origin, Any], list[Effect] | None]
+) -> FastHandler:
+    """The handler of a request that a client, or a member without a copy, sends to this node."""
+    queue_delay = state.load.queue_delay
+
+    def begin_for(peer: bytes, request: Any) -> list[Effect] | None:
+        now = state.clock.monotonic()
+        is_late = queue_delay.is_over(peer, request.budget_ms) or queue_delay.is_behind(now)
+        if request.version != state.version or is_late:
+            return None
+        return begin(_new(Origin, (peer, request.id)), request)
+
+    return begin_for
 
 
 def serve_current(

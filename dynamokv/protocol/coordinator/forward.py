@@ -66,7 +66,6 @@ from dynamokv.wire.messages import (
     Failed,
     FailedCode,
     GetRequest,
-    Message,
     PutRequest,
     StatusRequest,
     Touch,
@@ -141,6 +140,14 @@ class ForwardOp:
         self.failures: list[str] = []
         self.short: list[NodeId] = []
 
+    def resume(
+        self, owners: Sequence[NodeId], first: NodeId, epoch: int, version: int, began: float
+    ) -> None:
+        """Go on with a request that was sent to the first of these owners, without ``start``."""
+        self.epoch, self.version, self.began, self.starts = epoch, version, began, 1
+        at = owners.index(first)
+        self.asked, self.untried = [first], [*owners[at + 1 :], *owners[:at]]
+
     def start(self, state: ProcessState) -> list[Effect]:
         """Send the request to an owner that is up."""
         self.epoch = state.epoch
@@ -192,7 +199,7 @@ class ForwardOp:
             self.failures.append(f"{state.node_id.hex()[:8]} (its disk refuses writes)")
         return self._next(state, now)
 
-    def on_reply(self, state: ProcessState, peer: bytes, message: Message) -> list[Effect]:
+    def on_reply(self, state: ProcessState, peer: bytes, message: Any) -> list[Effect]:
         """Return the owner's answer, or try the next owner if this one did nothing.
 
         An owner did nothing if it was overloaded, or could not reach the other owners, as after a
@@ -200,7 +207,8 @@ class ForwardOp:
         """
         if peer not in self.asked:
             return []
-        if type(message) is Failed:
+        kind = type(message)
+        if kind is Failed:
             if message.code not in _NOT_DONE:
                 return self._end(FailedCode(message.code), "", message)
             self.refusal = message
@@ -213,11 +221,10 @@ class ForwardOp:
                 # Another coordinator of an atomic key would take the term from the busy one.
                 self.untried.clear()
             return self._try_another(state, peer, message.detail)
-        kind = type(message)
         if kind not in CALL_ANSWERS:
             return self.on_failure(state, peer, "sent an unexpected reply", untouched=False)
         self.done = True
-        if type(message) is AtomicDone:
+        if kind is AtomicDone:
             state.after_forward(self.began, self.request, message)
         # Each of these messages begins with its id.
         return [answer(self.origin, _new(kind, (self.origin.id, *message[1:])))]

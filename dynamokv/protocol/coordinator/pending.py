@@ -11,6 +11,8 @@ Rules:
       has made that queue, and refusing a light load would not shorten it.
     - Each message that a request sends to a peer takes credit (``overload/credit.py``). Without
       credit it fails at once, as if the peer were unreachable.
+    - A usual request has a timer only if that is due soon. Most end long before their deadlines,
+      and one periodic sweep hands the others to the general path in time.
     - A request of the application that fails may wait for another attempt (``retries.py``).
 """
 
@@ -20,7 +22,7 @@ import heapq
 from abc import abstractmethod
 from collections.abc import Collection, Sequence
 from math import inf
-from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import STOPPED, ForwardOp
@@ -38,6 +40,9 @@ from dynamokv.wire.schema import HEAVY_ANSWERS, Trait, having
 
 LIGHT_LOAD_REQUESTS: Final = 16
 """With fewer requests in flight, they are not what keeps a member busy."""
+
+SWEEP_SECONDS: Final = 2 * limits.UPKEEP_SECONDS
+"""How far a sweep looks ahead. A member ticks at each upkeep, so the next sweep comes in time."""
 
 _NEVER: Final = (inf, 0)
 
@@ -94,21 +99,18 @@ class PendingOperation(Protocol[OperationState]):
 
 
 class FastOperation(Coordinated):
-    """A request on the fast path (``fast_path.py``). It ends with the answers of this
+    """A usual read (``fast_path.py``) or write (``short_path/``). It ends with the answers of this
     node and one other. Further attributes mean what those of a ``PendingOperation`` do.
 
     Attributes:
-        awaits: the only kind of answer that it handles.
         size, reads: for admission control.
-        asked, yes: the peers that may answer, and the nodes that have.
+        asked, yes: the nodes that may answer, and those that have.
     """
 
     is_light = reads = False
 
-    awaits: ClassVar[type[Any]]
     asked: Sequence[NodeId]
     yes: list[NodeId]
-    sent: list[Effect]
 
     def __init__(
         self,
@@ -124,10 +126,6 @@ class FastOperation(Coordinated):
         self.size, self.epoch = size, state.epoch
         self.began = now = state.clock.monotonic()
         self.turn = self.deadline = now + request.budget_ms / 1000
-
-    @abstractmethod
-    def finish(self, state: Any, message: Any) -> list[Effect] | None:
-        """Handle the last answer; ``None`` if the full operation has to."""
 
     @abstractmethod
     def full(self, state: Any) -> PendingOperation[Any]:
@@ -158,6 +156,7 @@ class PendingRequests(Generic[State]):
         self.retries = Retries(state)
         self.timers = [_NEVER]
         self.outdated: dict[int, int] = {}
+        self._swept_until = -inf
         self._members: frozenset[NodeId] = frozenset()
         # Ids start at a random number, so that late replies to an earlier run of this process match
         # no request.
@@ -241,12 +240,13 @@ class PendingRequests(Generic[State]):
         operation.asked = asked
         if not operation.origin.peer:
             self.by_ticket[operation.origin.id] = id
-        if operation.turn < state.idle_until:
-            state.idle_until = operation.turn
         load, now, reads = state.load, operation.began, operation.reads
         load.admission.enter(id, now, operation.size, reads=reads)
         load.credit.take_from(asked, id, (size, now, operation.deadline), fetches=reads)
-        heapq.heappush(self.timers, (operation.turn, id))
+        if (turn := operation.turn) <= self._swept_until:
+            heapq.heappush(self.timers, (turn, id))
+            if turn < state.idle_until:
+                state.idle_until = turn
         return id
 
     def reply(self, id: int, peer: bytes, message: Message) -> list[Effect]:
@@ -292,7 +292,7 @@ class PendingRequests(Generic[State]):
     def refresh(self, id: int, peer: bytes, epoch: int) -> list[Effect]:
         """A peer refused a request, because it knows later owners, of this epoch. Restart the
         request as soon as this node knows them, too."""
-        operation = self.operations.get(id)
+        operation = self.full_operation(id)
         if isinstance(operation, ForwardOp) and peer not in operation.asked:
             # Its coordinator has not refused it, so a restart could apply a write twice.
             return self.fail(id, peer, "knows later owners", untouched=True)
@@ -400,6 +400,8 @@ class PendingRequests(Generic[State]):
 
     def tick(self, now: float) -> list[Effect]:
         effects = self.retries.release(now) if now >= self.retries.due else []
+        if now + limits.UPKEEP_SECONDS >= self._swept_until:
+            self._sweep(now + SWEEP_SECONDS)
         timers = self.timers
         while timers[0][0] <= now:
             id = heapq.heappop(timers)[1]
@@ -412,6 +414,13 @@ class PendingRequests(Generic[State]):
                 heapq.heappush(timers, (again if again > now else operation.deadline, operation.id))
         self._drop_timers()
         return effects
+
+    def _sweep(self, until: float) -> None:
+        """Hand the usual requests whose time may end before the next sweep to the general path."""
+        for id, operation in self.operations.items():
+            if self._swept_until < operation.turn <= until:
+                self.full_operation(id)
+        self._swept_until = until
 
     def next_deadline(self) -> float:
         """When the next timer is due, in the clock's monotonic seconds."""
@@ -476,6 +485,8 @@ class PendingRequests(Generic[State]):
         if isinstance(operation, FastOperation):
             fast, operation = operation, operation.full(self.state)
             self.operations[id], operation.sent = operation, fast.sent
+            if fast.turn > self._swept_until:
+                self._set_timer(fast.turn, id)
         return operation
 
     def _shed(self, now: float) -> None:

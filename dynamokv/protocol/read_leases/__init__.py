@@ -14,7 +14,7 @@ Rules:
     - A write is answered only when each holder has confirmed it, or its lease has ended. So is
       every request for an atomic key. Otherwise one member could show a new value, and a holder the
       old one afterwards (``answers.py``). The owner that answers does the waiting: the coordinator,
-      or the caller's member (``atomic/short_path.py``).
+      or the caller's member (``short_path/``).
     - A lease that has missed an answer is not renewed. The next one has a new *generation*, at
       which the holder drops all copies. A gap in which nothing was missed costs nothing.
     - A record is a copy once it has equalled those of the grantors (``comparison.py``), or the

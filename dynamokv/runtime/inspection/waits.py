@@ -189,7 +189,7 @@ def _waits(runtime: Runtime) -> Iterator[_Sighting]:
 def _awaited(state: NodeState, operation: Any) -> tuple[bytes, ...]:
     """The members whose answers the caller of an operation waits for, this one included."""
     if isinstance(operation, FastOperation):
-        return tuple([it for it in (state.node_id, *operation.asked) if it not in operation.yes])
+        return tuple([it for it in operation.asked if it not in operation.yes])
     if operation.replied:
         return ()
     owners = replicas_of(state.locate(names_of(operation.request)[0])[1])

@@ -8,12 +8,15 @@ import pytest
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.atomic.fast_path import FastRead
-from dynamokv.protocol.atomic.short_path import CoordinatedWrite, SubmittedWrite
+from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.short_path.write import ShortWrite
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
+from dynamokv.wire.features import FEATURE_LEVEL
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, partition_of, partition_range
 from dynamokv.wire.read_leases import CopiesDropped, DropCopies, LeaseRequest
 from dynamokv.wire.registers import latest
+from dynamokv.wire.submissions import Submit
 from tests.protocol.atomic import requests
 from tests.protocol.atomic.coordinating import OTHER, Coordinator, elsewhere
 from tests.protocol.coordinator.test_fast_path import CLIENT, Twins
@@ -91,7 +94,7 @@ def test_both_ways_do_the_same(first):
             twins.random.choice(twins.random.choices((often, seldom, faults), (200, 10, 1))[0])()
         usual += twins.usual
         held += twins.short.state.counters["held_answers"]
-    assert min(held, usual[SubmittedWrite], usual[CoordinatedWrite], usual[FastRead]) > 10
+    assert min(held, usual[ForwardOp], usual[ShortWrite], usual[FastRead]) > 10
 
 
 @pytest.mark.parametrize("quarantines", [False, True])
@@ -123,8 +126,9 @@ def test_a_member_whose_disk_refuses_forwards_on_the_general_path(writable):
     one.name_ = next(name for name in names if one.owners_of(name)[0] != one.me)
     one.state.slow.clear()
     one.state.writable = writable
-    [request] = sent(m.AtomicRequest, one.ask(requests.write())).values()
-    assert (type(one.node.pending.operations[request.id]) is SubmittedWrite) == writable
+    one.state.features.levels.update(dict.fromkeys(one.peers, FEATURE_LEVEL))
+    [question] = of(e.Send, one.ask(requests.write()))
+    assert type(question.message) is (Submit if writable else m.AtomicRequest)
 
 
 @pytest.mark.parametrize("fast_path", [False, True])

@@ -10,8 +10,9 @@ from typing import Any, Final
 import pytest
 
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.fast_path import FastGet, FastPut
+from dynamokv.protocol.coordinator.fast_path import FastGet
 from dynamokv.protocol.effects import LOCAL, Effect
+from dynamokv.protocol.short_path.write import ShortWrite
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -39,7 +40,7 @@ class Twins:
             "in_flight_max": random.choice((3, 1024)),
             "credit_messages": random.choice((4, 99)),
             "read_lease": 0.5,
-            "one_round_trip": False,  # it has other messages; see test_short_path.py
+            "one_round_trip": False,  # it has other messages; see short_path/test_roles.py
         }
         self.short, self.long = (
             SingleNode(count, n=n, fast_path=short, **settings) for short in (True, False)
@@ -182,12 +183,12 @@ def test_it_is_taken() -> None:
     for _ in range(STEPS):
         twins.random.choice((twins.put, twins.get, twins.answer, twins.answer, twins.disk))()
     assert twins.usual[FastGet] > STEPS / 4
-    assert twins.usual[FastPut] > STEPS / 4
+    assert twins.usual[ShortWrite] > STEPS / 4
 
 
 def test_a_deadline_on_the_fast_path_ends_the_idle_time() -> None:
     """Otherwise the runtime leaves its timer as it is, and the call outlasts its timeout."""
-    for call, kind in ((SingleNode.get, FastGet), (SingleNode.put, FastPut)):
+    for call, kind in ((SingleNode.get, FastGet), (SingleNode.put, ShortWrite)):
         lone = SingleNode(fast_path=True)
         lone.state.slow.clear()
         lone.state.returned.clear()

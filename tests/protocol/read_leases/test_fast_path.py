@@ -4,8 +4,7 @@ from collections import Counter
 
 import pytest
 
-from dynamokv.protocol.atomic.short_path import CoordinatedWrite
-from dynamokv.protocol.coordinator.fast_path import FastPut
+from dynamokv.protocol.short_path.write import ShortWrite
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Claim, ClaimAll, Propose, term_of
 from dynamokv.wire.keys import is_atomic_row
@@ -83,10 +82,8 @@ class AtomicLendingTwins(LendingTwins, AtomicTwins):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("kind", "fast"), [(LendingTwins, FastPut), (AtomicLendingTwins, CoordinatedWrite)]
-)
-def test_both_ways_do_the_same(kind, fast):
+@pytest.mark.parametrize("kind", [LendingTwins, AtomicLendingTwins])
+def test_both_ways_do_the_same(kind):
     seen = Counter()
     for seed in range(12):
         twins = kind(seed)
@@ -103,4 +100,4 @@ def test_both_ways_do_the_same(kind, fast):
         for _ in range(300):
             twins.random.choice(often + others)()
         seen += twins.usual
-    assert min(seen[fast], seen[Recall], seen[DropCopies]) > 10
+    assert min(seen[ShortWrite], seen[Recall], seen[DropCopies]) > 10

@@ -16,8 +16,7 @@ from typing import Final, NamedTuple
 from dynamokv.causality.vector_clock import Dot
 from dynamokv.ports import Row
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.coordinator.fast_path import FastOperation
-from dynamokv.protocol.coordinator.pending import PendingOperation
+from dynamokv.protocol.coordinator.pending import FastOperation, PendingOperation
 from dynamokv.protocol.coordinator.relay import RELAYS
 from dynamokv.protocol.effects import Effect, Event
 from dynamokv.protocol.eviction.removal import FreeOp

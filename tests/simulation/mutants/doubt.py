@@ -7,13 +7,13 @@ from typing import Final
 
 from dynamokv.protocol import replica
 from dynamokv.protocol.atomic.replica import awaits_repair
-from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.quorum import why_not_here
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.doubt import abstention, catching_up
 from dynamokv.protocol.doubt.witnesses import Witnesses
+from dynamokv.protocol.short_path.roles import ShortPath
 from dynamokv.protocol.stored.doubt import PartitionsInDoubt
 from dynamokv.storage.lsm.wal.recovery import recover_logs
 from dynamokv.wire import implied_fields
@@ -99,9 +99,9 @@ DOUBT: Final = (
         trial=_over_damage("damaged", fast_path=False),
     ),
     Mutant(
-        "the fast path counts its write over damage",
+        "the short path counts its write over damage",
         "an owner that cannot read a record cannot say what a put has to replace",
-        (Edit(FastPath.put, "full.abstain(state)", "pass"),),
+        (Edit(ShortPath.coordinate, "put.abstain(state)", "pass"),),
         trial=_over_damage("damaged", fast_path=True),
     ),
     Mutant(

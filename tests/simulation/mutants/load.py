@@ -74,7 +74,7 @@ LOAD: Final = (
     Mutant(
         "a deadline of the fast path sets no timer",
         "a request is hedged and ended on time, also in an idle member",
-        (Edit(pending.PendingRequests.enter, "state.idle_until = operation.turn", "pass"),),
+        (Edit(pending.PendingRequests.enter, "state.idle_until = turn", "pass"),),
         trial=shown_by(test_fast_path.test_a_deadline_on_the_fast_path_ends_the_idle_time),
     ),
     Mutant(

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any, Final
 
-from dynamokv.protocol.coordinator.fast_path import FastPut
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.lease_state.answers import HeldAnswers
@@ -24,6 +23,7 @@ from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.read_leases.dispatch import ReadLeases
 from dynamokv.protocol.read_leases.holder import LeaseHolder
 from dynamokv.protocol.read_leases.replies import _records, reply_from
+from dynamokv.protocol.short_path.roles import ShortPath
 from dynamokv.runtime.read_table.table import TableReader
 from dynamokv.testing.simulation.cluster import Cluster
 from tests.protocol.coordinator import test_touch
@@ -54,9 +54,9 @@ _LOSS: Final = shown_by(
 
 _ANSWERS: Final = (
     Mutant(
-        "a put on the fast path waits for no holder",
+        "a put on the short path waits for no holder",
         "a write is answered when each holder has confirmed it, or its lease has ended",
-        (Edit(FastPut.finish, "self.keys", "[]"),),
+        (Edit(ShortPath.count, "(keys, message.records,", "((), message.records,"),),
         trial=when(scenarios.a_holder_is_cut_off_from_the_writer),
     ),
     Mutant(

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import permutations
 from random import Random
 
 import pytest
 
+from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic.short_path import OWN_DISK_SECONDS
+from dynamokv.protocol.short_path.submitted import OWN_DISK_SECONDS
+from dynamokv.protocol.short_path.write import ShortWrite
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import AtomicBatch, Outbid, Propose, decode_outcome, encode_call
@@ -63,10 +66,13 @@ class Trio:
         at, request = at or self.caller, request or requests.write(names=self.names[:1])
         self.take(at, at.step(e.Request(self.tickets, request._replace(version=1))))
 
-    def propose(self, request=None):
-        """Begin a write, and let the coordinator decide it. Returns its id."""
+    def propose(self, request=None, *, is_late=False):
+        """Begin a write, and let the coordinator decide it. Returns its id. ``is_late``: the
+        general path takes it over at the caller's member."""
         self.begin(request)
         id = self.frames[-1][2].id
+        if is_late:
+            self.caller.node.pending.full_operation(id)
         self.deliver(self.caller, self.coordinator)
         return id
 
@@ -123,7 +129,7 @@ def test_the_answer_does_not_return_through_the_coordinator():
     trio = Trio()
     done = trio.call(requests.write(b"\0new", names=trio.names[:1]))
     assert (done.applied, done.content) == (True, b"\0new")
-    assert trio.delivered == {Submit: 1, Proposal: 2, m.Replicated: 3}
+    assert trio.delivered == {Submit: 1, Proposal: 2, m.Replicated: 2}
     assert {latest(held[0]).version for held in trio.records()} == {done.version}
     assert not any(trio.credit_taken())
     assert not any(it.node.pending.operations for it in trio.members)
@@ -168,6 +174,44 @@ def test_a_batch_that_the_coordinator_answers_survives_an_owner_that_cannot_stor
     trio.settle()
     assert [decode_outcome(0, it).applied for it in trio.reply.outcomes] == [True] * 3
     assert trio.records()[0] == trio.records()[1]
+
+
+@pytest.mark.parametrize("at", ["coordinator", "caller"])
+@pytest.mark.parametrize("budget_ms", [300, 1700, 2300, 5000])
+def test_a_write_needs_no_timer_until_it_is_late_and_then_ends_at_its_deadline(at, budget_ms):
+    trio = Trio()
+    member = getattr(trio, at)
+    clock, pending = member.state.clock, member.node.pending
+    deadline = clock.monotonic() + budget_ms / 1000
+    trio.begin(requests.write(names=trio.names[:1], budget_ms=budget_ms), member)
+    assert (pending.next_deadline() == deadline) == (budget_ms < 2000)
+    while trio.reply is None:
+        member.wait(min(UPKEEP_SECONDS, pending.next_deadline() - clock.monotonic() + 1e-6))
+        trio.take(member, pending.tick(clock.monotonic()))
+        assert clock.monotonic() < deadline + 0.001
+    assert clock.monotonic() >= deadline
+    assert trio.reply.code == m.FailedCode.INDETERMINATE
+
+
+def test_a_write_that_leaves_the_short_path_early_keeps_its_deadline():
+    trio = Trio()
+    deadline = trio.caller.state.clock.monotonic() + 5
+    trio.begin()
+    trio.caller.step(e.PeerDown(trio.third.me))
+    assert trio.caller.node.pending.next_deadline() == deadline
+
+
+@pytest.mark.parametrize("order", [*permutations(["coordinator", "caller", "third"])])
+def test_only_a_write_that_outruns_the_callers_disk_leaves_the_short_path(order):
+    trio, kinds = Trio(), set()
+    trio.propose()
+    trio.deliver(trio.coordinator, trio.caller)
+    trio.caller.state.leases.copies.reset(frozenset(range(8)))
+    for name in order:
+        trio.store(getattr(trio, name))
+        kinds.update(map(type, trio.caller.node.pending.operations.values()))
+    assert trio.reply.applied
+    assert (kinds == {ShortWrite}) == (order[-1] != "caller")
 
 
 def test_calls_of_one_key_in_a_batch_build_on_each_other():
@@ -245,9 +289,10 @@ def test_a_submission_that_arrives_twice_is_decided_once():
     assert trio.delivered[Proposal] == 2
 
 
-def test_a_majority_without_the_coordinator_is_not_enough():
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_majority_without_the_coordinator_is_not_enough(is_late):
     trio = Trio()
-    trio.propose()
+    trio.propose(is_late=is_late)
     trio.store(trio.caller)
     trio.store(trio.third)
     assert trio.reply is None
@@ -256,9 +301,10 @@ def test_a_majority_without_the_coordinator_is_not_enough():
 
 
 @pytest.mark.parametrize("other", ["caller", "third"])
-def test_the_coordinator_and_any_other_owner_are_enough(other):
+@pytest.mark.parametrize("is_late", [False, True])
+def test_the_coordinator_and_any_other_owner_are_enough(other, is_late):
     trio = Trio()
-    trio.propose()
+    trio.propose(is_late=is_late)
     trio.store(trio.coordinator)
     trio.tell_caller(trio.coordinator, m.Replicated(*trio.caller.node.pending.operations))
     assert trio.reply is None
@@ -461,10 +507,11 @@ def grant(grantor, holder, kind=LeaseRequest, *more):
 
 
 @pytest.mark.parametrize("failing", ["", "broken"])
-def test_the_callers_member_waits_for_a_holder(failing):
+@pytest.mark.parametrize("is_late", [False, True])
+def test_the_callers_member_waits_for_a_holder(failing, is_late):
     trio = Trio(read_lease=0.5)
     grant(trio.caller, trio.third)
-    trio.propose()
+    trio.propose(is_late=is_late)
     if failing:
         trio.store(trio.third, failing)
     trio.store(trio.coordinator)
@@ -475,10 +522,11 @@ def test_the_callers_member_waits_for_a_holder(failing):
     assert trio.reply.applied
 
 
-def test_a_lock_waits_for_no_holder():
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_lock_waits_for_no_holder(is_late):
     trio = Trio(read_lease=0.5)
     grant(trio.caller, trio.third)
-    trio.propose(requests.write(names=trio.names[-1:]))
+    trio.propose(requests.write(names=trio.names[-1:]), is_late=is_late)
     trio.store(trio.coordinator)
     trio.store(trio.caller)
     assert trio.reply.applied
