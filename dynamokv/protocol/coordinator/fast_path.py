@@ -3,7 +3,8 @@
 Nearly every read is like that from start to end, and needs little of what ``GetOp`` can do. So it
 starts as a ``FastGet``, which handles only the expected answer. Before any other event (another
 answer, a timer, a lost link, a new topology) reaches the read, ``pending.py`` converts it into the
-full operation, in the same state. Writes have the same conditions (``short_path/``).
+full operation, in the same state. The short path of writes (``short_path/``) shares the conditions
+that are defined here, and the table of handlers.
 
 Rules:
     - Messages and accounting equal those of the full operation. Tests and simulations compare the
@@ -183,8 +184,7 @@ class FastPath:
             return None
         else:
             state.counters["late_replies"] += 1
-            # The own disk says nothing of the borrowers, for which a held answer may wait.
-            if id in state.leases.held and peer != state.node_id:
+            if id in state.leases.held:
                 effects = state.leases.on_reply(peer, message)
         if (asked := state.load.credit.give_back(peer, id, now)) is not None:
             state.load.answer_times.answered(peer, type(message), now - asked, now)

@@ -193,7 +193,8 @@ class HeldAnswers:
     def on_reply(self, holder: NodeId, message: Any) -> list[Effect]:
         """An owner has answered a request whose own answer is held."""
         held, kind = self.held[message.id], type(message)
-        if holder not in held.leases:
+        # This member's own entry stands for its recalls, which its disk cannot confirm.
+        if holder not in held.leases or holder == self._state.node_id:
             return []
         if kind is CopiesDropped or (kind in CONFIRMING and holder in held.shown.awaited):
             return self._without(holder, held, self._state.clock.monotonic())

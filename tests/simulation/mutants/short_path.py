@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.coordinator.fast_path import FastPath
 from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.lease_state.answers import HeldAnswers
 from dynamokv.protocol.short_path.roles import ShortPath
 from dynamokv.protocol.short_path.submitted import SubmittedWrite
 from tests.protocol.coordinator import test_put
@@ -34,7 +34,7 @@ SHORT_PATH: Final = (
     Mutant(
         "the disk of the caller's member ends the wait for its borrowers",
         "an answer waits for the member's own recalls of its keys",
-        (Edit(FastPath.answer, " and peer != state.node_id", ""),),
+        (Edit(HeldAnswers.on_reply, " or holder == self._state.node_id", ""),),
         trial=when(scenarios.a_borrower_of_the_callers_member_is_frozen_and_its_disk_is_late),
     ),
     Mutant(
