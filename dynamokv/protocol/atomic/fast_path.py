@@ -76,9 +76,9 @@ def _is_newest(state: NodeState, key: bytes, record: bytes) -> bool:
         return False
 
 
-def is_at_hand(state: NodeState, first: NodeId, owners: Owners, others: Owners) -> bool:
-    """Whether a request goes to the first owner of its keys, with no need to look at the others.
-    ``others``: those of ``HealthyOthers``."""
+def goes_to_first(state: NodeState, first: NodeId, owners: Owners, others: Owners) -> bool:
+    """Whether all owners are up and well, and the first one answers, so that a request needs no
+    choice of a route. ``others``: those of ``HealthyOthers``."""
     if state.slow or state.stopping or not (state.writable and state.up.issuperset(owners)):
         return False
     if not others and state.round_trips.distances:
@@ -94,7 +94,7 @@ def forward(
     first: NodeId,
     size: int,
 ) -> list[Effect]:
-    """Forward a request to a first owner that ``is_at_hand``, which answers it."""
+    """Forward a request that ``goes_to_first``. The first owner answers it."""
     state, now = pending.state, pending.state.clock.monotonic()
     state.last_id = id = state.last_id + 1
     operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
@@ -125,7 +125,7 @@ class AtomicFastPath:
         others = self._others[owners]
         if not origin.peer and state.node_id not in owners:
             first = state.owners[partition_of(keys[0])][0]
-            if not is_at_hand(state, first, owners, others):
+            if not goes_to_first(state, first, owners, others):
                 return None
             return forward(self._pending, origin, request, owners, first, size)
         if not others or standing.why_not(state, standing.PROPOSE, map(partition_of, keys)):

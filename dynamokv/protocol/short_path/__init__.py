@@ -18,8 +18,9 @@ stores a write in the same way on both paths (``replica.supersede``).
 
 Rules:
     - A write that is not usual is left to the general path before it has had any effect.
-    - A write under way expects only confirmations. At any other event, or when the sweep of
-      ``coordinator/pending.py`` finds it late, it goes on as a general operation (``write.py``).
+    - A write under way expects only confirmations. At any other event it goes on as a general
+      operation (``write.py``). So it does when its deadline comes near, which the periodic sweep of
+      ``coordinator/pending.py`` finds.
     - Both paths give the same records and answers. Tests and simulations compare the two.
     - No rule about owners, versions or load is repeated here. Each is called where it is defined,
       so that the paths cannot diverge.

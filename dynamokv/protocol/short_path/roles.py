@@ -9,7 +9,7 @@ from typing import Any, Final
 from dynamokv.errors import StorageError
 from dynamokv.protocol import standing
 from dynamokv.protocol.atomic.decision import Outcome, Uncertain
-from dynamokv.protocol.atomic.fast_path import forward, is_at_hand
+from dynamokv.protocol.atomic.fast_path import forward, goes_to_first
 from dynamokv.protocol.atomic.operation import AtomicState, is_suspect, own_term, settle
 from dynamokv.protocol.coordinator.fast_path import (
     LEVELS,
@@ -81,7 +81,7 @@ class ShortPath:
                 return None  # see ``AtomicBatchOp._read_own``
             first = state.owners[partition_of(keys[0])][0]
             if passed_on or not (origin.peer or first == state.node_id):
-                if not is_at_hand(state, first, owners, others):
+                if not goes_to_first(state, first, owners, others):
                     return None
                 if not (others and self._are_current(others)):
                     return forward(self._pending, origin, request, owners, first, size)
@@ -176,7 +176,8 @@ class ShortPath:
         state = self._state
         id = self._pending.enter(write, (first,), write.size)
         write.coordinator, write.version, write.yes = first, state.version, []
-        write.is_light = True  # as the operation that it may become
+        # Any other answer, such as the coordinator's own reply, is no news for background work.
+        write.is_light = True
         state.load.retries.earn()
         submit: Effect = _new(Send, (first, submit_of(id, state.version, write.request)))
         notices = state.leases.messages_with_write((first,)) if state.leases.untold else ()
@@ -187,30 +188,30 @@ class ShortPath:
         state = self._state
         write: Any = self._pending.operations.get(proposal.id)
         is_usual = type(write) is ShortWrite and write.message is None
-        if is_usual and (third := [*self._others[write.owners]]):
-            third.remove(write.coordinator)
+        if is_usual and (others := [*self._others[write.owners]]):
+            others.remove(write.coordinator)
             write.message, write.asked = proposal, write.owners
-            write.sent = await_owners(state, write, propose, third)
+            write.sent = await_owners(state, write, propose, others)
         elif type(write := self._pending.full_operation(proposal.id)) is SubmittedWrite:
             write.on_proposal(state, proposal, propose)
 
     def count(self, owner: Any, stored: m.Replicated) -> list[Effect] | None:
-        """An owner has stored a write. Answer it once this member and one more have, the
-        coordinator among them."""
+        """An owner, which may be this member, has stored a write. Answer once this member and one
+        more have, the coordinator among them. The confirmations of other requests are passed on."""
         state, id = self._state, stored.id
         write = self._pending.operations.get(id)
         if type(write) is not ShortWrite or not write.message or owner not in write.asked:
             return self._other_answer(owner, stored)
         yes, is_own = write.yes, owner == state.node_id
-        is_decided = bool(yes) and (owner == write.coordinator or write.coordinator in yes)
+        decides = bool(yes) and (owner == write.coordinator or write.coordinator in yes)
         # Whether a write waits for the own disk after its majority is a rule of the general path.
-        if owner in yes or (is_decided and not is_own and state.node_id not in yes):
+        if owner in yes or (decides and not is_own and state.node_id not in yes):
             return self._other_answer(owner, stored)
         yes.append(owner)
         now = state.clock.monotonic()
         if not is_own and (asked := state.load.credit.give_back(owner, id, now)) is not None:
             state.load.answer_times.answered(owner, m.Replicated, now - asked, now)
-        if not is_decided:
+        if not decides:
             return []
         self._pending.end(id, now)
         message, request, ticket = write.message, write.request, write.origin.id

@@ -20,6 +20,7 @@ class ShortWrite(FastOperation):
     """A write whose confirmations this member counts.
 
     Attributes:
+        asked: all owners, once they have been sent the write. Before, only its coordinator.
         message: what the owners store: a ``Replicate``, ``Propose``, ``ProposeAll`` or
             ``Proposal``. ``None`` until another coordinator has proposed the write.
         results: of this member's own decision: the new versions, or the outcomes of the calls.
