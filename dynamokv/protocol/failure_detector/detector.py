@@ -29,7 +29,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from dynamokv.beats import next_beat
 from dynamokv.ports import Rng
@@ -134,8 +134,7 @@ class FailureDetector:
             known.behind = updates[0].rank < known.update.rank
             member_table.touched[peer] = None
         if type(message) is Probe:
-            attached = member_table.attached(peer, full=message.full)
-            self._out.append((peer, ProbeAck(message.id, *attached)))
+            self._send(peer, ProbeAck, message.id, full=message.full)
         elif type(message) is ProbeAck:
             self._on_ack(peer, message.id, now)
         elif type(message) is ProbeFor:
@@ -266,8 +265,7 @@ class FailureDetector:
         deadline = now + self._timeout(id) * self.health.timeout_factor
         self._asked[self._id] = Asked(id, deadline, full=full, thorough=thorough)
         if linked:
-            attached = self.member_table.attached(id, full=full)
-            self._out.append((id, Probe(self._id, full, *attached)))
+            self._send(id, Probe, self._id, full, full=full)
         else:
             self._ask_others(self._id, now)
 
@@ -286,8 +284,7 @@ class FailureDetector:
             return
         self.member_table.missed(target, id, now)
         if asked.thorough:
-            attached = self.member_table.attached(target)
-            self._out.append((target, Probe(id, False, *attached)))
+            self._send(target, Probe, id, False)
             self._ask_others(id, now)
         else:
             self._forget(id)
@@ -312,8 +309,7 @@ class FailureDetector:
         timeout = self.round_trips.patience(self.settings.answer_within)
         asked.deadline = now + 2 * timeout * self.health.timeout_factor
         for helper in asked.helpers:
-            attached = self.member_table.attached(helper)
-            self._out.append((helper, ProbeFor(id, asked.target, *attached)))
+            self._send(helper, ProbeFor, id, asked.target)
 
     def _forget(self, id: int) -> None:
         self.member_table.peers[self._asked.pop(id).target].asked = False
@@ -324,8 +320,7 @@ class FailureDetector:
         relay, asked = self._relays.get(id), self._asked.get(id)
         if relay is not None and relay.target == peer:
             self._relays.pop(id)
-            attached = self.member_table.attached(relay.asker)
-            self._out.append((relay.asker, ProbeAck(relay.id, *attached)))
+            self._send(relay.asker, ProbeAck, relay.id)
         elif asked is not None and peer in asked.helpers:
             self.member_table.peers[asked.target].vouched_at = now
             self._forget(id)
@@ -353,11 +348,13 @@ class FailureDetector:
         else:
             self._id += 1
             self._relays[self._id] = relay
-            attached = self.member_table.attached(target)
-            self._out.append((target, Probe(self._id, False, *attached)))
+            self._send(target, Probe, self._id, False)
 
     def _nack(self, relay: IndirectProbe) -> None:
         peer = self.member_table.peers.get(relay.target)
         linked = peer is not None and peer.linked is True
-        attached = self.member_table.attached(relay.asker)
-        self._out.append((relay.asker, ProbeNack(relay.id, linked, *attached)))
+        self._send(relay.asker, ProbeNack, relay.id, linked)
+
+    def _send(self, to: NodeId, kind: type[Any], *fields: object, full: bool = False) -> None:
+        """Queue a message with these first fields, followed by the updates for its receiver."""
+        self._out.append((to, kind(*fields, *self.member_table.attached(to, full=full))))

@@ -74,17 +74,8 @@ def columns(updates: Sequence[Update]) -> Columns:
 
 
 def updates_of(message: LivenessMessage) -> list[Update]:
-    """Decode the updates in a message. The first one is about the sender."""
-    rows = zip(
-        message.ids,
-        message.boots,
-        message.counters,
-        message.states,
-        message.lags,
-        message.accusers,
-        strict=True,
-    )
-    return list(map(Update._make, rows))
+    """Decode the updates in a message's last six fields. The first one is about the sender."""
+    return list(map(Update._make, zip(*message[-6:], strict=True)))
 
 
 class Dissemination:
@@ -92,9 +83,6 @@ class Dissemination:
 
     def __init__(self) -> None:
         self._told: dict[NodeId, int] = {}
-
-    def __len__(self) -> int:
-        return len(self._told)
 
     def add(self, id: NodeId) -> None:
         self._told[id] = 0

@@ -212,20 +212,15 @@ class Peer:
                 "; other members report it as alive" if update.state < ProbedState.SUSPECT else ""
             )
             return MemberVerdict.DOWN, f"no link to it{others}"
+        unknown = "" if self.known else "not heard of yet"
         if self.accused and update.state == ProbedState.DOWN and self.linked is None:
-            return (
-                MemberVerdict.DOWN,
-                f"declared down by {by}" if self.known else "not heard of yet",
-            )
+            return MemberVerdict.DOWN, unknown or f"declared down by {by}"
         if update.by == DISK:
             return MemberVerdict.SLOW, "its disk refuses writes"
         if self.silent_since is not None:
             return MemberVerdict.SLOW, "does not answer in time"
         if self.accused:
-            return (
-                MemberVerdict.SLOW,
-                f"did not answer a probe from {by}" if self.known else "not heard of yet",
-            )
+            return MemberVerdict.SLOW, unknown or f"did not answer a probe from {by}"
         if update.state == ProbedState.SLOW:
             return MemberVerdict.SLOW, f"its event loop lags by {update.lag_ms} ms"
         if self.lateness.slow:

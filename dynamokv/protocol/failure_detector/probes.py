@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from math import inf
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from dynamokv.ports import Rng
 from dynamokv.types import NodeId
@@ -55,45 +55,29 @@ class IndirectProbe:
 ProbeT = TypeVar("ProbeT", Asked, IndirectProbe)
 
 
-class ProbeTable(Generic[ProbeT]):
-    def __init__(self) -> None:
-        self._probes: dict[int, ProbeT] = {}
-
-    def __len__(self) -> int:
-        return len(self._probes)
-
-    def __getitem__(self, id: int) -> ProbeT:
-        return self._probes[id]
-
-    def __setitem__(self, id: int, probe: ProbeT) -> None:
-        self._probes[id] = probe
-
-    def get(self, id: int) -> ProbeT | None:
-        """The probe with this id, if it is outstanding."""
-        return self._probes.get(id)
-
-    def pop(self, id: int) -> ProbeT:
-        return self._probes.pop(id)
+class ProbeTable(dict[int, ProbeT]):
+    """The outstanding probes, by id."""
 
     def expired(self, now: float) -> list[int]:
-        return [id for id, probe in self._probes.items() if probe.deadline <= now]
+        return [id for id, probe in self.items() if probe.deadline <= now]
 
     def of(self, target: NodeId) -> list[int]:
-        return [id for id, probe in self._probes.items() if probe.target == target]
+        return [id for id, probe in self.items() if probe.target == target]
 
     def keep(self, members: Mapping[NodeId, object]) -> None:
         """Drop the probes of targets that are no longer members."""
-        self._probes = {id: p for id, p in self._probes.items() if p.target in members}
+        for id in [id for id, probe in self.items() if probe.target not in members]:
+            del self[id]
 
     def extend(self, seconds: float) -> None:
-        for probe in self._probes.values():
+        for probe in self.values():
             probe.deadline += seconds
 
     def next_deadline(self) -> float:
         """When the first probe expires, in monotonic seconds; infinity if there is none."""
-        if not self._probes:
+        if not self:
             return inf
-        return min(probe.deadline for probe in self._probes.values())
+        return min(probe.deadline for probe in self.values())
 
 
 class Turns:

@@ -69,11 +69,9 @@ class Reachability(Mechanism):
         """The present status of a member. Before probing begins, the connection decides."""
         state = self.state
         if not self.is_probing or peer == state.node_id:
-            linked = peer in state.linked
-            verdict, why = (
-                (MemberVerdict.UP, "linked") if linked else (MemberVerdict.DOWN, "no link to it")
-            )
-            return MemberStatus(verdict, why, state.clock.monotonic())
+            if peer in state.linked:
+                return MemberStatus(MemberVerdict.UP, "linked", state.clock.monotonic())
+            return MemberStatus(MemberVerdict.DOWN, "no link to it", state.clock.monotonic())
         found = self.detector.verdict(peer)
         if peer not in state.linked and found.verdict is not MemberVerdict.DOWN:
             # The member has reached this node over its own link, which carries no requests back.

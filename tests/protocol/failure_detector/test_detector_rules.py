@@ -104,11 +104,10 @@ def test_news_is_retold_so_often_the_least_told_and_gravest_first() -> None:
     assert dissemination.take(2, 2, ME, gravity) == [B, C]
     assert dissemination.take(2, 2, ME, gravity) == [A, B]
     assert dissemination.take(9, 2, C, gravity) == [A]
-    assert len(dissemination) == 1
     dissemination.again(D, 2)
     dissemination.again(C, 2)
     assert dissemination.take(9, 2, ME, gravity) == [C, D]
-    assert len(dissemination) == 0
+    assert dissemination.take(9, 2, ME, gravity) == []
     dissemination.add(A)
     dissemination.forget(A)
     assert dissemination.take(9, 2, ME, gravity) == []
