@@ -96,7 +96,7 @@ class IdentityRows:
         due = not self.state.writable or self.state.node_id in self.state.full
         return not self.is_written and (due or bool(self.state.doubt.rows()))
 
-    def write(self, *, clean: bool = False) -> Effect:
+    def write(self, *, clean: bool = False) -> e.Write:
         """Write the identity row, and the doubt with it; ``clean`` marks a clean shutdown."""
         state = self.state
         self.is_written = True
@@ -111,7 +111,6 @@ class IdentityRows:
     def write_clean_shutdown(self, _: e.WriteCleanShutdown) -> list[Effect]:
         """Record the clean shutdown, and the state that the next run may reuse, in one batch."""
         identity = self.write(clean=True)
-        assert type(identity) is e.Write
         state = self.state
         rows = state.trees.keep(state.actor)
         if state.terms.has_lost_promises and state.topology is not None:

@@ -25,7 +25,7 @@ from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.leaving.hand_over import HandOver
 from dynamokv.protocol.membership.leaving.region_drops import RegionDrops
-from dynamokv.protocol.membership.replies import done, not_here, refused
+from dynamokv.protocol.membership.replies import done, not_here, refused, unknown_member
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
@@ -116,9 +116,7 @@ class Manager:
             # A client may repeat its call, at another member.
             member = named(topology, name, lost=request.action != Management.PLAN)
             if member is None:
-                return refused(
-                    origin, f"no member has the address or id {name!r}: status() lists the members"
-                )
+                return unknown_member(origin, name)
             found.append(member)
         if request.action == Management.PLAN:
             try:

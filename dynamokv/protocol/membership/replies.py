@@ -120,3 +120,8 @@ def refused(origin: Origin, text: str) -> list[Effect]:
     """The answer to a call that cannot succeed."""
     failed = Failed.because(origin.id, FailedCode.USAGE, text[: limits.TEXT_BYTES_MAX])
     return [answer(origin, failed)]
+
+
+def unknown_member(origin: Origin, name: str) -> list[Effect]:
+    """Refuse a call that names a member which the ring does not have."""
+    return refused(origin, f"no member has the address or id {name!r}: status() lists the members")

@@ -121,9 +121,9 @@ class Ballots:
         voted = self.acceptor.receive(request)
         assert voted is not None
         votes, answer = voted
-        if votes is None:
-            return self._to(peer, answer)
         here = peer == self.state.node_id
+        if votes is None:
+            return self.on_answer(peer, answer)[0] if here else [Send(peer, answer)]
         return [self._write(votes, Voted(answer) if here else Send(peer, answer))]
 
     def on_answer(self, peer: bytes, answer: VoteAnswer) -> tuple[list[Effect], bytes | None]:
@@ -160,11 +160,6 @@ class Ballots:
             here = voter == self.state.node_id
             effects += self.on_request(voter, request) if here else [Send(voter, request)]
         return effects
-
-    def _to(self, peer: bytes, answer: VoteAnswer) -> list[Effect]:
-        if peer != self.state.node_id:
-            return [Send(peer, answer)]
-        return self.on_answer(peer, answer)[0]
 
     def _end(self) -> None:
         self._value, self._proposer, self.due = None, None, math.inf

@@ -39,7 +39,7 @@ from dynamokv.protocol.membership.leaving.lost_owners import (
     without_lost_owners,
     without_quorum,
 )
-from dynamokv.protocol.membership.replies import done, refused
+from dynamokv.protocol.membership.replies import done, refused, unknown_member
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RECOVERY_BITS, MemberState, RingRecord, named
 from dynamokv.ring.record_codec import decode, encode
@@ -54,6 +54,8 @@ from dynamokv.wire.messages import (
     RecoverState,
     Refused,
 )
+
+SUPERSEDED: Final = "this recovery was superseded by another recovery call"
 
 CHOICE_SECONDS: Final = 10.0
 """How long a call waits: a voter that has to take over does so within a few seconds."""
@@ -83,9 +85,7 @@ class VotedRecovery:
         """Give these members up."""
         effects: list[Effect] = []
         if self._call is not None:
-            effects = self._end(
-                refused(self._call.origin, "this recovery was superseded by another recovery call")
-            )
+            effects = self._end(refused(self._call.origin, SUPERSEDED))
         now = self.state.clock.monotonic()
         until = now + CHOICE_SECONDS
         self._call = _WaitingCall(self.state.new_id(), origin, request, lost, until)
@@ -187,9 +187,7 @@ class Recovery:
         for name in request.members:
             member = named(topology, name, lost=True)
             if member is None:
-                return refused(
-                    origin, f"no member has the address or id {name!r}: status() lists the members"
-                )
+                return unknown_member(origin, name)
             if member.node_id in state.up - state.displaced:
                 if member.address in taken_over:
                     continue  # the lost member is meant, and not its successor at that address
@@ -283,11 +281,7 @@ class Recovery:
         votes = self._ballots.acceptor.state
         mine = _newest(encode(topology), votes.value)
         until = state.clock.monotonic() + limits.FOUND_GRACE_SECONDS
-        effects = (
-            self._end(self._attempt, "this recovery was superseded by another recovery call")
-            if self._attempt
-            else []
-        )
+        effects = self._end(self._attempt, SUPERSEDED) if self._attempt else []
         self._attempt = attempt = _Attempt(
             state.new_id(), origin, lost, accept_loss, {state.node_id: mine}, until
         )

@@ -40,11 +40,8 @@ class AddressChange:
         mine = record.member(self.state.node_id) if record else None
         if record is None or mine is None:
             return None
-        entry, named = (
-            replace(this_member(self.state), state=mine.state),
-            self.state.settings.region,
-        )
-        may_wait = renames(record, mine) and not why_not_moved(record, mine, named)
+        entry = replace(this_member(self.state), state=mine.state)
+        may_wait = renames(record, mine) and not why_not_moved(record, mine, entry.region)
         if self._is_named or may_wait:
             entry = replace(entry, region=mine.region)
         return None if entry == mine else entry

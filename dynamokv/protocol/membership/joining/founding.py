@@ -24,8 +24,9 @@ from typing import Final
 
 from dynamokv.protocol.effects import Effect
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.membership.replies import join_request, member_of
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import MemberState, RingMember, RingRecord
+from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_plan import due_regions, plan_region, voters_of
 from dynamokv.ring.regions import regions_in
 from dynamokv.ring.ring_id import new_ring_id
@@ -66,16 +67,7 @@ def founding_topology(state: NodeState, members: tuple[RingMember, ...]) -> Ring
 
 def this_member(state: NodeState) -> RingMember:
     """This node, as an entry of the record."""
-    settings = state.settings
-    return RingMember(
-        state.node_id,
-        settings.address,
-        settings.zone,
-        settings.weight,
-        MemberState.UP,
-        settings.durable,
-        settings.region,
-    )
+    return member_of(join_request(state, with_region=True))
 
 
 SILENT_SECONDS: Final = 5.0

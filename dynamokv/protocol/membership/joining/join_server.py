@@ -96,12 +96,9 @@ class JoinServer:
             return [answer(origin, TopologyReply(origin.id, encode(topology)))]
         if known is not None and known.node_id == self.state.node_id:
             # This node has moved and has reached itself, or there is a copy of it.
-            moved = known.address != self.state.settings.address
-            return (
-                []
-                if moved
-                else no(origin, JoinReason.DUPLICATE, alive(known.address, known.node_id))
-            )
+            if known.address != self.state.settings.address:
+                return []
+            return no(origin, JoinReason.DUPLICATE, alive(known.address, known.node_id))
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
             if known and known.node_id not in self.state.linked and why_undecidable(self.state):

@@ -308,12 +308,10 @@ class Seeker:
             return no(origin, JoinReason.ELECTED, self.election.winner)
         # Only a founder sends this request. So if this process founds as well, the other must learn
         # of its rival before it counts the answer.
-        rival = (
-            [answer(origin, join_request(state, with_region=self._with_region))]
-            if self.founder
-            else []
-        )
-        return [*rival, *no(origin, JoinReason.NO_RING, "no ring here yet")]
+        no_ring = no(origin, JoinReason.NO_RING, "no ring here yet")
+        if not self.founder:
+            return no_ring
+        return [answer(origin, join_request(state, with_region=self._with_region)), *no_ring]
 
     def _on_rival(self, state: NodeState, address: str) -> list[Effect]:
         """Another seed wants to found a ring, because its list has this process under another name.

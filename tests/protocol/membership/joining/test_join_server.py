@@ -130,6 +130,12 @@ def test_a_copy_of_the_leader_is_refused_by_itself() -> None:
     )
 
 
+def test_a_leader_that_has_moved_ignores_its_own_request() -> None:
+    lone = leading()
+    lone.state.settings = lone.state.settings._replace(address="moved:1")
+    assert lone.receive(ROUTE, request(LEADER, address="moved:1")) == []
+
+
 def test_a_new_id_at_the_address_of_a_member_waits_until_that_was_silent_for_long() -> None:
     lone = leading()
     lone.step(e.PeerDown(OTHER_ID))
