@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from enum import IntEnum
 from typing import Annotated
 
 from dynamokv.classes import NamedTuple
@@ -30,19 +29,11 @@ class Rival(NamedTuple):
     stays: bool
 
 
-class YieldStep(IntEnum):
-    """The steps of a two-phase commit. Append only."""
-
-    PREPARE = 1
-    PREPARED = 2
-    VETO = 3
-    COMMIT = 4
-
-
 @message(101)
 class Yield(NamedTuple):
-    """A ``YieldStep`` between the members of a ring that may yield to the one at ``address``."""
+    """A step of a two-phase commit between the members of a ring that may yield to the one at
+    ``address``: 1 is prepare, 2 prepared, 3 veto and 4 commit."""
 
     attempt: int
-    step: Annotated[int, Bounds(min(YieldStep).value, max(YieldStep).value)]
+    step: Annotated[int, Bounds(1, 4)]
     address: str

@@ -160,7 +160,7 @@ MESSAGES: tuple[Message, ...] = (
     vitals.Vitals(177, True),
     vitals.ClockLead(178),
     rivals.Rival(True, "rival", 177, 178, True, b"c" * 16, "rival:1", True),
-    rivals.Yield(179, rivals.YieldStep.COMMIT, "rival:1"),
+    rivals.Yield(179, 4, "rival:1"),
     m.Introduction(
         *("site", 184, 185, b"m" * 16, "host:1", 186, b"r" * 16, 187, 188, 189, True),
         *(True, 2, 1, True, True, 190, 191, 2),

@@ -13,7 +13,7 @@ import pytest
 
 from dynamokv.causality.vector_clock import raise_floor
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic, codec, frame, introductions, pages, polls, rivals, rounds
+from dynamokv.wire import atomic, codec, frame, introductions, pages, polls, rounds
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.probes import ProbedState
@@ -279,7 +279,6 @@ def test_every_message_has_one_tag() -> None:
             },
         ),
         (atomic.Action, {"READ": 0, "WRITE": 1, "INCREMENT": 2, "TOUCH": 3}),
-        (rivals.YieldStep, {"PREPARE": 1, "PREPARED": 2, "VETO": 3, "COMMIT": 4}),
         (introductions.Reach, {"MINORITY": 0, "MAJORITY": 1, "SERVING": 2}),
         (introductions.Stake, {"NOTHING": 0, "INDEPENDENCE": 1, "WRITES": 2}),
         (introductions.Intent, {"ANSWER": 0, "QUESTION": 1, "RELAY": 2}),
