@@ -29,6 +29,7 @@ from dynamokv.api.management import (
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.durations import Duration
+from dynamokv.protocol.membership.health.judgement import phase_of
 from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.process.rate_limits import changed, limit_core
 from dynamokv.runtime.reports import metrics, status
@@ -159,7 +160,7 @@ class _SimulatedMember(Participant, MemberRole):
         found, levels = status.status_of(
             core,
             self.config,
-            phase=status.phase_of(core),
+            phase=phase_of(core.life),
             sound=True,
             disk_error=committer.last_error,
             storage=committer.engine.stats(),

@@ -191,7 +191,9 @@ class Runtime:
         if self.committer is not None and self.startup.done:
             self.executor.step(e.Stop())
             self.flush()
-            await self._drain(self.committer, deadline)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline):
+                    await self.committer.wait_idle()
         self.startup.abort()
         self.transport.close_sockets()
         await self._in_thread(self._end, deadline)
@@ -205,11 +207,6 @@ class Runtime:
             if drain.poll_done() or self.loop.time() > deadline:
                 return
             await asyncio.sleep(HANDOVER_POLL_SECONDS)
-
-    async def _drain(self, committer: Committer, deadline: float) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout_at(deadline):
-                await committer.wait_idle()
 
     async def _in_thread(self, job: Callable[[], None], deadline: float) -> None:
         """Run a job that may block in a thread of its own, and wait for it until the deadline

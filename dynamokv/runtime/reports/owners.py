@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any, Protocol
 
 from dynamokv.protocol.process_state import ProcessState
@@ -32,8 +33,5 @@ def ring(process: RunningProcess) -> dict[str, Any]:
     member owns."""
     state = process.state
     owners = [[owner.hex() for owner in row] for row in state.owners]
-    counts: dict[str, int] = {}
-    for row in owners:
-        for owner in row:
-            counts[owner] = counts.get(owner, 0) + 1
+    counts = dict(Counter(owner for row in owners for owner in row))
     return {"epoch": state.epoch, "partitions": len(owners), "owners": owners, "owned": counts}

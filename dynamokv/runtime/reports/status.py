@@ -156,7 +156,7 @@ def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, A
     found, levels = status_of(
         core,
         config,
-        phase="closed" if runtime.closed else phase_of(core),
+        phase="closed" if runtime.closed else judgement.phase_of(core.life),
         sound=runtime.background.healthy,
         disk_error=runtime.lost_directory or runtime.committer.last_error,
         storage=runtime.committer.engine.stats(),
@@ -168,11 +168,6 @@ def data_dir_of(config: NodeConfig) -> str:
     """The absolute path of the data directory, in valid UTF-8; empty without one."""
     path = config.data_dir.absolute() if config.data_dir else ""
     return os.fsencode(path).decode(errors="replace")
-
-
-def phase_of(core: MemberNode) -> str:
-    """``joining``, ``serving``, ``left`` or ``replaced``."""
-    return judgement.phase_of(core.life)
 
 
 def _judge(

@@ -367,17 +367,15 @@ class SharedDirectory:
     def leave(self) -> None:
         _release(*self._claims, self._use, self._last)
         self.give_back()
-        if self._left is not None:
-            self._left.release()
+        _release(self._left)
         if self._presence is not None:
             self._leave_others()
             if self._folder.is_dir():
                 self._wipe_if_alone()
 
     def _leave_others(self) -> None:
-        if self._presence is not None:
-            self._presence.release()
-            self._presence = None
+        _release(self._presence)
+        self._presence = None
 
     def wipe(self) -> None:
         """Delete the data of a member in memory that has lost its place in the ring."""
@@ -499,8 +497,7 @@ def _is_locked(path: Path, kind: int) -> bool:
         lock = _lock_on(os.open(path, access | os.O_CLOEXEC), kind | fcntl.LOCK_NB)
     except OSError:
         return False
-    if lock is not None:
-        lock.release()
+    _release(lock)
     return lock is None
 
 

@@ -21,9 +21,8 @@ import asyncio
 import math
 import os
 import time
-from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from dynamokv.config import NodeConfig, has_files
 from dynamokv.logs import get_logger
@@ -147,15 +146,12 @@ class MemberStop:
         if self._is_closing or (self._task is not None and not self._task.done()):
             return
         if is_drained:
-            self._begin(self._drain())
+            self._task = asyncio.create_task(self._drain())
         elif is_stop_due(self._program, self._config):
-            self._begin(self._at_signal())
+            self._task = asyncio.create_task(self._at_signal())
         else:
             self._has_acted = False
             self._go_on()
-
-    def _begin(self, steps: Coroutine[Any, Any, None]) -> None:
-        self._task = asyncio.create_task(steps)
 
     async def _drain(self) -> None:
         await self._await_admission()

@@ -58,7 +58,7 @@ def _drop_copies() -> None:
     if not listening and not connected and not stores and not locks:
         return
     null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
-    for descriptor in _descriptors():
+    for descriptor in [int(path.name) for path in DESCRIPTORS.iterdir()]:
         # The descriptor of the directory listing is closed by now.
         with contextlib.suppress(OSError):
             if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
@@ -86,10 +86,6 @@ def _locks() -> set[int]:
     """The locks of shared members."""
     directory = sys.modules.get("dynamokv.runtime.shared.directory")  # as above
     return getattr(directory, "descriptors", None) or set()
-
-
-def _descriptors() -> list[int]:
-    return [int(path.name) for path in DESCRIPTORS.iterdir()]
 
 
 def _is_of_a_transport(

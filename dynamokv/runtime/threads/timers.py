@@ -67,14 +67,12 @@ class Background:
 
     Attributes:
         loop_lag: seconds by which the event loop was late at the last probe.
-        failures: failed runs by job.
         intervals: the seconds between two runs, by job. A job may change its own.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.loop_lag = 0.0
-        self.failures: dict[str, int] = {}
         self.intervals: dict[str, float] = {}
         self._failing: set[str] = set()
         self._exact: set[str] = set()
@@ -86,7 +84,7 @@ class Background:
     ) -> None:
         """Run a job at the multiples of ``seconds``, but at least half of that after its last run.
         ``exact``: run it each time ``seconds`` after its last run ended."""
-        self.failures[name], self.intervals[name] = 0, seconds
+        self.intervals[name] = seconds
         if exact:
             self._exact.add(name)
         self._arm(name, job, 0.0)
@@ -119,8 +117,7 @@ class Background:
         try:
             job()
             self._failing.discard(name)
-        except Exception:  # counted, shown by health, and tried again
-            self.failures[name] += 1
+        except Exception:  # logged, shown by health, and tried again
             self._failing.add(name)
             log.exception("background job %s failed", name)
         if name in self._timers:

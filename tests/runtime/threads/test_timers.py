@@ -116,7 +116,6 @@ async def test_a_job_runs_again_and_again_until_the_end() -> None:
     background.every("other", 0.001, lambda: others.append(1))
     await until_async(lambda: len(runs) >= 5 and len(others) >= 5, "some runs of both")
     assert background.healthy
-    assert background.failures == {"job": 0, "other": 0}
     background.stop()
     before = (len(runs), len(others))
     for _ in range(20):
@@ -125,7 +124,7 @@ async def test_a_job_runs_again_and_again_until_the_end() -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_job_that_fails_is_counted_and_tried_again(
+async def test_a_job_that_fails_is_logged_and_tried_again(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     background = Background(asyncio.get_running_loop())
@@ -137,10 +136,9 @@ async def test_a_job_that_fails_is_counted_and_tried_again(
             raise OSError("not now")
 
     background.every("job", 0.001, job)
-    await until_async(lambda: background.failures["job"] == 3, "three failures")
-    assert "background job job failed" in caplog.text
+    await until_async(lambda: len(runs) >= 3, "three failures")
     await until_async(lambda: background.healthy, "health comes back with the next good run")
-    assert background.failures["job"] == 3
+    assert caplog.text.count("background job job failed") == 3
     background.stop()
 
 
@@ -150,7 +148,7 @@ async def test_one_failing_job_is_enough_to_be_unhealthy() -> None:
     runs: list[int] = []
     background.every("good", 0.001, lambda: runs.append(1))
     background.every("bad", 0.001, lambda: runs.remove(0))
-    await until_async(lambda: background.failures["bad"] >= 2 and len(runs) > 5, "some runs")
+    await until_async(lambda: len(runs) > 5, "some runs")
     assert not background.healthy
     background.stop()
 
