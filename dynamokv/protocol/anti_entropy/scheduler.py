@@ -475,47 +475,44 @@ class AntiEntropyScheduler(Mechanism):
     def _after(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
         """If the session has ended, count it, and schedule the next one where a difference may
         remain."""
-        self.on_step(session.peer, session.partition, session.is_stalled, session.over)
-        if not session.over or self.sessions.get((session.peer, session.partition)) is not session:
+        peer, partition = session.peer, session.partition
+        self.on_step(peer, partition, session.is_stalled, session.over)
+        if not session.over or self.sessions.get((peer, partition)) is not session:
             return effects
         failed = session.failed
         if not failed and not session.skipped:
-            partition, others = session.partition, self.state.other_owners(session.partition)
+            others = self.state.other_owners(partition)
             unreadable = self.state.trees.unreadable
-            mended = unreadable.given_by(session.peer, partition, session.damage, others)
+            mended = unreadable.given_by(peer, partition, session.damage, others)
             if mended is not None:
                 self.state.counters["partitions_mended"] += 1
                 effects = [*effects, LiftQuarantine(mended.lost)]
-            self._equal(session.peer, session.partition)
+            self._equal(peer, partition)
         elif not failed and session.skipped == session.unpushed:
             # A peer with a full disk takes nothing, but it has given all that it holds.
-            self.state.doubt.on_equal(session.peer, session.partition)
+            self.state.doubt.on_equal(peer, partition)
         self._drop(session)
         self.state.counters["exchanges_given_up" if failed else "exchanges"] += 1
         now = self.state.clock.monotonic()
         # An owner without a tree starts an exchange when it has one. But in a move that proves
         # nothing of this node's copy, and for a damaged partition this node would refuse it. So
         # here it has to try again itself.
-        moves = self.state.is_moving(session.partition)
+        moves = self.state.is_moving(partition)
         asks = session.damage or moves
-        is_abroad = session.peer in self.state.abroad
+        is_abroad = peer in self.state.abroad
         if session.repaired and not (moves or is_abroad):
-            for delegate in self._abroad.delegates(session.partition):
-                self._compare_later(
-                    delegate, session.partition, now + limits.EXCHANGE_AGAIN_SECONDS
-                )
+            for delegate in self._abroad.delegates(partition):
+                self._compare_later(delegate, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
         # An owner in another region refuses while it is being repaired.
         retries = asks or is_abroad or not session.refused
         if (session.repaired and not moves) or (failed and retries):
             waits = session.refused and moves and not session.damage
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
-            self._compare_later(session.peer, session.partition, now + pause)
-        elif session.skipped and (session.damage or moves):
+            self._compare_later(peer, partition, now + pause)
+        elif session.skipped and asks:
             # As often as the tree builder retries the partition. The slow round takes a minute, and
             # no owner drives one with a next owner.
-            self._compare_later(
-                session.peer, session.partition, now + limits.TREE_RETRY_SECONDS_MAX
-            )
+            self._compare_later(peer, partition, now + limits.TREE_RETRY_SECONDS_MAX)
         return effects
 
     def _on_equal_root(self, peer: NodeId, partition: int) -> None:
@@ -532,9 +529,7 @@ class AntiEntropyScheduler(Mechanism):
 
 def _sources(state: NodeState, partition: int, *, everywhere: bool) -> list[NodeId]:
     """The owners with which this node compares a partition because it has changed."""
-    others = state.other_owners(partition)
     move = state.topology.moves[partition] if state.topology is not None else None
-    if move is None:
-        # A move that has ended has proved the copies. Only a recovery changes all partitions.
-        return others if everywhere else []
-    return others if is_proving(state, partition) else []
+    # A move that has ended has proved the copies. Only a recovery changes all partitions.
+    compares = everywhere if move is None else is_proving(state, partition)
+    return state.other_owners(partition) if compares else []

@@ -113,9 +113,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         return channel
 
     def unsubscribe(
-        self, session: FeedSession[SubscribedChannel], handle: int, subject: SubscribedChannel
+        self, session: FeedSession[SubscribedChannel], handle: int, channel: SubscribedChannel
     ) -> None:
-        channel = subject
         channel.newcomers.pop((session, handle), None)
         channel.subscribers.pop((session, handle), None)
         self.state.subscriptions -= 1

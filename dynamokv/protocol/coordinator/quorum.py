@@ -97,9 +97,8 @@ class Quorum:
     def add_fallback(self, owner: NodeId, fallback: NodeId) -> None:
         """Count the acknowledgement of a fallback replica for this owner."""
         if owner in self.owners and owner not in self.yes:
-            self.yes.append(owner)
+            self.add(owner)
             self.fallbacks[owner] = fallback
-            self.failed.pop(owner, None)
 
     def fail(self, owner: NodeId, reason: str) -> None:
         """Record why this owner is not expected to answer."""

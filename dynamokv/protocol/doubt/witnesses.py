@@ -64,6 +64,7 @@ class Witnesses(Mechanism):
 
     Attributes:
         awaited: members of ``state.unheard`` that are there, and so may send messages.
+        due: the end of the grace period after the start; infinity outside it.
     """
 
     def __init__(
@@ -80,7 +81,7 @@ class Witnesses(Mechanism):
         self._run = state.load.queue_delay.life
         self._witnesses: list[NodeId] = []
         self._held: list[Received] = []
-        self._grace_until = inf
+        self.due = inf
         self._was_in_doubt = False
         # After any other than a clean stop, the id is new already.
         self._first_actor = state.actor if state.was_clean else None
@@ -90,12 +91,7 @@ class Witnesses(Mechanism):
         self._state.unheard.update(self._witnesses)
         if self._witnesses:
             self._state.in_grace = True
-            self._grace_until = self._state.clock.monotonic() + GRACE_SECONDS
-
-    @property
-    def due(self) -> float:
-        """When ``tick`` has something to do, in the clock's monotonic seconds."""
-        return self._grace_until
+            self.due = self._state.clock.monotonic() + GRACE_SECONDS
 
     @property
     def is_waiting(self) -> bool:
@@ -134,7 +130,7 @@ class Witnesses(Mechanism):
     def tick(self, now: float) -> list[Effect]:
         """End the wait for all witnesses. Tell them at once if a doubt has begun or ended."""
         effects: list[Effect] = []
-        if now >= self._grace_until:
+        if now >= self.due:
             self.distrust_actor()
             effects += self._release(ends_grace=True)
         if self._was_in_doubt != bool(self._state.doubt.partitions):
@@ -153,7 +149,7 @@ class Witnesses(Mechanism):
 
     def _release(self, *, ends_grace: bool) -> list[Effect]:
         if ends_grace:
-            self._grace_until, self._state.in_grace = inf, False
+            self.due, self._state.in_grace = inf, False
         held = self._held
         self._held = [event for event in held if self._has_to_wait(event.peer)]
         return [Requeue(event) for event in held if not self._has_to_wait(event.peer)]

@@ -16,11 +16,10 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from dynamokv.ports import Bound, Bounded, CacheBound, SharesVolume
+from dynamokv.ports import Bounded, CacheBound, SharesVolume
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.features import Feature
@@ -39,7 +38,7 @@ HEARD_SECONDS: Final = 3 * TELL_SECONDS
 
 
 class EvictionBudget:
-    """A store as the evictor sees it. Implements ``ports.Bounded``."""
+    """A store as the evictor sees it."""
 
     def __init__(self, state: NodeState, store: Bounded) -> None:
         self._state, self._store = state, store
@@ -62,15 +61,8 @@ class EvictionBudget:
         bound = self._volume.cache_bound  # once, because another thread replaces it
         return 0.0 if self._abstains(bound) else self._volume.data_bytes / bound.bytes
 
-    @property
-    def bound(self) -> Bound:
-        return self._store.bound
-
     def measure(self) -> None:
         self._store.measure()
-
-    def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
-        self._store.watch_bound(listener)
 
     @property
     def is_passed_over(self) -> bool:

@@ -23,8 +23,8 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-from dynamokv.ports import Bounded
 from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.eviction.budget import EvictionBudget
 from dynamokv.protocol.eviction.candidates import SMALL_BYTES, Candidate
 from dynamokv.protocol.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
 from dynamokv.protocol.eviction.sampling import RowScanner, Sample
@@ -76,7 +76,9 @@ class Evictor:
         has_hope: False from a search in vain until the store has taken new data.
     """
 
-    def __init__(self, state: NodeState, store: Bounded, uses: UseTimes, remover: Remover) -> None:
+    def __init__(
+        self, state: NodeState, store: EvictionBudget, uses: UseTimes, remover: Remover
+    ) -> None:
         self.due = inf
         self.has_hope = True
         self._state, self._store, self._uses = state, store, uses

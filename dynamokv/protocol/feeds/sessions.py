@@ -101,7 +101,7 @@ class FeedSessions(abc.ABC, Generic[T]):
         """Begin a subscription. Returns its subject."""
 
     @abc.abstractmethod
-    def unsubscribe(self, session: FeedSession[T], handle: int, subject: T) -> None:
+    def unsubscribe(self, session: FeedSession[T], handle: int, subject: T, /) -> None:
         """End a subscription."""
 
     @abc.abstractmethod

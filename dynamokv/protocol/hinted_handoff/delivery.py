@@ -275,9 +275,7 @@ class HintDelivery(Mechanism):
         progress.cursor, progress.failures = page.next, 0
         progress.items = min(progress.items * 2, limits.HINT_PAGE_ITEMS)
         state.counters["hints_delivered"] += len(page.rows)
-        rows = state.hints.forget(page.rows)
-        effects = self._store(rows)
-        return effects + self.deliver(target)
+        return self._store(state.hints.forget(page.rows)) + self.deliver(target)
 
     def on_refresh(self, id: int, peer: bytes) -> None:
         """The target knows a newer topology. Its hints are checked again when this node has that
@@ -338,8 +336,7 @@ class HintDelivery(Mechanism):
         state = self.state
         state.counters["hints_dropped"] += len(page.gone)
         state.hints.unhinted.update(StoredHint.read(at, value).partition for at, value in page.gone)
-        rows = state.hints.forget(page.gone)
-        return self._store(rows)
+        return self._store(state.hints.forget(page.gone))
 
     def _count_hints(self) -> list[Effect]:
         strays = self.state.hints.count([*map(self.state.replicas, range(len(self.state.owners)))])
@@ -360,7 +357,7 @@ class HintDelivery(Mechanism):
             state.counters["hints_rehomed"] += 1
             for owner in state.replicas(row_keys.partition_of(key)):
                 if owner != state.node_id:
-                    rows += hints.add_data(owner, [key], [record], whatever_size=True) or []
+                    rows += hints.add_data(owner, [key], [record], bounded=False) or []
                     continue
                 # Its timestamp was checked when the hint arrived.
                 merged = state.join(key, record, records.context_of(record))

@@ -164,11 +164,9 @@ class HeldAnswers:
 
     def excuse(self, peer: bytes, id: int) -> list[Effect]:
         """Tell a coordinator that its request waits for borrowers, and not for this member."""
-        return (
-            [Send(peer, Recalling(id))]
-            if self._state.features.supports(peer, Feature.LOANS)
-            else []
-        )
+        if not self._state.features.supports(peer, Feature.LOANS):
+            return []
+        return [Send(peer, Recalling(id))]
 
     def on_recalling(self, holder: bytes, message: Recalling) -> list[Effect]:
         if lease := self._grants.leases.get(NodeId(holder)):

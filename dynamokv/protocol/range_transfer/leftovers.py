@@ -123,7 +123,7 @@ class Leftovers:
             except StorageError:
                 # Try again after the others. Its quarantine is lifted (``own_rows.py``).
                 state.counters["damaged_reads"] += 1
-                self._later(partition)
+                self.partitions[partition] = self.partitions.pop(partition)
                 left -= limits.TREE_BEGIN_ROWS
                 continue
             state.horizons.doubt(partition)
@@ -174,7 +174,3 @@ class Leftovers:
                 self._cursor = page[-1]
                 break
         return page
-
-    def _later(self, partition: int) -> None:
-        del self.partitions[partition]
-        self.partitions[partition] = None

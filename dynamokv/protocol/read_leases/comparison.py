@@ -79,10 +79,8 @@ class Comparisons:
         state, settled = self._state, self._settled
         settled.prune()
         lingering = {partition_of(key) for key, it in settled.unsettled.items() if it < overdue}
-        absent, groups = (
-            {state.node_id, *state.leases.copies.without},
-            dict[frozenset[NodeId], list[int]](),
-        )
+        absent = {state.node_id, *state.leases.copies.without}
+        groups: dict[frozenset[NodeId], list[int]] = {}
         for partition in sorted(state.leases.copies.partitions):
             if partition in lingering or not settled.is_whole(partition):
                 groups.setdefault(frozenset(state.owners[partition]) - absent, []).append(partition)

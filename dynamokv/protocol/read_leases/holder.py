@@ -158,15 +158,8 @@ class LeaseHolder:
         return self._renew(now) + self.comparisons.tick(now)
 
     def _renew(self, now: float) -> list[Effect]:
-        state, self.why_not = self._state, self._why_none()
-        if self.why_not:
-            return self._ask((), now)
-        # The last level counts also while a member is down.
-        levels, needed = state.features.last_levels, Feature.READ_LEASES
-        if outdated := [peer for peer in state.member_ids if levels.get(peer, needed) < needed]:
-            self.why_not = f"{state.address_of(min(outdated))} runs an earlier release"
-            return self._ask((), now)
-        return self._choose(now)
+        self.why_not = self._why_none()
+        return self._ask((), now) if self.why_not else self._choose(now)
 
     def _choose(self, now: float) -> list[Effect]:
         """Decide whose leases to ask for, and whom to go without."""
@@ -210,7 +203,12 @@ class LeaseHolder:
             return f"this member {_REFUSALS[RefusalReason.SHORT_TIMEOUT]}"
         if unfit := standing.why_not(state, standing.HOLD_LEASE):
             return unfit.text
-        return "" if self._balance.pays else "leases would cost more than they save: too few reads"
+        if not self._balance.pays:
+            return "leases would cost more than they save: too few reads"
+        # The last level counts also while a member is down.
+        levels, needed = state.features.last_levels, Feature.READ_LEASES
+        outdated = [peer for peer in state.member_ids if levels.get(peer, needed) < needed]
+        return f"{state.address_of(min(outdated))} runs an earlier release" if outdated else ""
 
     def _why_away(self, peer: NodeId) -> str:
         """Why this member cannot be asked for a lease."""

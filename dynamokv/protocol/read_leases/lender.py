@@ -133,9 +133,8 @@ class Lender:
         waits until the disk is in use anyway: a row that is left over only makes the run after a
         crash wait for one lease time."""
         state, loans, effects = self._state, self._loans, list[Effect]()
-        for loan in [
-            it for it in loans.running.values() if it.until < now - GAP_LEASES * self._lease_seconds
-        ]:
+        forgotten_before = now - GAP_LEASES * self._lease_seconds
+        for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
             effects += loans.end(loan)
         is_resting = state.clock.wall_ms() > wall_ms_of(state.hybrid.ceiling)
         is_kept = loans.running or state.leases.leased or is_resting

@@ -229,16 +229,11 @@ class HintStore:
         return rows
 
     def add_data(
-        self,
-        target: NodeId,
-        keys: Sequence[bytes],
-        new: Sequence[bytes],
-        *,
-        whatever_size: bool = False,
+        self, target: NodeId, keys: Sequence[bytes], new: Sequence[bytes], *, bounded: bool = True
     ) -> list[Row] | None:
         """Rows with hints that contain these records; ``None`` if there is no room. The caller has
         validated the records."""
-        rows = self._add_hints(target, keys, new, HintKind.DATA, bounded=not whatever_size)
+        rows = self._add_hints(target, keys, new, HintKind.DATA, bounded=bounded)
         if rows is None:
             self._counters["hints_refused"] += len(keys)
         else:

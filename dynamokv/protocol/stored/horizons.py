@@ -40,7 +40,7 @@ Sources: Scylla issues 3560, 23712, 29854 (data that came back after its tombsto
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from enum import Enum
 from struct import Struct
 from typing import Final
@@ -147,13 +147,14 @@ class HorizonTable:
 
     def rows(self, partitions: int) -> list[Row]:
         """The horizon rows of all partitions, given their number, and the watermark row."""
-        rows = [
-            _row(partition, self.adopted, self.collected)
-            if partition in self.adopted
-            else (row_keys.horizon_row(partition), None)
-            for partition in range(partitions)
-        ]
-        return rows + self.promise(self.watermark)
+        return [*map(self._row, range(partitions)), *self.promise(self.watermark)]
+
+    def _row(self, partition: int) -> Row:
+        """The row of a partition's horizon; a deletion if it has none."""
+        if partition not in self.adopted:
+            return row_keys.horizon_row(partition), None
+        numbers = self.adopted[partition], self.collected.get(partition, 0)
+        return row_keys.horizon_row(partition), _HORIZON.pack(HORIZON_VERSION, *numbers)
 
     # --- refusing old writes ----------------------------------------------------------------------
 
@@ -258,7 +259,7 @@ class HorizonTable:
         self.adopted[partition] = max(horizon, self.adopted.get(partition, 0))
         self.raised += 1
         self._highest = max(horizon, self._highest)
-        return _row(partition, self.adopted, self.collected)
+        return self._row(partition)
 
     def collect(self, partition: int, time: int) -> list[Row]:
         """All owners have a horizon of at least this time. Returns the row to write, if the time is
@@ -269,7 +270,7 @@ class HorizonTable:
         self.collected[partition] = time
         if self.wanted.get(partition, time) < time:
             del self.wanted[partition]
-        return [_row(partition, self.adopted, self.collected)]
+        return [self._row(partition)]
 
     def doubt(self, partition: int) -> None:
         """Drop the horizon of a partition, because a write below it may be lost."""
@@ -307,11 +308,6 @@ def has_ended(horizons: HorizonTable, key: bytes, held: bytes) -> KeptOut | None
     if fence is not None and ended <= fence.time:
         return KeptOut.FENCED
     return KeptOut.OUTDATED if ended <= horizons.adopted.get(partition, 0) else None
-
-
-def _row(partition: int, adopted: Mapping[int, int], collected: Mapping[int, int]) -> Row:
-    numbers = adopted[partition], collected.get(partition, 0)
-    return row_keys.horizon_row(partition), _HORIZON.pack(HORIZON_VERSION, *numbers)
 
 
 def _may_be_there(reader: Reader, partition: int) -> bool:

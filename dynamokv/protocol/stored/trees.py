@@ -303,11 +303,6 @@ class MerkleTrees:
         tree = self.by_partition.get(partition)
         return tree.rows if tree is not None else 0
 
-    def passing(self, partition: int) -> int:
-        """Number of rows that are tombstones or expire; 0 while the tree is not known."""
-        tree = self.by_partition.get(partition)
-        return tree.passing if tree is not None else 0
-
     def expiry_index(self, partition: int) -> ExpiryIndex | None:
         """Where the rows of a partition are that can be collected; ``None`` while the tree is not
         known."""

@@ -23,6 +23,8 @@ Rules:
 
 from __future__ import annotations
 
+from typing import Any
+
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, Send, Write, WriteBarrier
 from dynamokv.protocol.node_state import NodeState
@@ -170,12 +172,6 @@ class HorizonGossip:
 
 def _part(message: Horizons, indexes: list[int]) -> Horizons:
     """The statement, reduced to the partitions at these indexes."""
-    epoch, watermark, partitions, horizons, collected, trees = message
-    return Horizons(
-        epoch,
-        watermark,
-        [partitions[at] for at in indexes],
-        [horizons[at] for at in indexes],
-        [collected[at] for at in indexes],
-        [trees[at] for at in indexes],
-    )
+    lists: tuple[list[Any], ...] = message[2:]
+    parts = ([items[at] for at in indexes] for items in lists)
+    return Horizons(message.epoch, message.watermark, *parts)

@@ -148,8 +148,7 @@ class RoundDriver:
                 return self._collect()
 
     def _ask_to_settle(self) -> list[Effect]:
-        others = self._members()
-        others.remove(self.state.node_id)
+        others = [member for member in self.state.member_ids if member != self.state.node_id]
         return self._ask(RoundStep.SETTLE, others) if others else self._settle()
 
     def _settle(self) -> list[Effect]:
@@ -159,20 +158,17 @@ class RoundDriver:
         return self._ask(RoundStep.CONFIRM, [self.state.node_id])
 
     def _adopt(self) -> list[Effect]:
-        return self._ask(RoundStep.ADOPT, self._members())
+        return self._ask(RoundStep.ADOPT, self.state.member_ids)
 
     def _collect(self) -> list[Effect]:
         self.state.counters["rounds"] += 1
         self.done = True
         return self._ask(RoundStep.COLLECT, self._owners(self.left))
 
-    def _members(self) -> list[NodeId]:
-        return list(self.state.member_ids)
-
     def _owners(self, partitions: set[int]) -> list[NodeId]:
         return sorted({owner for partition in partitions for owner in self.state.owners[partition]})
 
-    def _ask(self, step: RoundStep, targets: list[NodeId]) -> list[Effect]:
+    def _ask(self, step: RoundStep, targets: Iterable[NodeId]) -> list[Effect]:
         """Send a step to each target, with the partitions that concern it."""
         state = self.state
         self.step, self._id = step, state.new_id()

@@ -147,8 +147,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         self._ask(watch, now)
         return watch
 
-    def unsubscribe(self, session: FeedSession[KeyWatch], handle: int, subject: KeyWatch) -> None:
-        watch = subject
+    def unsubscribe(self, session: FeedSession[KeyWatch], handle: int, watch: KeyWatch) -> None:
         if watch.newcomers.pop((session, handle), None) is None:
             watch.subscribers[session].remove(handle)
             if not watch.subscribers[session]:

@@ -217,10 +217,10 @@ def test_rows_are_counted_and_those_that_will_pass() -> None:
     kept = record((ELSE, NOW, b"v"))
     gone = records.encode(KeyState((Version(Dot(ELSE, NOW), b"", True, 0),), {ELSE: NOW}))
     write(store, (key_of(0), kept), (key_of(5), gone))
-    assert (trees.rows(0), trees.passing(0)) == (2, 1)
+    assert (trees.rows(0), trees.by_partition[0].passing) == (2, 1)
     write(store, (key_of(0), gone), (key_of(5), None))
-    assert (trees.rows(0), trees.passing(0)) == (1, 1)
-    assert (trees.rows(7), trees.passing(7), trees.root(7), trees.tree(7)) == (0, 0, None, None)
+    assert (trees.rows(0), trees.by_partition[0].passing) == (1, 1)
+    assert (trees.rows(7), trees.root(7), trees.tree(7)) == (0, None, None)
     assert trees.tree(0) is trees.by_partition[0]
 
 

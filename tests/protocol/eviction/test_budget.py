@@ -120,9 +120,6 @@ def test_a_setting_is_the_bound_and_a_member_without_any_shows_none():
     assert free.core.receive(bounded.state.node_id, CacheRoom(1)) == []
     assert free.core.eviction.status() == {"eviction_bound": None, "passed_over": False}
     assert bounded.core.eviction.status() == {"eviction_bound": BYTES_MAX, "passed_over": False}
-    seen, reports = bounded.core.eviction._budget, []
-    seen.watch_bound(reports.append)
-    assert (reports, seen.bound) == ([None], bounded.bounded.bound)
 
 
 @pytest.mark.slow

@@ -211,7 +211,7 @@ def test_what_does_not_fit_is_not_taken() -> None:
         # What takes the place of something needs no more than it brings.
         assert shelf.keep(ONE, A, NEW)
         # What others rely on goes in all the same.
-        shelf.store.apply(shelf.hints.add_data(TWO, [B], [OLD], whatever_size=True))
+        shelf.store.apply(shelf.hints.add_data(TWO, [B], [OLD], bounded=False))
         shelf.check()
 
 

@@ -156,7 +156,7 @@ ROUNDS: Final = (
     Mutant(
         "only owners wait for their reads",
         "every member coordinates reads, so every member has to agree",
-        (Edit(RoundDriver._adopt, "self._members()", "self._owners(self.left)"),),
+        (Edit(RoundDriver._adopt, "self.state.member_ids", "self._owners(self.left)"),),
         trial=no_deleted_value_is_read,
     ),
     Mutant(

@@ -349,7 +349,7 @@ _RESTARTS: Final = (
     Mutant(
         "leases are held beside an earlier release",
         "such a member may coordinate a write of keys that it does not own",
-        (Edit(LeaseHolder._renew, "levels.get(peer, needed) < needed", "False"),),
+        (Edit(LeaseHolder._why_none, "levels.get(peer, needed) < needed", "False"),),
         trial=when(scenarios.an_earlier_release_touches_a_key_that_it_does_not_own),
     ),
     Mutant(
