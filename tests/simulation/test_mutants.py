@@ -200,7 +200,7 @@ def test_a_rule_of_read_leases_is_missed_by_its_scenario(name: str) -> None:
     "name",
     [
         "a write keeps the copy",
-        "a put on the fast path waits for no holder",
+        "a put on the short path waits for no holder",
         "an atomic read waits for no holder",
         "the table of an earlier run stays open",
     ],
