@@ -154,7 +154,7 @@ class ClientCalls(DirectCalls):
     def call(self, ticket: int, request: Any) -> bool:
         """Send the first attempt of a request, if the case is plain."""
         state, attempt = self.process.state, self._core.attempt(request)
-        if attempt is None:
+        if attempt is None or not self.process.alive:
             return False
         stamp = m.Stamp(state.load.queue_delay.life, int(attempt.began * 1000))
         line = self._send(ticket, attempt.owners[0], [stamp, attempt.message])
