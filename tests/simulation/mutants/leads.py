@@ -55,9 +55,9 @@ from tests.storage.lsm import (
     test_framing,
     test_opening,
 )
-from tests.storage.lsm.compaction import test_picker
+from tests.storage.lsm.compaction import test_picker, test_run_job
 from tests.storage.lsm.failing import broken
-from tests.storage.lsm.manifest import test_lost_edits, test_manifest
+from tests.storage.lsm.manifest import test_manifest
 from tests.storage.lsm.stores import TINY
 from tests.wire import test_context, test_horizon_rules, test_record
 
@@ -490,7 +490,8 @@ LEADS: Final[dict[str, Lead]] = {
         shown_by(test_engine.test_rows_move_through_the_files_unseen, TINY), ("small memtables",)
     ),
     "the older row wins a merge": Lead(
-        shown_by(test_lost_edits.test_leftover_tables_never_come_back), ("small memtables",)
+        shown_by(test_run_job.test_a_merge_of_runs_is_the_newest_row_of_each_key),
+        ("small memtables",),
     ),
     "a table leaves level 0 over an older one": Lead(
         shown_by(test_picker.test_tables_between_those_of_level_0_are_part_of_it),
