@@ -4,7 +4,7 @@ Rules:
     - ``DeadlineTimer`` keeps a late deadline armed while an earlier one is pending. Most requests
       are answered within milliseconds. Otherwise each of them would cancel and re-arm the timer of
       the next background job, which costs as much as a message.
-    - A ``Background`` job that raises is logged, counted, and runs again at its next turn.
+    - A ``Background`` job that raises is logged, and runs again at its next turn.
       ``healthy`` is False while the last run of any job has failed.
     - Periodic jobs share their wake-ups (``beats.py``).
     - Every periodic task is registered in ``Background``, so ``stop`` ends all of them.
