@@ -26,6 +26,7 @@ from typing import Final
 
 from dynamokv import forks
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
+from dynamokv.libc import write_through
 from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.system import fcntl, pwd
 
@@ -205,11 +206,10 @@ class RealAppendFile:
         call a thread has to wait for the interpreter's lock."""
         if self._writes_through is None:
             kind = _kind_of(os.fstat(self._descriptor).st_dev)
-            self._writes_through = kind in WRITES_THROUGH and hasattr(os, "RWF_DSYNC")
+            self._writes_through = kind in WRITES_THROUGH
         if self._writes_through:
             try:
-                # Offset -1 and O_APPEND: write at the end of the file, not at an offset.
-                written = os.pwritev(self._descriptor, (data,), -1, os.RWF_DSYNC)
+                written = write_through(self._descriptor, data)
             except OSError as error:
                 if error.errno not in NOT_SUPPORTED:
                     raise

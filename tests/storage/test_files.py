@@ -18,6 +18,7 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
+from tests.support import needs
 
 
 def test_real_and_simulated_meet_the_port(tmp_path: Path) -> None:
@@ -104,7 +105,7 @@ def test_a_short_write_that_ends_in_an_error_is_one(
 
 
 class Kernel:
-    """``os.pwritev`` and ``os.fdatasync``, counted, with an error after or instead of the write."""
+    """``write_through`` and ``fdatasync``, counted, with an error after or instead of the write."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, kind: str = "ext4") -> None:
         self.writes = self.syncs = 0
@@ -112,15 +113,14 @@ class Kernel:
         self.error = 0
         self.writes_first = True
         monkeypatch.setattr(files_module, "_kind_of", lambda device: kind)
-        monkeypatch.setattr(os, "pwritev", self.pwritev)
+        monkeypatch.setattr(files_module, "write_through", self.write_through)
         monkeypatch.setattr(os, "fdatasync", self.fdatasync)
 
-    def pwritev(self, descriptor: int, buffers: tuple[bytes], offset: int, flags: int) -> int:
-        assert (offset, flags) == (-1, os.RWF_DSYNC)
+    def write_through(self, descriptor: int, data: bytes) -> int:
         self.writes += 1
         if self.error and not self.writes_first:
             raise OSError(self.error, os.strerror(self.error))
-        written = os.write(descriptor, buffers[0][: self.most])
+        written = os.write(descriptor, data[: self.most])
         if self.error:
             raise OSError(self.error, os.strerror(self.error))
         return written
@@ -129,10 +129,7 @@ class Kernel:
         self.syncs += 1
 
 
-needs_flag = pytest.mark.skipif(not hasattr(os, "RWF_DSYNC"), reason="only Linux has the flag")
-
-
-@needs_flag
+@needs.linux
 @pytest.mark.parametrize(
     ("kind", "most", "error", "calls"),
     [
@@ -170,7 +167,7 @@ def test_the_kind_of_a_file_system_is_known_or_nothing(tmp_path: Path) -> None:
     assert files_module._kind_of(0) == "", "no device has this number"
 
 
-@needs_flag
+@needs.linux
 def test_a_synced_write_that_fails_is_cut_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -326,9 +323,7 @@ def test_an_opening_that_fails_lets_go(tmp_path: Path) -> None:
 
 
 def test_no_descriptor_is_left_open(tmp_path: Path) -> None:
-    if not Path("/proc/self/fd").exists():
-        pytest.skip("descriptors are counted through /proc")
-    before = len(list(Path("/proc/self/fd").iterdir()))
+    before = len(list(Path("/dev/fd").iterdir()))
     for _ in range(5):
         engine = LSMEngine(tmp_path / "store", LSMOptions(memtable_bytes=500))
         for n in range(10):
@@ -336,7 +331,7 @@ def test_no_descriptor_is_left_open(tmp_path: Path) -> None:
         engine.close()
         with pytest.raises(StorageError):
             LSMEngine(tmp_path / "store" / "LOCK")
-    assert len(list(Path("/proc/self/fd").iterdir())) == before
+    assert len(list(Path("/dev/fd").iterdir())) == before
 
 
 def test_a_lock_whose_label_cannot_be_read_is_still_reported(tmp_path, monkeypatch):

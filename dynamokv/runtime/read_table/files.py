@@ -7,6 +7,8 @@ acknowledge a write meanwhile, and may never have seen that table. So each run w
 has the stamp of the table's run.
 
 Rules:
+    - The table is not in ``/dev/shm``. A container's is no larger than the table, and whoever
+      touches a new page of a full file system is killed by ``SIGBUS``.
     - The file of the stamp is overwritten in place, and never deleted or shortened.
     - A run that cannot overwrite the stamp of an earlier one waits for a lease time. So every
       shared member writes one, also if it has no table.
@@ -19,11 +21,12 @@ from __future__ import annotations
 import asyncio
 import mmap
 import os
+import sys
 from pathlib import Path
 from typing import Final
 from weakref import WeakSet
 
-from dynamokv import forks, limits
+from dynamokv import forks, libc, limits
 from dynamokv.config import NodeConfig
 from dynamokv.logs import get_logger
 from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable, private_table
@@ -60,20 +63,21 @@ class MemberCopyTable:
         is_stamped = path is not None and bool(config.shared) and _write(path, run, creates=True)
         if not config.read_lease:
             return
-        if path is not None and is_stamped and hasattr(os, "memfd_create"):
+        if path is not None and is_stamped:
             try:
                 self.table = ReadTable(self._share(path, config.read_table_bytes), run)
                 return
             except OSError as error:
                 self._close_files()
-                log.warning("workers will ask the member for each read: %s", error)
+                say = log.warning if sys.platform == "linux" else log.info
+                say("workers will ask the member for each read: %s", error)
         try:
             self.table = private_table(config.read_table_bytes)
         except OSError as error:
             log.warning("no read leases, because read_table_bytes cannot be mapped: %s", error)
 
     def _share(self, stamp: Path, size_bytes: int) -> mmap.mmap:
-        self.descriptors.append(table := os.memfd_create("dynamokv-table"))
+        self.descriptors.append(table := libc.memfd_create("dynamokv-table"))
         self.descriptors.append(os.open(stamp, os.O_RDONLY | os.O_CLOEXEC))
         os.ftruncate(table, size_bytes)
         return mmap.mmap(table, size_bytes)

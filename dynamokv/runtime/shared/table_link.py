@@ -55,7 +55,7 @@ class TableLink:
         """Ask the present member."""
         self.stop()
         self._pause = PAUSE_SECONDS[0]
-        if hasattr(os, "memfd_create"):
+        if hasattr(socket, "MSG_CMSG_CLOEXEC"):  # macOS has neither this nor anonymous files
             self._connect()
 
     def stop(self) -> None:

@@ -21,12 +21,13 @@ from dynamokv.runtime.read_table.table import shown_clock
 from dynamokv.runtime.shared import table_link
 from dynamokv.runtime.shared.unix_stream import UnixStream
 from tests.api.shared_workers import sharing
+from tests.support import needs
 from tests.support.handles import runtime_of, scope_of, session_of
 from tests.support.lines import held
 from tests.support.small_rings import small_environment
 from tests.waiting import until, until_async
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux shares the table")
+pytestmark = needs.linux
 
 TERM = {"read_lease": 20.0, "request_timeout": 40.0, "durability": "os"}
 """Leases that outlast any pause of a busy machine."""
@@ -212,6 +213,7 @@ def test_rate_limits_hold(tmp_path):
         warm(worker, worker.bucket("limited"), "key")
 
 
+@needs.proc
 def test_closed_handles_raise_and_keep_nothing(tmp_path):
     gc.collect()
     before = held_files()
@@ -233,27 +235,36 @@ def refuse(*_):
     raise OSError(errno.ENOSYS, "not here")
 
 
-@pytest.mark.parametrize("lack", ["memfd", "refusal", "clock", "files"])
-def test_without_the_table_a_worker_asks_the_member(tmp_path, monkeypatch, lack):
+@pytest.mark.parametrize("lack", ["memfd", "clock", "files"])
+def test_without_the_table_a_worker_asks_the_member(tmp_path, monkeypatch, caplog, lack):
     greetings = []
     on_greeting = table_link.TableLink._on_greeting
     monkeypatch.setattr(
         table_link.TableLink, "_on_greeting", lambda *given: greetings.append(on_greeting(*given))
     )
     if lack == "memfd":
-        monkeypatch.delattr(os, "memfd_create")
-    elif lack == "refusal":
-        monkeypatch.setattr(os, "memfd_create", refuse)
+        monkeypatch.setattr(files.libc, "memfd_create", refuse)
     elif lack == "clock":
         monkeypatch.setattr(table_link, "monotonic", lambda: time.monotonic() - 1000)
     else:  # as a member of an earlier release greets
         monkeypatch.setattr(UnixStream, "send_with_files", refuse)
     with start(tmp_path) as kv:
-        until(lambda: greetings or lack == "memfd", "the member has greeted")
+        until(lambda: greetings, "the member has greeted")
         leased(kv).put("key", 1)
         assert [kv.get("key") for _ in range(3)] == [1] * 3
         assert runtime_of(kv).table is None
         assert running(kv).member_table.table.hits >= 2
+    assert ("ask the member" in caplog.text) == (lack == "memfd")
+
+
+def test_workers_read_the_table_with_a_python_that_lacks_memfd_create(tmp_path, monkeypatch):
+    """With conda's builds, each read went to the member, and took forty times as long."""
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    with start(tmp_path) as host, attach(tmp_path) as worker:
+        leased(host).put("key", 1)
+        warm(worker, worker, "key")
+        host.put("key", 2)
+        assert worker.get("key") == 2
 
 
 def test_a_member_without_memory_for_the_table_says_so(monkeypatch):
@@ -348,6 +359,7 @@ with dynamokv.join(shared=shared, data_dir=sys.argv[1], **TERM) as kv:
 """
 
 
+@needs.proc
 @pytest.mark.slow
 @pytest.mark.parametrize("shared", [True, False])
 def test_a_forked_child_leaves_the_table_to_its_parent(tmp_path, shared):

@@ -10,10 +10,11 @@ from math import inf
 
 import pytest
 
-from dynamokv import limits
+from dynamokv import libc, limits
 from dynamokv.runtime.read_table import table as layout
 from dynamokv.runtime.read_table.table import ReadTable, TableReader
 from dynamokv.wire.uses import COUNT_MASK, age_of
+from tests.support import needs
 
 FOREVER = inf, 1 << 60
 
@@ -124,9 +125,9 @@ def test_a_hot_key_misses_about_once_for_each_turn_of_the_log():
     assert turns <= misses <= 3 * turns
 
 
-@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="only Linux has anonymous files")
+@needs.linux
 def test_it_takes_memory_only_as_it_is_used():
-    file = os.memfd_create("test")
+    file = libc.memfd_create("test")
     os.ftruncate(file, limits.READ_TABLE_BYTES)
     table = ReadTable(mmap.mmap(file, 0))
     table.open_until(*FOREVER)
