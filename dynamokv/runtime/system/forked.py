@@ -32,7 +32,7 @@ from dynamokv.transport.zeromq import ZeroMQTransport, endpoints
 if sys.platform == "darwin":
     from fcntl import F_GETPATH, fcntl
 
-DESCRIPTORS = Path("/proc/self/fd" if sys.platform == "linux" else "/dev/fd")
+DESCRIPTORS = Path("/proc/self/fd" if os.access("/proc/self/fd", os.F_OK) else "/dev/fd")
 
 PATH_BYTES_MAX = 1024
 """Longest path that macOS returns for a descriptor."""
