@@ -82,7 +82,7 @@ def threads_left(patch: pytest.MonkeyPatch, count: int) -> None:
 
 def open_descriptors() -> int:
     """How many this process has."""
-    return len([*Path("/proc/self/fd").iterdir()])
+    return len([*Path("/dev/fd").iterdir()])
 
 
 @contextmanager

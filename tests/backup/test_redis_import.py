@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import shutil
 import socket
 import subprocess
 import sys
@@ -16,6 +15,7 @@ import pytest
 
 from dynamokv import BackupError, UsageError, backup
 from dynamokv.backup.exchange import redis_server as connection
+from tests.support import needs
 from tests.support.redis_server import PASSWORD, RedisServer, redis_server
 
 
@@ -129,7 +129,7 @@ def test_a_socket_a_database_and_a_password_from_the_environment(
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")
+@needs.program("openssl")
 def test_tls_checks_the_certificate(kv: Any, tmp_path: Path) -> None:
     key, certificate = str(tmp_path / "key"), str(tmp_path / "certificate")
     command = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=test"

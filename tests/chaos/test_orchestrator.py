@@ -19,6 +19,7 @@ import dynamokv
 from tests import waiting
 from tests.chaos import named_member, ring
 from tests.chaos.ring import Member, assert_no_internal_errors
+from tests.support import needs
 from tests.support.ports import free_ports
 
 SERVICE = "service.test"
@@ -85,11 +86,13 @@ def orchestrator(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Or
         assert_no_internal_errors(member.said())
 
 
+@needs.loopback_addresses
 def test_all_start_at_once(orchestrator: Orchestrator) -> None:
     orchestrator.publish(1, 2, 3)
     orchestrator.assert_one_ring(*(orchestrator.start(number) for number in (1, 2, 3)))
 
 
+@needs.loopback_addresses
 @pytest.mark.slow
 def test_they_start_one_after_the_other_and_are_listed_later(orchestrator: Orchestrator) -> None:
     members = []
@@ -101,6 +104,7 @@ def test_they_start_one_after_the_other_and_are_listed_later(orchestrator: Orche
     orchestrator.assert_one_ring(*members)
 
 
+@needs.loopback_addresses
 @pytest.mark.slow
 def test_all_return_at_new_addresses_with_their_disks(orchestrator: Orchestrator) -> None:
     """Some of the new addresses were those of other members."""
@@ -117,6 +121,7 @@ def test_all_return_at_new_addresses_with_their_disks(orchestrator: Orchestrator
     assert after[2].ask("get", "kept") == "yes"
 
 
+@needs.loopback_addresses
 @pytest.mark.slow
 def test_one_returns_without_its_disk_at_the_address_that_another_had(
     orchestrator: Orchestrator,
@@ -137,6 +142,7 @@ def test_one_returns_without_its_disk_at_the_address_that_another_had(
     assert wiped.ask("get", "kept", consistency="ONE") == "yes"
 
 
+@needs.loopback_addresses
 @pytest.mark.slow
 def test_members_have_names_of_their_own_behind_the_name_of_the_service(
     orchestrator: Orchestrator,
@@ -161,6 +167,7 @@ def test_members_have_names_of_their_own_behind_the_name_of_the_service(
     assert [member.node_id for member in after] == [member.node_id for member in before]
 
 
+@needs.loopback_addresses
 @pytest.mark.slow
 def test_a_client_reaches_a_member_through_the_name(
     orchestrator: Orchestrator, monkeypatch: pytest.MonkeyPatch

@@ -9,6 +9,7 @@ import pytest
 import dynamokv
 from dynamokv.limits import MiB
 from tests.cli.commands import start_member
+from tests.support import needs
 
 
 def resident_bytes(pid):
@@ -16,7 +17,7 @@ def resident_bytes(pid):
 
 
 @pytest.mark.program
-@pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="needs /proc")
+@needs.proc
 def test_a_process_stays_near_its_bound_however_much_is_offered(tmp_path):
     bound, value, numbers = 16 * MiB, os.urandom(1000), itertools.count()
     member = start_member(tmp_path, "127.0.0.1:0", "--memory-bytes-max", "16MiB")

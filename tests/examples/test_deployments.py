@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 import sys
 from configparser import ConfigParser
@@ -12,21 +11,22 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+import yaml
 
 import dynamokv
 from dynamokv.config.url import load_member
 from dynamokv.contrib.prometheus import exposition
 from tests.recipe.sites import RECIPE
-
-yaml = pytest.importorskip("yaml")
-kubernetes_validate = pytest.importorskip("kubernetes_validate")
+from tests.support import needs
 
 FOLDER: Final = Path(__file__).resolve().parents[2] / "examples"
 MANIFESTS: Final = sorted((FOLDER / "kubernetes").glob("*.yaml"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", MANIFESTS, ids=lambda path: path.stem)
 def test_a_manifest_has_the_schema_of_kubernetes(path: Path) -> None:
+    kubernetes_validate = pytest.importorskip("kubernetes_validate")
     found = list(yaml.safe_load_all(path.read_text("utf-8")))
     assert found
     for one in found:
@@ -137,7 +137,7 @@ def test_systemd_keeps_the_network_until_the_drain_has_ended() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
+@needs.program("systemd-analyze")
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     path = tmp_path / "app.service"
     path.write_text(re.sub(r"/srv/app/venv/bin/\w+", sys.executable, unit()))

@@ -8,12 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import needs
+
 pytestmark = pytest.mark.program
 
 PROGRAM = Path(__file__).with_name("typed_program.py")
 
 
-@pytest.mark.skipif(not shutil.which("node"), reason="pyright needs Node.js")
+@needs.program("node")
 @pytest.mark.timeout(300)
 def test_pyright_finds_the_types_and_the_mistakes(tmp_path):
     shutil.copy(PROGRAM, tmp_path)

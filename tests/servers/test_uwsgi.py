@@ -7,6 +7,7 @@ import pytest
 
 from dynamokv.runtime.servers.processes import handles
 from tests.servers.server import serving
+from tests.support import needs
 from tests.waiting import until
 
 pytestmark = pytest.mark.program
@@ -44,6 +45,7 @@ def app(environ, start):
 """
 
 
+@needs.proc
 @pytest.mark.parametrize("options", ["--master", "--master --py-call-uwsgi-fork-hooks"])
 def test_a_call_at_import_leaves_no_thread_in_the_master(options, tmp_path):
     with serving(tmp_path, BUSY_AT_IMPORT, f"uwsgi {options}") as server:
@@ -51,6 +53,7 @@ def test_a_call_at_import_leaves_no_thread_in_the_master(options, tmp_path):
         assert "Threads:\t1\n" in Path(f"/proc/{server.process.pid}/status").read_text()
 
 
+@needs.proc
 def test_only_the_main_thread_of_a_worker_takes_signals(tmp_path):
     """When systemd signalled all processes, a worker could exit on our thread, and hang there."""
 

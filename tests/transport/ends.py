@@ -133,7 +133,7 @@ def peer_process() -> Iterator[tuple[subprocess.Popen[str], str]]:
 
 def open_descriptors() -> int:
     """How many descriptors this process has open."""
-    return len(list(Path("/proc/self/fd").iterdir()))
+    return len(list(Path("/dev/fd").iterdir()))
 
 
 def native_threads() -> int:

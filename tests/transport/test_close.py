@@ -16,6 +16,7 @@ import zmq
 
 from dynamokv import limits
 from dynamokv.transport import zeromq
+from tests.support import needs
 from tests.transport.ends import (
     End,
     ends,
@@ -110,6 +111,7 @@ async def test_a_frozen_peer_is_noticed_while_it_is_frozen() -> None:
         await until_async(lambda: end.up[b"peer"], "it is back")
 
 
+@needs.proc
 @pytest.mark.slow
 @pytest.mark.asyncio
 async def test_nothing_is_left_behind() -> None:
@@ -159,6 +161,7 @@ def test_an_address_is_free_again_after_the_close() -> None:
         assert asyncio.run(once(address)) == address
 
 
+@needs.proc
 @pytest.mark.slow
 def test_one_that_nobody_closed_does_not_hang_the_process() -> None:
     """Its context waits for its sockets when it is collected first. Peers must see it go, too."""

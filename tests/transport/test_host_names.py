@@ -13,6 +13,7 @@ from dynamokv import limits
 from dynamokv.errors import ConfigError
 from dynamokv.transport import links
 from dynamokv.transport.host_names import HostNames, literal, look_up
+from tests.support import needs
 from tests.transport.ends import End, ends
 from tests.waiting import threads_from_now, until_async
 
@@ -68,6 +69,7 @@ def test_a_complete_name_is_found_in_a_file_without_its_dot(
         look_up("c.test")
 
 
+@needs.loopback_addresses
 @pytest.mark.asyncio
 async def test_every_address_of_a_name_is_tried() -> None:
     """With a name of both families, IPv4 was never tried (libzmq takes the first result only)."""
@@ -91,6 +93,7 @@ async def test_localhost_is_this_machine_in_both_families(address: str) -> None:
         await until_async(lambda: a.up.get(b"b"), "the link")
 
 
+@needs.loopback_addresses
 @pytest.mark.slow
 @pytest.mark.asyncio
 async def test_an_address_that_drops_packets_is_left_for_the_next() -> None:
@@ -105,6 +108,7 @@ async def test_an_address_that_drops_packets_is_left_for_the_next() -> None:
         await until_async(lambda: a.up.get(b"b"), "the link to the second address")
 
 
+@needs.loopback_addresses
 @pytest.mark.asyncio
 async def test_a_peer_that_starts_late_is_found_at_any_of_its_addresses(
     monkeypatch: pytest.MonkeyPatch,
@@ -121,6 +125,7 @@ async def test_a_peer_that_starts_late_is_found_at_any_of_its_addresses(
             await until_async(lambda: not a.up[b"b"], "the loss of the link")
 
 
+@needs.loopback_addresses
 @pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_peer_whose_name_moved_is_found_again() -> None:
@@ -138,6 +143,7 @@ async def test_a_peer_whose_name_moved_is_found_again() -> None:
         await until_async(lambda: second.frames == [b"frame"], "the frame")
 
 
+@needs.loopback_addresses
 @pytest.mark.asyncio
 async def test_an_address_that_now_belongs_to_another_process_is_left(
     monkeypatch: pytest.MonkeyPatch,
@@ -159,6 +165,7 @@ async def test_an_address_that_now_belongs_to_another_process_is_left(
         await until_async(lambda: second.frames == [b"frame"], "the frame")
 
 
+@needs.loopback_addresses
 @pytest.mark.asyncio
 async def test_the_last_known_address_serves_while_the_name_server_does_not() -> None:
     server = NameServer({"b.test": ["127.0.0.2"]})
@@ -210,6 +217,7 @@ async def test_an_unknown_name_is_logged_once(caplog: pytest.LogCaptureFixture) 
     assert caplog.text.count("'b.test': [Errno -2] Name or service not known") == 1
 
 
+@needs.loopback_addresses
 @pytest.mark.asyncio
 async def test_a_member_listens_at_all_addresses_of_its_name_that_are_here() -> None:
     server = NameServer({"b.test": ["10.255.255.1", "127.0.0.2", "127.0.0.3"]})

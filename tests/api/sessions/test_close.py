@@ -25,6 +25,7 @@ from dynamokv.ports import Row
 from dynamokv.protocol.coordinator import retries
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
+from tests.support import needs
 from tests.support.handles import runtime_of, session_of
 from tests.support.ports import free_addresses
 from tests.transport.ends import native_threads, open_descriptors
@@ -265,6 +266,7 @@ def test_calls_under_way_are_told_of_the_close() -> None:
         assert not strange
 
 
+@needs.proc
 @pytest.mark.slow
 def test_nothing_is_left_behind(tmp_path: Path) -> None:
     (address,) = free_addresses(1)
@@ -368,6 +370,7 @@ def test_a_closing_member_refuses_requests_at_once(tmp_path: Path, monkeypatch) 
         thread.join(20.0)
 
 
+@needs.proc
 def test_a_collected_handle_ends_its_threads_and_warns() -> None:
     with dynamokv.join() as node:
         threads = native_threads()

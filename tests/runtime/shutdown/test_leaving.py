@@ -17,6 +17,7 @@ from dynamokv import NodeConfig, limits
 from dynamokv.runtime.servers.base import Program
 from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shutdown import hand_over
+from tests.support import needs
 from tests.support.ports import free_addresses
 from tests.support.small_rings import small_environment
 from tests.waiting import until
@@ -132,6 +133,7 @@ def gunicorn(first, folder, *options):
             server.terminate()
 
 
+@needs.proc
 @pytest.mark.slow
 def test_gunicorn_recycles_and_reloads_its_worker_and_then_shuts_down(first, tmp_path):
     with gunicorn(first, tmp_path, "--workers=1", "--max-requests=2") as (server, ask):

@@ -4,7 +4,6 @@ import logging
 import multiprocessing
 import os
 import socket
-import sys
 from contextlib import suppress
 
 import pytest
@@ -13,11 +12,12 @@ import dynamokv
 from dynamokv.runtime.startup import access
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.transport import socket_users, user_gate
-from tests.api.test_shared_mistakes import NOBODY, needs_root
+from tests.api.test_shared_mistakes import NOBODY
+from tests.support import needs
 from tests.support.handles import runtime_of
 from tests.waiting import SECONDS
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells a socket's user")
+pytestmark = needs.linux
 
 
 def read(address):
@@ -44,7 +44,7 @@ def read_as_nobody(address):
     return found
 
 
-@needs_root
+@needs.root
 @pytest.mark.slow
 def test_a_url_of_a_directory_admits_no_other_user(tmp_path, caplog):
     """Any user of the machine could read and rewrite sessions through the member's port."""
@@ -59,7 +59,7 @@ def test_a_url_of_a_directory_admits_no_other_user(tmp_path, caplog):
     assert "has no secret" not in caplog.text
 
 
-@needs_root
+@needs.root
 @pytest.mark.parametrize("settings", [{"address": "127.0.0.1:0"}, {"insecure": True}, {}])
 @pytest.mark.slow
 def test_an_address_admits_all_users_and_a_directory_its_owner(tmp_path, caplog, settings):
@@ -93,7 +93,7 @@ def test_a_system_that_tells_no_users_says_that_the_port_is_open(tmp_path, monke
     assert "every user of this machine" in caplog.text
 
 
-@pytest.mark.parametrize("has_netlink", [True, False])
+@pytest.mark.parametrize("has_netlink", [True, pytest.param(False, marks=needs.proc)])
 def test_only_an_open_socket_has_a_user(monkeypatch, has_netlink):
     if not has_netlink:
         monkeypatch.setattr(socket_users, "_NETLINK_SOCK_DIAG", -1)

@@ -2,7 +2,6 @@
 
 import asyncio
 import shutil
-import sys
 from contextlib import ExitStack, suppress
 
 import pytest
@@ -13,10 +12,9 @@ from dynamokv.runtime.startup import lost_directory
 from dynamokv.runtime.startup.set_aside import prepare_replacement
 from dynamokv.runtime.system import directory_guard
 from dynamokv.storage.memory import MemoryEngine
+from tests.support import needs
 from tests.support.ports import free_addresses
 from tests.waiting import until
-
-needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux locks a path")
 
 
 @pytest.fixture(autouse=True)
@@ -47,7 +45,7 @@ def swapped(directory):
 
 
 @pytest.mark.sampled
-@needs_linux
+@needs.proc
 @pytest.mark.parametrize("lose", [deleted, emptied, moved, swapped])
 def test_the_only_member_refuses_writes_and_no_other_starts_beside_it(tmp_path, lose):
     """It stayed healthy, and acknowledged writes that no restart could find."""
@@ -91,7 +89,7 @@ def test_new_logs_and_a_deleted_lock_are_no_loss(tmp_path):
         assert kv.status()["healthy"]
 
 
-@needs_linux
+@needs.proc
 @pytest.mark.slow
 def test_a_new_worker_gets_the_member_that_runs_and_takes_over_from_it(tmp_path):
     with join(ring := tmp_path / "ring", shared=True) as first:

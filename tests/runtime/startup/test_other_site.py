@@ -11,6 +11,7 @@ from dynamokv.api.host import member_of_host
 from dynamokv.cli import main
 from dynamokv.runtime.startup import other_site
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
+from tests.support import needs
 
 pytestmark = pytest.mark.slow
 
@@ -90,7 +91,7 @@ def test_another_program_at_the_port_leaves_no_note(tmp_path, monkeypatch):
     server(address=address, seeds=[address], data_dir=tmp_path)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@needs.root
 def test_a_command_of_root_leaves_the_directory_to_the_application(production, tmp_path):
     (tmp_path / "app").mkdir()
     os.chown(tmp_path / "app", 1000, 1000)

@@ -15,6 +15,7 @@ import dynamokv
 from dynamokv import resources
 from dynamokv.api import public  # now: its first use would import it, and open files
 from tests.shortage import descriptors_left, nothing_left, threads_left
+from tests.support import needs
 
 ROOT = Path(__file__).resolve().parents[3]
 SECONDS = 3.0
@@ -179,6 +180,7 @@ else:
 """
 
 
+@needs.proc
 @pytest.mark.slow
 def test_with_little_memory() -> None:
     outcomes = []
@@ -210,6 +212,7 @@ print(outcomes[0], outcomes[-1])
 """
 
 
+@needs.proc
 @pytest.mark.slow
 def test_a_thread_that_has_no_memory_to_begin_is_refused() -> None:
     """Python itself would wait for it for ever."""

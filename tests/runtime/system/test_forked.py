@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import needs
+
 ROOT = Path(__file__).resolve().parents[3]
 
 BEGIN = """
@@ -172,7 +174,7 @@ QUIET = ("-W", "ignore::DeprecationWarning")
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
+@needs.proc
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_a_child(name: str) -> None:
     body = "\n".join(line[8:] for line in SCRIPTS[name].strip("\n").split("\n"))
