@@ -13,7 +13,8 @@ Rules:
       to be fetched into the CPU's caches at each wake-up.
     - The loop's thread can do a short blocking job between two rounds, which saves two thread
       switches. If the job takes long after all, another thread stands in and runs the loop.
-    - Without epoll, ``ctypes`` or a GIL, the loop is asyncio's own.
+    - Without epoll, ``ctypes`` or a GIL, and on an unknown version of Python, the loop is asyncio's
+      own. ``python -m benchmarks stdlib`` compares the two.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ import select
 import selectors
 import sys
 import threading
-from _asyncio import _set_running_loop
+from _asyncio import _get_running_loop, _set_running_loop
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -33,6 +34,7 @@ from time import monotonic
 from typing import Any, Final, Protocol, runtime_checkable
 
 from dynamokv.gil import c_function
+from dynamokv.system import IS_KNOWN_PYTHON
 
 EVENTS_MAX: Final = 64
 """The most events that one ``epoll_wait`` returns. The next call reports the rest first."""
@@ -42,6 +44,7 @@ _eventfd_write: Final = c_function("eventfd_write", "int", "int", "uint64")
 
 KEEPS_GIL = (
     sys.platform == "linux"
+    and IS_KNOWN_PYTHON
     and None not in (_epoll_wait, _eventfd_write)
     # gevent and eventlet remove epoll.
     and hasattr(select, "epoll")
@@ -67,9 +70,22 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     """A loop for a real thread of this library."""
     # gevent may have patched ``select`` since the import, even if it has left threads alone.
     if KEEPS_GIL and hasattr(select, "epoll"):
-        with suppress(AttributeError):  # a later Python may rename the selector's private fields
+        with suppress(AttributeError):  # a patch release may rename the selector's private fields
             return _Loop()
     return asyncio.new_event_loop()
+
+
+def all_tasks(loop: asyncio.AbstractEventLoop) -> set[asyncio.Task[Any]]:
+    """The unfinished tasks of a loop, whichever thread ran it when they began.
+
+    For the running loop, Python 3.15 lists only those that began on the calling thread.
+    """
+    running = _get_running_loop()
+    _set_running_loop(None)
+    try:
+        return asyncio.all_tasks(loop)
+    finally:
+        _set_running_loop(running)
 
 
 if sys.platform == "linux" and KEEPS_GIL:

@@ -32,6 +32,7 @@ from dynamokv.errors import ClosedError
 from dynamokv.interrupts import raise_interrupt
 from dynamokv.logs import get_logger
 from dynamokv.runtime.servers import uwsgi
+from dynamokv.runtime.threads.event_loop import all_tasks
 from dynamokv.runtime.threads.greenlets import new_event_loop
 from dynamokv.threads import OwnThread, check_may_wait, on_own_thread
 
@@ -234,7 +235,7 @@ class LoopThread:
 
     def _cancel_tasks(self) -> asyncio.Future[Any]:
         self._ended = True
-        left = asyncio.all_tasks(self.loop)
+        left = all_tasks(self.loop)
         for task in left:
             if not task.cancelling():
                 task.cancel()
