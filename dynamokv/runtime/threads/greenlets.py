@@ -2,7 +2,8 @@
 
 All greenlets run on one thread, and asyncio keeps the running loop per thread. So each of our loops
 is set as the running loop only while its own greenlet runs. Otherwise a second handle could not
-start its loop, and Django would refuse every database query as a call from async code.
+start its loop, and Django would refuse every database query as a call from async code. From
+Python 3.14 on, the current task is kept per thread too, so it is swapped with its loop.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ from weakref import WeakSet
 from dynamokv import forks
 from dynamokv.runtime.threads import event_loop
 
-_other_loop: dict[Any, asyncio.AbstractEventLoop | None] = {}
-"""For each greenlet with a loop of ours, the running loop to set at its next switch: its own loop
-when it resumes, and the application's loop (usually None) when it pauses."""
+_other_loop: dict[Any, tuple[asyncio.AbstractEventLoop | None, asyncio.Task[Any] | None]] = {}
+"""For each greenlet with a loop of ours, the running loop and task to set at its next switch: its
+own when it resumes, and the application's (usually None) when it pauses."""
 
 _selectors: WeakSet[selectors.BaseSelector] = WeakSet()
 """The selectors of the loops that run in greenlets."""
@@ -35,7 +36,7 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     greenlet = sys.modules["greenlet"]
     current = greenlet.getcurrent()
     _swap_loops_at_switches(current.parent)
-    _other_loop[current] = None
+    _other_loop[current] = None, None
     _swap(current)
     selector = selectors.DefaultSelector()
     _selectors.add(selector)
@@ -58,9 +59,15 @@ def _swap_loops_at_switches(_hub: object) -> None:
 
 def _swap(greenlet: Any) -> None:
     running = _get_running_loop()
-    _set_running_loop(_other_loop.pop(greenlet))
+    paused = asyncio.current_task(running) if running else None
+    if running and paused:
+        asyncio._leave_task(running, paused)
+    loop, resumed = _other_loop.pop(greenlet)
+    _set_running_loop(loop)
+    if loop and resumed:
+        asyncio._enter_task(loop, resumed)
     if not greenlet.dead:
-        _other_loop[greenlet] = running
+        _other_loop[greenlet] = running, paused
 
 
 @forks.in_child

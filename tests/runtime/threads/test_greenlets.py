@@ -38,9 +38,10 @@ SCRIPTS = {
         import asyncio
         assert asyncio._get_running_loop() is None
         async def main():
-            loop = asyncio.get_running_loop()
+            loop, task = asyncio.get_running_loop(), asyncio.current_task()
             with dynamokv.connect([address]) as client:
                 client.put("k", 1)
+                assert asyncio.current_task() is task
                 await asyncio.sleep(0)
                 assert asyncio.get_running_loop() is loop
             assert asyncio.get_running_loop() is loop
