@@ -1,45 +1,23 @@
-"""Fast creation of dataclasses and named tuples, to keep ``import dynamokv`` quick.
+"""Fast creation of named tuples, to keep ``import dynamokv`` quick.
 
-``typing.NamedTuple`` compiles a constructor for each class, and the text of each annotation;
-``dataclass`` compiles each method. Here all classes share this code, which takes a tenth of the
-time.
+``typing.NamedTuple`` compiles a constructor for each class, and the text of each annotation. Here
+all classes share this code. ``python -m benchmarks stdlib`` measures the gain.
 
 Rules:
     - Type checkers and users of the classes see no difference.
     - A module that defines named tuples postpones its annotations (``from __future__``). Otherwise,
       from Python 3.14 on, the fields are not known yet when the class is created.
+    - An unknown version of Python gets ``typing.NamedTuple``.
 """
 
 from __future__ import annotations
 
-from dataclasses import fields
-from typing import TYPE_CHECKING, Any
+import sys
+from typing import TYPE_CHECKING, TypeAlias
 
+from dynamokv.system import IS_KNOWN_PYTHON
 
-class ByFields:
-    """The methods that ``dataclass(repr=False, eq=False)`` leaves out, for frozen dataclasses."""
-
-    __slots__ = ()
-
-    def __repr__(self) -> str:
-        record: Any = self
-        shown = [f"{it.name}={getattr(self, it.name)!r}" for it in fields(record) if it.repr]
-        return f"{type(self).__qualname__}({', '.join(shown)})"
-
-    def __eq__(self, other: object) -> bool:
-        if type(other) is not type(self):
-            return NotImplemented
-        return _compared(self) == _compared(other)
-
-    def __hash__(self) -> int:
-        return _compared(self).__hash__()
-
-
-def _compared(record: Any) -> tuple[Any, ...]:
-    return tuple([getattr(record, it.name) for it in fields(record) if it.compare])
-
-
-if TYPE_CHECKING:
+if TYPE_CHECKING or not IS_KNOWN_PYTHON:
     from typing import NamedTuple as NamedTuple
 else:
     from collections import namedtuple
@@ -66,8 +44,11 @@ else:
         def _replace(self, /, **changes):
             made = self._make(map(changes.pop, self._fields, self))
             if changes:
-                raise ValueError(f"Got unexpected field names: {list(changes)!r}")
+                error = TypeError if sys.version_info >= (3, 13) else ValueError
+                raise error(f"Got unexpected field names: {list(changes)!r}")
             return made
+
+        __replace__ = _replace  # for ``copy.replace``
 
         def _asdict(self):
             return dict(zip(self._fields, self, strict=True))
@@ -103,3 +84,8 @@ else:
             return type(name, (_Fields,), ours | namespace)
 
     NamedTuple = type.__new__(_Maker, "NamedTuple", (), {})
+
+if TYPE_CHECKING:
+    AnyNamedTuple: TypeAlias = NamedTuple
+else:
+    AnyNamedTuple = tuple  # ``typing.NamedTuple`` is a function, which no union accepts

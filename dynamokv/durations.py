@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
-
-if TYPE_CHECKING:
-    from datetime import timedelta as timedelta
-else:
-    # The same class. ``datetime`` of Python 3.11 first runs a copy of itself written in Python.
-    from _datetime import timedelta
+from datetime import timedelta
+from typing import TypeAlias
 
 Duration: TypeAlias = float | timedelta
 """A length of time, such as a ``ttl`` or a ``timeout``: a number of seconds, or a ``timedelta``."""

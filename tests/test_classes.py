@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import copy
 import pickle
-from dataclasses import FrozenInstanceError, dataclass, field, replace
+import subprocess
+import sys
 from inspect import signature
+from pathlib import Path
 from typing import Any
 from typing import NamedTuple as Original
 
 import pytest
 
-from dynamokv.classes import ByFields, NamedTuple
+from dynamokv.classes import NamedTuple
+from tests.documents import ROOT
 
 
 class Ours(NamedTuple):
@@ -70,6 +73,7 @@ def outcome(call: Any) -> object:
         lambda kind: (kind.__name__, kind.__module__, kind.__annotations__.keys()),
         lambda kind: [*signature(kind).parameters],
         lambda kind: copy.copy(kind(1, [])),
+        lambda kind: copy.replace(kind(1, []), first=2),
         lambda kind: pickle.loads(pickle.dumps(kind(1, [b"x"]))),  # noqa: S301
         lambda kind: setattr(kind(1, []), "first", 2),
         lambda kind: kind(1, []).__dict__,
@@ -86,24 +90,27 @@ def test_one_without_fields() -> None:
     assert repr(Empty()) == "Empty()"
 
 
+@pytest.mark.skipif(NamedTuple is Original, reason="the standard one is used")
 def test_annotations_that_are_not_postponed_are_refused() -> None:
     maker: Any = type(NamedTuple)
     with pytest.raises(AssertionError, match="rules"):
         maker("Late", (), {"__qualname__": "Late", "__annotate_func__": None})
 
 
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Cheap(ByFields):
-    shown: int
-    hidden: int = field(default=2, repr=False)
-    ignored: int = field(default=3, compare=False)
+ON_A_LATER_PYTHON = """
+import asyncio, sys, typing
+sys.hexversion = 0x03_63_00F0
+import dynamokv
+from tests.support.handles import runtime_of
+assert dynamokv.classes.NamedTuple is typing.NamedTuple
+with dynamokv.join(data_dir=sys.argv[1], partitions=8) as kv:
+    assert type(runtime_of(kv).loop) is asyncio.SelectorEventLoop
+    with dynamokv.connect([kv.address]) as client:
+        client.put("key", "value")
+    print(kv.get("key"))
+"""
 
 
-def test_by_fields_is_as_a_dataclass() -> None:
-    one = Cheap(1)
-    assert repr(one) == "Cheap(shown=1, ignored=3)"
-    assert one == Cheap(1, ignored=4)
-    assert len({one, Cheap(1, ignored=4), Cheap(2), replace(one, hidden=5)}) == 3
-    assert one != (1, 2, 3)
-    with pytest.raises(FrozenInstanceError):
-        one.shown = 2  # type: ignore[misc]
+def test_an_unknown_python_runs_a_ring_on_the_standard_tuples_and_loop(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", ON_A_LATER_PYTHON, str(tmp_path)]
+    assert subprocess.check_output(command, cwd=ROOT, text=True, timeout=50) == "value\n"

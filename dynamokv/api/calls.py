@@ -10,6 +10,7 @@ cost as much as a message.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Mapping
+from datetime import timedelta
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
@@ -29,7 +30,7 @@ from dynamokv.api.resolvers import (
 from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value, evictable_value
 from dynamokv.classes import NamedTuple
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.durations import Duration, timedelta
+from dynamokv.durations import Duration
 from dynamokv.ports import Clock, Serializer
 from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.types import REGIONAL, Consistency

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import Any, Generic
 
 from dynamokv.api.generics import V
-from dynamokv.classes import ByFields
 
 
 # Not frozen, because that would add a tenth to the cost of a put.
@@ -46,8 +45,8 @@ class Receipt:
         return len(self.replicas)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
-class Entry(ByFields, Generic[V]):
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Entry(Generic[V]):
     """The result of ``read``: a key's ``value``, all its concurrent ``values`` (siblings), its
     ``ttl``, and the ``context`` to pass to ``put``."""
 

@@ -24,7 +24,6 @@ from dynamokv.addresses import (
     is_only_for_binding,
 )
 from dynamokv.addresses import split_address as split_address
-from dynamokv.classes import ByFields
 from dynamokv.config.engines import LSM, MEMORY, EngineSetting, engine, imported_engine
 from dynamokv.config.parsing import (
     Parser,
@@ -84,8 +83,8 @@ class _NotGiven(str):
     """The default address, which can be told from the same text as a setting."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
-class CommonConfig(ByFields):
+@dataclass(frozen=True, kw_only=True, slots=True)
+class CommonConfig:
     """The settings that members and clients both have."""
 
     cluster: str = "dynamokv"
@@ -202,7 +201,7 @@ class CommonConfig(ByFields):
         return config
 
 
-@dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
+@dataclass(frozen=True, kw_only=True, slots=True)
 class NodeConfig(CommonConfig):
     """The settings of a member.
 
@@ -523,7 +522,7 @@ class NodeConfig(CommonConfig):
             raise ConfigError(_prefix(sources, names) + text)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True, eq=False, repr=False)
+@dataclass(frozen=True, kw_only=True, slots=True)
 class ClientConfig(CommonConfig):
     """The settings of a client: a process that connects to a ring but stores no data. Raises
     ``ConfigError`` if a setting is invalid, or ``nodes`` is empty."""

@@ -37,7 +37,6 @@ from enum import IntEnum
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.classes import ByFields
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.types import CLUSTER_ID_BYTES, NODE_ID_BYTES, ClusterId, NodeId
 
@@ -77,8 +76,8 @@ class MovePhase(IntEnum):
     """Requests need a quorum of the owners and one of the next owners."""
 
 
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
-class RingMember(ByFields):
+@dataclass(frozen=True, slots=True)
+class RingMember:
     """One member in the ring record.
 
     Attributes:
@@ -181,8 +180,8 @@ def undecidable(down: Collection[str], voters: int, full: Collection[str] = ()) 
     )
 
 
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
-class PartitionMove(ByFields):
+@dataclass(frozen=True, slots=True)
+class PartitionMove:
     """The move of one partition to other owners.
 
     Attributes:
@@ -208,8 +207,8 @@ Selection: TypeAlias = tuple[bytes, tuple[int, ...]]
 """The prefix and the lengths of a ``ClearMark``."""
 
 
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
-class ClearMark(ByFields):
+@dataclass(frozen=True, slots=True)
+class ClearMark:
     """A range tombstone: what some atomic keys got before an epoch counts as deleted.
 
     Attributes:
@@ -313,8 +312,8 @@ RECOVERY_STEP: Final = 2**32
 and with room for two thousand million steps until the one after it."""
 
 
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
-class RingRecord(ByFields):
+@dataclass(frozen=True, slots=True)
+class RingRecord:
     """The ring record of one epoch.
 
     Attributes:

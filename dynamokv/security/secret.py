@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 import re
+from hashlib import blake2b
 from typing import Final
 
 SECRET_PREFIX: Final = "dynamokv-secret-"
@@ -63,8 +64,6 @@ class Secret:
 
     def derived(self, purpose: bytes) -> bytes:
         """32 bytes for one purpose, which reveal nothing about the secret."""
-        from hashlib import blake2b  # only processes with keys pay for it
-
         return blake2b(self._key, digest_size=KEY_BYTES, person=purpose).digest()
 
     def __repr__(self) -> str:
@@ -106,6 +105,4 @@ def decoded(text: str, prefix: str) -> bytes:
 
 
 def _checksum(key: bytes, prefix: str) -> bytes:
-    from hashlib import blake2b
-
     return blake2b(key, digest_size=CHECKSUM_BYTES, person=prefix.encode()).digest()

@@ -19,8 +19,8 @@ clients.
 
 from __future__ import annotations
 
-from _blake2 import blake2b  # as hashlib has it, which loads OpenSSL as well
 from functools import lru_cache
+from hashlib import blake2b
 
 from dynamokv.causality.vector_clock import Context, Dot
 from dynamokv.types import ACTOR_BYTES, Actor

@@ -18,7 +18,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final, TypeAlias
 
-from dynamokv.classes import NamedTuple
+from dynamokv.classes import AnyNamedTuple, NamedTuple
 from dynamokv.wire.atomic import AtomicBatch as AtomicBatch
 from dynamokv.wire.atomic import AtomicBatchDone as AtomicBatchDone
 from dynamokv.wire.atomic import AtomicDone as AtomicDone
@@ -633,7 +633,7 @@ CallRequest: TypeAlias = (
 )
 """The requests that applications make."""
 
-Message: TypeAlias = NamedTuple
+Message: TypeAlias = AnyNamedTuple
 """Any declared message."""
 
 

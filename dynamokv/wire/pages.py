@@ -9,8 +9,8 @@ place of a ``ReadPage``.
 
 from __future__ import annotations
 
-from _blake2 import blake2b  # as hashlib has it, which loads OpenSSL as well
 from enum import IntEnum
+from hashlib import blake2b
 from typing import Annotated, Final, TypeAlias
 
 from dynamokv.classes import NamedTuple

@@ -10,13 +10,14 @@ Rules:
 from __future__ import annotations
 
 from contextlib import closing
+from datetime import timedelta
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Copies, Key, Level, Scope
 from dynamokv.api.sessions.access import Access
-from dynamokv.durations import Duration, timedelta
+from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
 from dynamokv.wire import messages as m
 
