@@ -119,10 +119,7 @@ def test_the_direct_calls_of_a_client(node, key):
 
 def test_a_log_handler_of_the_application(monkeypatch):
     class Handler(logging.Handler):
-        def createLock(self):
-            self.lock = None
-
-        def emit(self, record):
+        def handle(self, record):  # without the lock, which an interrupt could leave taken
             record.getMessage()
 
     log = get_logger("dynamokv.test_time_limits")
