@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import sys
+import weakref
 from pathlib import Path
 
 import pytest
@@ -53,8 +53,8 @@ def test_a_scan_that_nobody_reads_is_let_go_of(tmp_path: Path) -> None:
     engine.apply([(b"a", b"1"), (b"b", b"1")], sync=True)
     begun = engine.scan(b"a", b"c")
     next(begun)
-    unread = engine.scan(b"a", b"c")
-    assert sys.getrefcount(unread) == 2
-    del begun, unread
+    unread = weakref.ref(engine.scan(b"a", b"c"))
+    assert unread() is None
+    del begun
     engine.close()
     assert sorted(path.name for path in tmp_path.iterdir()) == ["LOCK", "rows.db"]

@@ -91,8 +91,9 @@ SCRIPTS = {
                 signal.alarm(40)
                 traced = []
                 sys.settrace(lambda *event: traced.append(event))
-                kv.put("k", kv.get("k") + " and child")
+                (lambda: None)()  # no switch: a traced one can crash greenlet on Python 3.15
                 sys.settrace(None)
+                kv.put("k", kv.get("k") + " and child")
                 kv.close()
                 before = time.process_time()
                 gevent.sleep(0.5)
