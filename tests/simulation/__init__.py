@@ -21,9 +21,8 @@ This is how to extend it. Files without a folder are in ``campaign/``.
   ``_after``, and a message into ``_words`` if its fields say more than its name.
 - *A rare state* that campaigns must reach goes into ``STATES`` in ``coverage.py``. Count it there,
   or by a counter of the node.
-- *A safeguard* gets a ``Mutant`` in ``mutants/``. One without a trial also gets a lead in
-  ``mutants/leads.py``. If 2,000 seeds with ``--whole`` do not find it, the simulation needs a new
-  fault or checker, unless ``mutants/unseen.py`` says why the safeguard is redundant. A
-  mutant that needs several rare events at once gets a scripted scenario, as those of read leases
-  have in ``tests/simulation/lease_scenarios.py``.
+- *A kind* of simulation is a row of ``KINDS`` in ``tests/simulation/kinds.py``.
+- *A safeguard* gets a test that fails without it. One that needs several rare events at once gets a
+  scripted schedule, as in ``tests/simulation/schedules/``. Only a central safeguard against lost
+  writes, stale reads or split rings also gets a ``Mutant`` in ``tests/simulation/mutants/``.
 """

@@ -264,10 +264,3 @@ class Trial(Ring):
     def start_later(self, machine: Machine) -> None:
         self.cluster.run(self.random.choice((0.0, 0.0, 1.0)))
         self.cluster.start(machine)
-
-
-def nothing_deleted_returns(seed: int) -> tuple[str, list[str]]:
-    """What was done, and what was wrong."""
-    trial = Trial(seed)
-    wrong = trial.play()
-    return ", ".join(f"{name} {times}" for name, times in trial.done.items()), wrong

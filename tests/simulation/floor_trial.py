@@ -1,7 +1,5 @@
 """Short seeded rings whose contexts get floors, checked against exact causal histories.
 
-    python -m tests.simulation.floor_trial [SEEDS [FIRST]]
-
 The faults are those of ``collecting_trial``: hints, late frames, old disks, members in doubt and
 replaced ones. Members also take new actors all the time, and callers write with old contexts.
 
@@ -13,8 +11,6 @@ to be gone, because it is dead, was replaced, or was never acknowledged.
 
 from __future__ import annotations
 
-import logging
-import sys
 from collections import Counter
 from unittest.mock import patch
 
@@ -182,26 +178,3 @@ def played(seed):
     ):
         wrong = trial.play()
     return oracle.seen, [*oracle.wrong[:3], *wrong]
-
-
-def siblings_are_exact(seed):
-    """The trial of a mutant."""
-    seen, wrong = played(seed)
-    return str(dict(seen)), wrong
-
-
-def main(seeds=1000, first=0):
-    logging.disable()
-    total, failed = Counter(), 0
-    for seed in range(first, first + seeds):
-        seen, wrong = played(seed)
-        total += seen
-        failed += bool(wrong)
-        for finding in wrong:
-            sys.stdout.write(f"seed {seed}: {finding}\n")
-    sys.stdout.write(f"{failed} of {seeds} seeds have a finding. Checked: {dict(total)}\n")
-    return bool(failed)
-
-
-if __name__ == "__main__":
-    sys.exit(main(*map(int, sys.argv[1:])))

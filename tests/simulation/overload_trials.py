@@ -1,8 +1,7 @@
 """Rings that have more to do than they can, and what is demanded of them all the same.
 
-Each scenario plays itself, and returns its figures and what is wrong with them. They are tests, and
-mutants of the rules of overload are hunted with them: what only costs work breaks nothing that a
-history would show.
+Each scenario plays itself, and returns its figures and what is wrong with them. No checker of
+histories could take their place, because wasted work leaves every answer right.
 """
 
 from __future__ import annotations

@@ -108,10 +108,3 @@ class Race:
         self.reads += 1
         found = filter(None, answer.records)
         return {value for record in found for value in records.live_values(record, 0)}
-
-
-def no_deleted_value_is_read(seed: int) -> tuple[str, list[str]]:
-    """How many reads there were, and what was wrong."""
-    race = Race(seed)
-    wrong = race.play()
-    return f"{race.reads} reads", wrong

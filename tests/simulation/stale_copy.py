@@ -1,8 +1,8 @@
 """A copy that is behind and does not know it: only a read can find it soon.
 
 Its row is put back on the disk, below the store's books, so that its tree says what the others'
-trees say, and nobody has a hint. For mutants of read repair, which hints and comparisons would hide
-in a campaign.
+trees say, and nobody has a hint. In a campaign, hints and comparisons would hide a read that
+repairs nothing.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Twenty short seeds: whole rings, with everything that can go wrong, and all checkers.
-
-What fails here is played again by ``make sim SEED=...`` with the seconds and the rate below, or
-by ``replay(draw(seed, SECONDS, RATE))``.
-"""
+"""Whole rings under each fault, with all checkers. ``make sim`` plays many more seeds."""
 
 from __future__ import annotations
 
@@ -10,7 +6,6 @@ import pytest
 
 from dynamokv.storage.lsm.options import LSMOptions
 from tests.simulation.campaign.faults import FAMILIES
-from tests.simulation.campaign.many import Campaign, play_some
 from tests.simulation.campaign.plan import (
     Plan,
     draw,
@@ -19,17 +14,13 @@ from tests.simulation.campaign.plan import (
     draw_for_removals,
 )
 from tests.simulation.campaign.run import play, replay
-from tests.simulation.campaign.summary import Summary
 
 SECONDS = 2.5
 RATE = 30.0
-SEEDS = 4
-SEEDS_MAX = 12
-"""Of a round that has not come to all that it must."""
-ROUNDS = (7, 24, 32, 49)
-"""The first seed of each. From there on it soon comes to all that it must."""
+SEEDS = range(24, 48)
+"""Played until all of ``EXPECTED`` has happened, which takes a few."""
 
-HAPPENS_IN_EVERY_ROUND = (
+EXPECTED = {
     "late_replies",
     "hedged_reads",
     "read_repairs",
@@ -42,29 +33,25 @@ HAPPENS_IN_EVERY_ROUND = (
     "clean stop",
     "delete beside a value",
     "write without its level",
-)
-"""What a round that never comes to it does not show to be safe."""
-
-RARE = ("amnesia", "clock_drift_refused", "crash in a call", "refused by a disk")
-"""The same, of ``THOROUGH`` alone."""
-THOROUGH = 1
+    "amnesia",
+    "clock_drift_refused",
+    "crash in a call",
+    "refused by a disk",
+}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", range(len(ROUNDS)))
-def test_a_round_of_seeds(number: int) -> None:
-    campaign = Campaign(seconds=SECONDS, operations_per_second=RATE)
-    expected = HAPPENS_IN_EVERY_ROUND + (RARE if number == THOROUGH else ())
-    summary, first = Summary(), ROUNDS[number]
-    for seed in range(first, first + SEEDS_MAX):
-        if summary.seeds >= SEEDS and all(summary.happened[name] for name in expected):
+def test_a_few_seeds_reach_the_common_states_and_find_nothing() -> None:
+    missing, writes, reads = set(EXPECTED), 0, 0
+    for seed in SEEDS:
+        outcome = play(draw(seed, SECONDS, RATE))
+        assert outcome.findings == [], outcome.plan
+        writes, reads = writes + outcome.writes, reads + outcome.reads
+        missing -= {*+outcome.happened}
+        if not missing:
             break
-        summary.merge(play_some(campaign, range(seed, seed + 1)))
-    assert summary.failed == {}
-    assert summary.writes > 10 * summary.seeds
-    assert summary.reads > 20 * summary.seeds
-    assert summary.durable > summary.seeds // 2
-    assert [name for name in expected if not summary.happened[name]] == []
+    assert not missing
+    assert min(writes, reads) > 40
 
 
 @pytest.mark.slow
@@ -90,6 +77,7 @@ def test_each_family_does_harm(name: str) -> None:
         store=LSMOptions(memtable_bytes=4096, cache_bytes=0, table_bytes=4096),
         stream_block_bytes=64 if name == "damaged streams" else 0,
         families=families,
+        aftermath=False,
     )
     outcome = play(plan)
     assert outcome.findings == []
@@ -97,6 +85,7 @@ def test_each_family_does_harm(name: str) -> None:
     assert outcome.writes > 10
 
 
+@pytest.mark.slow
 def test_applications_are_judged_and_repeat_themselves() -> None:
     families = (("kill", 1.0), ("partition", 1.0))
     users = {"watchers": 4, "copy_readers": 2, "set_users": 3, "operations_per_second": 4.0}

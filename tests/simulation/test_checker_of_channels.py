@@ -4,7 +4,8 @@ import pytest
 
 from dynamokv.testing.simulation.schedule import SECOND
 from tests.simulation.campaign.checkers.channels import Got, Sent, why_wrong
-from tests.simulation.mutants.channels import messages_under_faults
+from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.run import play
 
 A, B = object(), object()
 SENT = [
@@ -46,6 +47,15 @@ def test_each_broken_rule_is_named(values, marked, text):
 
 @pytest.mark.slow
 def test_a_run_under_faults_has_marked_messages_and_no_finding():
-    figures, findings = messages_under_faults(0)
-    assert not findings
-    assert not figures.startswith("0 ")
+    plan = Plan(
+        seed=0,
+        members=4,
+        clients=2,
+        subscribers=6,
+        operations_per_second=1.0,
+        families=(("partition", 2.0), ("one-way cut", 2.0), ("pause", 2.0), ("very late", 1.0)),
+        aftermath=False,
+    )
+    outcome = play(plan)
+    assert outcome.findings == []
+    assert outcome.happened["marked messages"]

@@ -7,8 +7,6 @@ import pytest
 from tests.simulation.campaign.checkers.locks import OneHolder, Tenure
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants.locks import LOCKS
-from tests.simulation.mutants.run import try_seed
 
 
 def tenure(holder, token, *, held=False, responsive=True, over=False):
@@ -51,10 +49,3 @@ def test_users_get_and_lose_locks_under_faults():
     assert outcome.findings == []
     assert outcome.happened["locks granted"] > 5
     assert outcome.happened["lock lost"] > 0
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", [mutant.name for mutant in LOCKS])
-def test_each_rule_of_leases_is_missed_when_it_is_taken_out(name):
-    found = next(filter(lambda tried: tried[0], (try_seed(name, seed) for seed in range(10))))
-    assert (found[0], found[2]) == ("trial", False)

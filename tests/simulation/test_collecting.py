@@ -80,6 +80,7 @@ def test_an_owner_that_was_cut_off_has_not_kept_what_was_deleted() -> None:
         assert shown(cluster, process, Consistency.ALL) == []
 
 
+@pytest.mark.slow
 def test_a_member_that_comes_from_a_backup_does_not_bring_back_what_was_deleted() -> None:
     """Row 27: its copy is older than the delete, which all others have forgotten."""
     cluster, members = ring()

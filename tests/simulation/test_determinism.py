@@ -9,53 +9,39 @@ from functools import cache
 
 import pytest
 
-from tests.simulation.campaign.outcome import Outcome
+from tests.documents import ROOT
+
+pytestmark = pytest.mark.slow
+
+SCRIPT = """
 from tests.simulation.campaign.plan import draw
 from tests.simulation.campaign.run import play
-from tests.simulation.second_python import FOLDER, ROOT, python_in, reason_in
+from tests.simulation.pool import prepare_process
+prepare_process()
+for seed in {seeds}:
+    print(play(draw(seed, 1.0, 30.0)).fingerprint)
+"""
 
-FIRST, SEEDS = 25, 2
+SEEDS = (25, 26)
 """In both of them members join, leave and fail."""
 
 
 @cache
-def fingerprints(python: str, hash_seed: str) -> list[str]:
-    """Of some seeds, each list from a process of its own kind."""
-    command = [python, "-m", "tests.simulation.campaign", "--fingerprints"]
-    command += ["--first", str(FIRST), "--seeds", str(SEEDS), "--seconds", "1", "--rate", "30"]
-    environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)}
-    done = subprocess.run(command, env=environment, cwd=ROOT, capture_output=True, check=True)
-    lines = done.stdout.decode().splitlines()
-    assert len(set(lines)) == SEEDS
-    return lines
+def fingerprints(python: str, hash_seed: str, seeds: tuple[int, ...] = SEEDS) -> dict[int, bytes]:
+    command = [python, "-c", SCRIPT.format(seeds=seeds)]
+    environment = os.environ | {"PYTHONHASHSEED": hash_seed}
+    lines = subprocess.check_output(command, env=environment, cwd=ROOT).splitlines()
+    assert len(set(lines)) == len(seeds)
+    return dict(zip(seeds, lines, strict=True))
 
 
-@cache
-def played(seed: int) -> Outcome:
-    return play(draw(seed, 1.0))
+def test_a_run_depends_on_no_hash_seed_and_no_earlier_run() -> None:
+    assert fingerprints(sys.executable, "1") == fingerprints(sys.executable, "2", SEEDS[::-1])
 
 
-@pytest.mark.slow
-def test_twice_in_one_process() -> None:
-    first, second = played(FIRST), play(draw(FIRST, 1.0))
-    assert first.fingerprint == second.fingerprint
-    assert first.happened == second.happened
-
-
-@pytest.mark.slow
-def test_seeds_differ() -> None:
-    assert played(FIRST).fingerprint != played(FIRST + 1).fingerprint
-
-
-@pytest.mark.slow
-def test_two_hash_seeds() -> None:
-    assert fingerprints(sys.executable, "1") == fingerprints(sys.executable, "2")
-
-
-@pytest.mark.slow
+@pytest.mark.skipif(
+    not os.environ.get("OTHER_PYTHON"),
+    reason="set OTHER_PYTHON to another version of Python that has dynamokv's dependencies",
+)
 def test_two_versions_of_python() -> None:
-    other, reason = python_in(FOLDER), reason_in(FOLDER)
-    if not other.exists():
-        text = reason.read_text("utf-8") if reason.exists() else "run `make test-all` first"
-        pytest.skip(f"no second version of Python: {text}")
-    assert fingerprints(sys.executable, "1") == fingerprints(str(other), "1")
+    assert fingerprints(sys.executable, "1") == fingerprints(os.environ["OTHER_PYTHON"], "1")

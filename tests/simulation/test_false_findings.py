@@ -39,7 +39,7 @@ MOVING = (
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("plan", MOVING, ids=lambda plan: f"seed {plan.seed}")
 def test_a_permanent_member_stays_where_clients_look(plan: Plan) -> None:
     replay(plan)

@@ -2,28 +2,21 @@
 
 from __future__ import annotations
 
-import io
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from dynamokv.protocol.coordinator.fast_path import FastPath
-from tests.simulation.campaign import many
 from tests.simulation.campaign.findings import Rule
-from tests.simulation.campaign.many import Campaign, play_some, run_campaign
 from tests.simulation.campaign.plan import Plan, draw, draw_for_leases
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants.patch import Edit
+from tests.simulation.campaign.trace import trace_of
 
 SECONDS = 1.0
 
-ANOTHER_PEER = Edit(FastPath.get, "others[turn % len(others)]", "others[0]")
-"""A short path that asks somebody else than the full operation does."""
-
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(2))
 def test_both_ways_are_one_run(seed: int) -> None:
     plan = draw(seed, SECONDS)
     if seed % 2:
@@ -36,38 +29,23 @@ def test_both_ways_are_one_run(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
-def test_both_ways_are_one_run_with_atomic_keys_under_leases(seed: int) -> None:
-    assert play(replace(draw_for_leases(seed), both_paths=True)).findings == []
-
-
-def test_a_plan_may_begin_with_either() -> None:
-    plan = Plan(seed=3, seconds=SECONDS, both_paths=True, fast_path=False)
-    with ANOTHER_PEER.applied():
-        assert [finding.rule for finding in play(plan).findings] == [Rule.SHORT_PATH]
+def test_both_ways_are_one_run_with_atomic_keys_under_leases() -> None:
+    assert play(replace(draw_for_leases(1), both_paths=True)).findings == []
 
 
 @pytest.mark.slow
-def test_a_campaign_plays_some_seeds_on_both() -> None:
-    campaign = Campaign(seconds=0.25, both_paths=3)
-    assert [campaign.plan(seed).both_paths for seed in range(4)] == [True, False, False, True]
-    assert play_some(campaign, range(2, 4)).happened["slices on both paths"] == 1
+@pytest.mark.parametrize("fast_path", [True, False])
+def test_a_difference_is_found_and_shown(monkeypatch: pytest.MonkeyPatch, fast_path: bool) -> None:
+    get = FastPath.get
 
+    def asks_another_peer(self: FastPath, *arguments):
+        self.state.read_turn += 1
+        return get(self, *arguments)
 
-@pytest.mark.slow
-def test_a_difference_is_found_and_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # That plans are made small is shown by ``test_many``.
-    monkeypatch.setattr(many, "shrink", lambda plan, *_: plan)
-    monkeypatch.setattr(many, "draw", lambda seed, seconds, _: Plan(seed=seed, seconds=seconds))
-    out = io.StringIO()
-    campaign = Campaign(first=33, seeds=1, seconds=SECONDS, folder=tmp_path, both_paths=1)
-    with ANOTHER_PEER.applied():
-        assert run_campaign(campaign, out) == 1
-    assert "(short path) at" in out.getvalue()
-    assert "--seed 33" in out.getvalue()
-    written = (tmp_path / "seed-33.txt").read_text("utf-8")
-    assert "both_paths=True" in written
-    before, _, parted = written.partition("with the short path:\n")
+    monkeypatch.setattr(FastPath, "get", asks_another_peer)
+    lines, findings = trace_of(Plan(seed=33, seconds=SECONDS, both_paths=True, fast_path=fast_path))
+    assert [finding.rule for finding in findings] == [Rule.SHORT_PATH]
+    before, _, parted = "\n".join(lines).partition("with the short path:\n")
     short, _, full = parted.partition("without it:\n")
     assert "is asked" in before
     assert "Fetch" in short

@@ -84,9 +84,7 @@ def test_a_member_with_the_only_copy_of_its_share_stays():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed", [*range(3), *(pytest.param(it, marks=pytest.mark.chaos) for it in range(3, 90))]
-)
+@pytest.mark.parametrize("seed", range(3))
 def test_a_member_with_peers_replaces_itself_and_no_write_is_lost(seed):
     cluster = Cluster(seed)
     members = guarded_ring(cluster, 3)

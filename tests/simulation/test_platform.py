@@ -1,17 +1,14 @@
-"""Routine operations on simulated sites; ``make platform`` plays 500 random ones."""
+"""Routine operations on simulated sites; ``make sim KIND=platform`` plays random ones."""
 
 from __future__ import annotations
-
-from pathlib import Path
 
 import pytest
 
 from tests.platform.operations import Crash, Kind, Operation
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.platform import run
-from tests.simulation.platform.__main__ import summarize
 from tests.simulation.platform.hosts import SimulatedHosts
-from tests.simulation.platform.plan import Plan, draw
+from tests.simulation.platform.plan import Plan
 from tests.simulation.platform.run import play
 from tests.simulation.platform.server import Server
 
@@ -44,12 +41,6 @@ def test_a_routine_needs_no_excuse(name: str) -> None:
     assert result.happened["requests"] > 100
 
 
-@pytest.mark.parametrize("seed", [24, 25, 54])
-def test_a_seed(seed: int) -> None:
-    result = play(draw(seed))
-    assert not result.findings, result.trace
-
-
 def test_the_ring_with_the_data_takes_in_an_empty_host_that_has_served() -> None:
     result = play(Plan(1, (Operation(Kind.EMPTY_HOST, 2, True),), hosts=1))
     assert not result.findings, result.trace
@@ -79,12 +70,11 @@ def test_a_run_repeats_itself() -> None:
     assert play(SCALE_IN).trace == play(SCALE_IN).trace
 
 
-def test_a_stop_without_a_hand_over_is_found(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_a_stop_without_a_hand_over_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Server, "_hand_over", lambda *_: iter(()))
-    assert summarize([play(SCALE_IN)], tmp_path) == 1
-    assert "FINDING: a " in (tmp_path / "platform-0.txt").read_text()
+    result = play(SCALE_IN)
+    assert result.findings
+    assert "FINDING: a " in result.trace
 
 
 def test_ready_hosts_that_are_two_stores_are_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -31,6 +31,7 @@ def test_a_ring_that_needs_all_to_write_cannot_do_without_one(
     assert "calm" not in texts(replace(PLAN, n=2))
 
 
+@pytest.mark.slow
 def test_a_member_that_takes_no_writes_any_more() -> None:
     def spoil(process: Process, event: Event | None, effects: list[Effect]) -> None:
         if process.name == "n2":

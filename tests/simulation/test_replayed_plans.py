@@ -10,8 +10,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.campaign.plan import Plan
-from tests.simulation.campaign.run import play, replay
-from tests.simulation.mutants.atomic import UNSTAGED
+from tests.simulation.campaign.run import replay
 
 pytestmark = pytest.mark.slow
 
@@ -133,12 +132,7 @@ def test_a_disk_that_refuses_writes_makes_no_lost_one_known() -> None:
     )
 
 
-def test_late_loops_and_bursts_find_a_step_that_does_not_see_its_writes():
+def test_late_loops_and_bursts_lose_no_increment() -> None:
+    """A step did not see its own writes."""
     families = (("clean restart", 2.0), ("late loops", 1.0))
-    plans = [
-        Plan(seed=seed, atomic_users=1, seconds=4.0, operations_per_second=5.0, families=families)
-        for seed in range(10)
-    ]
-    with UNSTAGED.applied():
-        found = next(plan for plan in plans if play(plan).findings)
-    replay(found)
+    replay(Plan(seed=0, atomic_users=1, seconds=4.0, operations_per_second=5.0, families=families))

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from dynamokv.protocol.lost_write import LostPutLookup
 from tests.simulation.campaign.plan import Plan, draw
 from tests.simulation.campaign.run import play
-from tests.simulation.mutants.run import MUTANTS
 
 TAKEOVERS = Plan(
     seed=0,
@@ -41,13 +41,9 @@ def test_lost_writes_end_in_all_three_ways_and_break_no_rule():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "name",
-    ["a worker repeats a lost put without looking", "a worker repeats a put that was overwritten"],
-)
-def test_a_put_that_is_applied_twice_is_found(name):
-    with MUTANTS[name].applied():
-        finding = next(it for outcome in outcomes() for it in outcome.findings)
+def test_a_put_that_is_applied_twice_is_found(monkeypatch):
+    monkeypatch.setattr(LostPutLookup, "_may_be_applied", lambda *_: False)
+    finding = next(it for outcome in outcomes() for it in outcome.findings)
     assert "has applied" in finding.text
 
 

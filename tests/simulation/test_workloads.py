@@ -35,6 +35,7 @@ def test_an_unchanged_key_is_listed_once(families: tuple[tuple[str, float], ...]
     assert outcome.happened["partitions that a listing skipped"] > 0
 
 
+@pytest.mark.slow
 def test_a_third_of_the_seeds_have_listings_and_a_third_concurrent_calls() -> None:
     assert 20 < sum(draw(seed).gathers for seed in range(100)) < 45
     assert 20 < sum(draw(seed).listings for seed in range(100)) < 45

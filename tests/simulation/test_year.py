@@ -1,4 +1,4 @@
-"""A short run of ``python -m tests.simulation.year``, and proof that it sees what grows."""
+"""A short run of ``python -m tests.simulation year``, and proof that it sees what grows."""
 
 from __future__ import annotations
 

@@ -498,7 +498,7 @@ def test_a_call_that_was_cancelled_is_still_stored():
     assert trio.records()[1] == trio.records()[0]
 
 
-# --- read leases; tests/simulation/round_trip_scenarios.py has the whole schedules ----------------
+# --- read leases; tests/simulation/schedules/test_round_trips.py has the whole schedules ----------
 
 
 def grant(grantor, holder, kind=LeaseRequest, *more):

@@ -115,11 +115,6 @@ STATES: Final[dict[str, str]] = {
 """What each name means."""
 
 
-def missing(happened: Counter[str]) -> list[str]:
-    """The states that were never reached."""
-    return [name for name in STATES if not happened[name]]
-
-
 class Coverage:
     """A watcher of a cluster that counts.
 

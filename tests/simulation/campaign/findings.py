@@ -46,8 +46,6 @@ class Rule(Enum):
     """After healing everything works again; every request has one answer, in time."""
     SHORT_PATH = "short path"
     """A ring whose usual requests take the short path does what it would do without one."""
-    HUNG = "hung"
-    """A run is over in a reasonable time."""
     CRASH = "crash"
     """No exception leaves a core, an engine or a runtime."""
 

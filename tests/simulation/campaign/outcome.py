@@ -17,8 +17,6 @@ class Outcome:
         fingerprint: of all that happened.
         struck: how often each family did harm.
         happened: events, rare states, requests.
-        simulated_seconds: of virtual time, all phases.
-        chaos_real_seconds: what the chaos took, by the real clock.
     """
 
     plan: Plan
@@ -28,5 +26,3 @@ class Outcome:
     happened: Counter[str] = field(default_factory=Counter)
     writes: int = 0
     reads: int = 0
-    simulated_seconds: float = 0.0
-    chaos_real_seconds: float = 0.0

@@ -11,7 +11,6 @@ and no core remembers any request, nor chatters on.
 
 from __future__ import annotations
 
-import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -93,7 +92,6 @@ class _Run:
     def __init__(self, world: World, *, checked: bool = True) -> None:
         self.world = world
         self._fingerprint = Fingerprint(world.cluster)
-        self.chaos_real_seconds = 0.0
         self.history = history = world.history
         if checked:
             self._check(world, history)
@@ -129,11 +127,9 @@ class _Run:
             world.cluster.watchers.append(removals.watch)
 
     def play(self) -> None:
-        began = time.perf_counter()
         try:
             for _ in self.chaos():
                 pass
-            self.chaos_real_seconds = time.perf_counter() - began
             self._trees_are_right()
             if self.world.plan.heals and not self.history.findings:
                 self._peace()
@@ -151,6 +147,7 @@ class _Run:
             happened["local reads"] += life.table.hits
         for process in (*world.clients, *world.workers):
             happened.update(process.direct.counters if process.direct else ())
+        happened["simulated seconds"] = round(world.now_ns / 1e9)
         return Outcome(
             plan=world.plan,
             findings=history.findings,
@@ -159,8 +156,6 @@ class _Run:
             happened=happened,
             writes=history.writes,
             reads=history.reads,
-            simulated_seconds=world.now_ns / 1e9,
-            chaos_real_seconds=self.chaos_real_seconds,
         )
 
     def _report(self, rule: Rule, text: str, key: bytes = b"") -> None:

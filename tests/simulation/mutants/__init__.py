@@ -1,1 +1,1 @@
-"""Mutants: safeguards of the product, taken out one at a time, in a module for each area."""
+"""Mutants: safeguards of the product, taken out one at a time, in a module for each harm."""

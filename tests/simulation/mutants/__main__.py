@@ -1,67 +1,43 @@
-"""``python -m tests.simulation.mutants [NAME...]``: take safeguards out of the product, one at a
-time, and see how many runs it takes until a checker or a test misses each.
-
-A safeguard that no seed misses is either not needed or not tested. Those of which that is known
-(``unseen.py``) are hunted only by name.
-"""
+"""Take safeguards out of the product, one at a time. A simulation or a test must then fail."""
 
 from __future__ import annotations
 
 import argparse
 import os
 import sys
-from pathlib import Path
+from typing import Final
 
-from tests.simulation.mutants.leads import LEADS
-from tests.simulation.mutants.run import MUTANTS, Effort, hunt_all, prepare_process
-from tests.simulation.mutants.unseen import REDUNDANT, UNSEEN
-from tests.support.sample import chosen
+from tests.simulation.mutants.hunt import hunt
+from tests.simulation.mutants.lost_writes import LOST_WRITES
+from tests.simulation.mutants.split_rings import SPLIT_RINGS
+from tests.simulation.mutants.stale_reads import STALE_READS
+from tests.simulation.pool import prepare_process, results
 
-SAMPLE_STEP = 20
-"""A sample has one in so many of the mutants with a lead. These fall quickly: to their one short
-run, or else to their test."""
+MUTANTS: Final = (*LOST_WRITES, *STALE_READS, *SPLIT_RINGS)
 
 
 def main(arguments: list[str]) -> int:
-    """The exit code: 0 when no mutant survives."""
-    parser = argparse.ArgumentParser(prog="python -m tests.simulation.mutants", description=__doc__)
-    usual = Effort()
-    parser.add_argument(
-        "--seeds", type=int, default=usual.seeds, help="at most, for a trial or with --whole"
-    )
-    parser.add_argument(
-        "--short-runs", type=int, default=usual.short_runs, help="at most, without a trial"
-    )
-    parser.add_argument(
-        "--whole", action="store_true", help="whole seeds in place of short runs and tests: hours"
-    )
-    parser.add_argument("--journal", type=Path, help="a file of results, from which a hunt resumes")
-    parser.add_argument("--first", type=int, default=0, help="the first seed")
+    """The exit code: 0 when each mutant is found."""
+    parser = argparse.ArgumentParser("python -m tests.simulation.mutants", description=__doc__)
+    parser.add_argument("names", nargs="*", metavar="NAME", help="of mutants; all by default")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
-    parser.add_argument("--sample", type=int, help="only a few quick ones, chosen by this number")
-    parser.add_argument("--list", action="store_true", help="only say what they are")
-    parser.add_argument("names", nargs="*", metavar="NAME", help="of mutants")
     options = parser.parse_args(arguments)
-    unknown = [name for name in options.names if name not in MUTANTS]
-    if unknown:
-        parser.error(f"no such mutant: {', '.join(unknown)}; see --list")
-    unseen = REDUNDANT | UNSEEN
-    names = options.names or [name for name in MUTANTS if options.list or name not in unseen]
-    if options.sample is not None:
-        names = chosen([name for name in names if name in LEADS], options.sample, SAMPLE_STEP)
-        options.seeds = options.short_runs = 1
-    if options.list:
-        for mutant in (MUTANTS[name] for name in names):
-            sys.stdout.write(f"{mutant.name}\n    {mutant.rule}\n")
-            if mutant.name in unseen:
-                sys.stdout.write(f"    not found today: {unseen[mutant.name]}\n")
-        return 0
-    prepare_process()
-    effort = Effort(
-        first=options.first, seeds=options.seeds, short_runs=options.short_runs, whole=options.whole
-    )
-    return hunt_all(names, effort, sys.stdout, jobs=options.jobs, journal=options.journal)
+    if unknown := set(options.names) - {it.name for it in MUTANTS}:
+        parser.error(f"no such mutant: {', '.join(sorted(unknown))}")
+    tasks = [(it,) for it in MUTANTS if not options.names or it.name in options.names]
+    failures = []
+    for (mutant,), (is_found, detail) in results(hunt, tasks, options.jobs):
+        sys.stdout.write(f"{'found ' if is_found else 'FAILED'}  {mutant.name}\n")
+        sys.stdout.flush()
+        if not is_found:
+            failures.append(f"\nFAILED  {mutant.name}: {detail}\n")
+        elif options.names:
+            sys.stdout.write(f"{detail}\n")
+    sys.stdout.writelines(failures)
+    sys.stdout.write(f"{len(tasks) - len(failures)} of {len(tasks)} mutants found\n")
+    return 1 if failures else 0
 
 
 if __name__ == "__main__":
+    prepare_process()
     sys.exit(main(sys.argv[1:]))

@@ -1,12 +1,11 @@
-"""A mutant: a safeguard that is taken out of the product while a campaign runs.
+"""A mutant: a safeguard that is taken out of the product for a while.
 
 Rules:
     - A mutant is the smallest change of text that a programmer could have made by mistake.
     - The text to replace occurs exactly once in its function. So a mutant whose target was renamed
       or rewritten fails, and never silently does nothing.
+    - Targets and tests are named, not imported, so one stale mutant does not stop the others.
     - The function's code object is replaced, so every reference to the function runs the mutant.
-    - If no campaign can detect a mutant, because too many rare events must coincide, a test of the
-      rule detects it instead (``shown_by``).
 """
 
 from __future__ import annotations
@@ -15,15 +14,11 @@ import __future__
 import ast
 import inspect
 import textwrap
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from pkgutil import resolve_name
 from types import CodeType, FunctionType
-from typing import Any, TypeAlias
-
-import pytest
-
-Trial: TypeAlias = Callable[[int], tuple[str, list[str]]]
 
 
 class Misfit(Exception):
@@ -32,15 +27,19 @@ class Misfit(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """``before`` becomes ``after`` in the source of one function or property."""
+    """``before`` becomes ``after`` in the function or property ``module:Class.name``."""
 
-    target: Callable[..., Any] | property
+    target: str
     before: str
     after: str
 
     def function(self) -> FunctionType:
         """What is to be changed."""
-        found: object = self.target.fget if isinstance(self.target, property) else self.target
+        try:
+            found = resolve_name(self.target)
+        except (ImportError, AttributeError) as error:
+            raise Misfit(f"{self.target} is gone: {error}") from error
+        found = getattr(found, "fget", found)
         found = getattr(found, "__func__", found)
         found = getattr(found, "__wrapped__", found)
         if not isinstance(found, FunctionType):
@@ -83,7 +82,7 @@ class Edit:
         original = function.__code__
         function.__code__ = changed
         # What it answered before it was changed is not what it would answer now, and vice versa.
-        forget: Callable[[], object] = getattr(self.target, "cache_clear", lambda: None)
+        forget = getattr(resolve_name(self.target), "cache_clear", lambda: None)
         forget()
         try:
             yield
@@ -98,36 +97,9 @@ class Mutant:
 
     Attributes:
         name: what the mutant does.
-        rule: what the safeguard keeps true.
-        trial: given a seed, what takes the place of a campaign, for what no history shows; it
-            returns its figures, and what is wrong.
+        found_by: a kind of simulation, or a test as pytest names it in ``tests/``.
     """
 
     name: str
-    rule: str
-    edits: tuple[Edit, ...]
-    trial: Trial | None = None
-
-    @contextmanager
-    def applied(self) -> Iterator[None]:
-        """For a while the product is without it. Raises ``Misfit``."""
-        changed = [edit.function() for edit in self.edits]
-        if len(set(changed)) < len(changed):
-            raise Misfit("of two edits of one function, only the last would take effect")
-        with ExitStack() as stack:
-            for edit in self.edits:
-                stack.enter_context(edit.applied())
-            yield
-
-
-def shown_by(test: Callable[..., None], *arguments: Any) -> Callable[[int], tuple[str, list[str]]]:
-    """A trial for ``Mutant``: the test, which is the same whatever the seed."""
-
-    def once(_seed: int) -> tuple[str, list[str]]:
-        try:
-            test(*arguments)
-        except (Exception, pytest.fail.Exception) as error:  # it may fail before an assertion
-            return test.__name__, [f"{test.__name__}: {error!r}"]
-        return test.__name__, []
-
-    return once
+    edit: Edit
+    found_by: str

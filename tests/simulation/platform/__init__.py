@@ -1,1 +1,1 @@
-"""The careless platform (``tests/platform``) over simulated hosts: ``make platform``."""
+"""The careless platform (``tests/platform``) over simulated hosts: ``make sim KIND=platform``."""

@@ -6,24 +6,19 @@ import traceback
 from collections import Counter
 from dataclasses import dataclass, replace
 from random import Random
-from typing import Any
 
 from dynamokv.limits import LINK_BYTES_PER_SECOND
 from tests.platform.controller import PROGRESS_DEADLINE_SECONDS, Platform, Stuck
 from tests.platform.manifest import read_manifest
 from tests.platform.operations import Kind, Operation
 from tests.simulation.campaign.findings import Finding, Rule
-from tests.simulation.campaign.watchdog import TooLongError, limited
-from tests.simulation.mutants.patch import Trial
 from tests.simulation.platform.hosts import SimulatedHosts
-from tests.simulation.platform.plan import Plan, draw
+from tests.simulation.platform.plan import Plan
 from tests.simulation.platform.trace import LEGEND
 from tests.simulation.platform.visitors import Visitors
 
 MANIFEST = replace(read_manifest(), min_ready=5.0)
 """A rolling update is hastier than the example's, whose pauses would take most of a run's time."""
-
-CPU_SECONDS_MAX = 600.0
 
 
 @dataclass
@@ -54,8 +49,6 @@ def play(plan: Plan) -> Result:
         _operate(platform, hosts, visitors)
     except Stuck as stuck:
         trace.report(Rule.LIVENESS, str(stuck))
-    except TooLongError as late:
-        trace.report(Rule.HUNG, str(late))
     except Exception as error:
         trace.report(Rule.CRASH, f"{error!r}\n{traceback.format_exc()}")
     visitors.check()
@@ -63,23 +56,6 @@ def play(plan: Plan) -> Result:
     text = "\n".join([repr(plan), LEGEND, *trace.lines, ""])
     happened = platform.counts + hosts.happened
     return Result(plan, trace.findings, happened, platform.excuses.counts, text)
-
-
-def play_seed(seed: int) -> Result:
-    """``play``, with a limit in CPU time."""
-    with limited(CPU_SECONDS_MAX):
-        return play(draw(seed))
-
-
-def on_the_platform(*operations: Operation, **set_up: Any) -> Trial:
-    """A trial for a mutant: these operations, with these fields of ``Plan``. Without any, it plays
-    the seeds of ``make platform``."""
-
-    def trial(seed: int) -> tuple[str, list[str]]:
-        result = play(Plan(seed, operations, **set_up) if operations else draw(seed))
-        return f"{result.happened['requests']} requests", [*map(str, result.findings)]
-
-    return trial
 
 
 def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> None:

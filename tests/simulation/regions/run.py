@@ -6,7 +6,6 @@ owners hold the same without any read, and each site can read at every level.
 
 from __future__ import annotations
 
-import time
 import traceback
 from collections import Counter
 from collections.abc import Callable
@@ -25,7 +24,6 @@ from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.inspection import hints_of
 from tests.simulation.campaign.plan import NO_GRACE_SECONDS
 from tests.simulation.campaign.trees import differing_owners
-from tests.simulation.campaign.watchdog import TooLongError, limited
 from tests.simulation.campaign.writes import Writes
 from tests.simulation.regions.plan import RegionPlan
 from tests.simulation.regions.world import RegionWorld
@@ -39,8 +37,6 @@ CONVERGENCE_SECONDS: Final = 2 * limits.EXCHANGE_ROUND_SECONDS
 """A write that was lost unnoticed waits for a routine comparison. When writes stop, these are saved
 up for a whole round, so two of one partition can be almost two rounds apart."""
 
-CPU_SECONDS_MAX: Final = 60.0
-
 
 @dataclass(frozen=True, slots=True)
 class RegionOutcome:
@@ -51,14 +47,13 @@ class RegionOutcome:
     findings: list[Finding]
     happened: Counter[str]
     story: str
-    cpu_seconds: float
 
 
 def play(
     plan: RegionPlan, watcher: Callable[[RegionWorld], Watcher] | None = None
 ) -> RegionOutcome:
     """Run a plan to its end, or to its first finding."""
-    began, world = time.process_time(), RegionWorld(plan)
+    world = RegionWorld(plan)
     history = world.history
     repeats = any(kind.repeats for kind in plan.kinds)
     history.checkers = [*all_checkers(history.report, durable=True, repeats=repeats), world.records]
@@ -70,12 +65,9 @@ def play(
     world.cluster.watchers += [Writes(history, wrong_clocks=False).watch, world.records.watch]
     world.cluster.watchers.append(changes.watch)
     try:
-        with limited(CPU_SECONDS_MAX):
-            for phase in (_chaos, _settle, _repair, _serve):
-                if not history.findings:
-                    phase(world)
-    except TooLongError as error:
-        history.report(Rule.HUNG, b"", str(error))
+        for phase in (_chaos, _settle, _repair, _serve):
+            if not history.findings:
+                phase(world)
     except Exception:  # whatever comes out of a core or the simulator
         history.report(Rule.CRASH, b"", traceback.format_exc())
     happened = world.happened + world.workload.happened
@@ -83,7 +75,7 @@ def play(
     happened["simulated seconds"] = round(world.now_ns / 1e9)
     rows = (b"", *(finding.key for finding in history.findings[:1]))
     story = "".join(f"{ns / 1e9:8.3f}  {text}\n" for ns, text, row in world.story if row in rows)
-    return RegionOutcome(plan, history.findings, happened, story, time.process_time() - began)
+    return RegionOutcome(plan, history.findings, happened, story)
 
 
 def replay(plan: RegionPlan) -> RegionOutcome:

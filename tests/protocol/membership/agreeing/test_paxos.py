@@ -24,7 +24,6 @@ from dynamokv.wire.votes import (
     VoteRequest,
 )
 from tests.protocol.membership.agreeing.paxos_network import Network, TwoValues
-from tests.simulation.mutants.patch import Edit
 
 A, B, C = b"a", b"b", b"c"
 
@@ -269,65 +268,24 @@ def play(history: str) -> dict[int, set[bytes]]:
     return chosen
 
 
-ASK, VOTE = Proposer.receive, Acceptor.receive
-ANSWERS = "return self.state, answer"
-
 RULES = {
-    "a majority decides": (
-        "A1>A A1>A B2>B B2>B",
-        Edit(Proposer._completes_majority, "> len(self._voters)", ">= len(self._voters)"),
-    ),
-    "promises are no acceptances": (
-        "A1>AB A1>C B2>AB B2>C",
-        Edit(ASK, "self._answered.clear()", "pass"),
-    ),
-    "promises are durable": (
-        "A1>AB C2>BC B! A1>AB C2>BC",
-        Edit(VOTE, ANSWERS, "return None if isinstance(request, Prepare) else self.state, answer"),
-    ),
-    "acceptances are durable": (
-        "A1>AB A1>AB B! C2>BC C2>BC",
-        Edit(VOTE, ANSWERS, "return self.state if isinstance(request, Prepare) else None, answer"),
-    ),
-    "a promise is kept": (
-        "A1>AB C2>BC C2>BC A1>AB",
-        Edit(VOTE, "request.ballot < state.promised", "False"),
-    ),
-    "an acceptance is a promise": (
-        "A1>AB B2>AB B2>BC A1>C A3>AC A3>AC",
-        Edit(
-            VOTE, "(state.epoch, request.ballot, request", "(state.epoch, state.promised, request"
-        ),
-    ),
-    "a proposer completes what it finds": (
-        "A1>AB A1>AB C2>BC C2>BC",
-        Edit(ASK, "answer.accepted > self._found", "False"),
-    ),
-    "the highest ballot is completed": (
-        "A1>AB A1>A B2>BC B2>BC C3>CA C3>CA",
-        Edit(ASK, "> self._found", "> NO_BALLOT"),
-    ),
-    "a newer voter refuses": (
-        "A1>AB A1>AB B+ C2>BC C2>BC",
-        Edit(VOTE, "request.epoch < state.epoch", "False"),
-    ),
-    "an older voter fetches the record first": (
-        "A1>AB A1>AB A+ A2>AC A2>AC C3>CB C3>CB",
-        Edit(VOTE, "request.epoch > state.epoch", "False"),
-    ),
-    "a ballot is used once": (
-        "A1>BC A1>B A! A2>CA A2>CA B3>BA B3>BA",
-        Edit(Acceptor.new_ballot, "self.state = self.state._replace(promised=ballot)", "pass"),
-    ),
+    "a majority decides": "A1>A A1>A B2>B B2>B",
+    "promises are no acceptances": "A1>AB A1>C B2>AB B2>C",
+    "promises are durable": "A1>AB C2>BC B! A1>AB C2>BC",
+    "acceptances are durable": "A1>AB A1>AB B! C2>BC C2>BC",
+    "a promise is kept": "A1>AB C2>BC C2>BC A1>AB",
+    "an acceptance is a promise": "A1>AB B2>AB B2>BC A1>C A3>AC A3>AC",
+    "a proposer completes what it finds": "A1>AB A1>AB C2>BC C2>BC",
+    "the highest ballot is completed": "A1>AB A1>A B2>BC B2>BC C3>CA C3>CA",
+    "a newer voter refuses": "A1>AB A1>AB B+ C2>BC C2>BC",
+    "an older voter fetches the record first": "A1>AB A1>AB A+ A2>AC A2>AC C3>CB C3>CB",
+    "a ballot is used once": "A1>BC A1>B A! A2>CA A2>CA B3>BA B3>BA",
 }
 
 
 @pytest.mark.parametrize("rule", RULES)
-def test_without_this_rule_an_epoch_has_two_values(rule: str) -> None:
-    history, removal = RULES[rule]
-    assert all(len(values) == 1 for values in play(history).values())
-    with removal.applied():
-        assert len(play(history)[0]) == 2
+def test_an_epoch_has_one_value(rule: str) -> None:
+    assert all(len(values) == 1 for values in play(RULES[rule]).values())
 
 
 # --- random networks ------------------------------------------------------------------------------
@@ -347,28 +305,16 @@ def test_random_networks_choose_one_value_and_a_lone_proposer_ends(voters: int) 
     assert min(seen.values()) >= 10, seen
 
 
-FOUND_AT_RANDOM = {
-    "the voters of the last record decide": Edit(
-        Network.voters, 'self.chosen[epoch] if epoch else b""', "proposed"
-    ),
-    **{
-        rule: RULES[rule][1]
-        for rule in (
-            "a majority decides",
-            "acceptances are durable",
-            "a proposer completes what it finds",
-            "a newer voter refuses",
-            "an older voter fetches the record first",
-        )
-    },
-}
+def test_random_networks_find_two_values_if_the_proposed_voters_decide(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def voters(network: Network, _epoch: int, proposed: bytes = b"") -> list[bytes]:
+        return [bytes([it]) for it in proposed.partition(b" ")[0]] or network.first_voters
 
-
-@pytest.mark.parametrize("rule", FOUND_AT_RANDOM)
-def test_random_networks_miss_a_rule(rule: str) -> None:
     def search() -> None:
         for seed in range(200):
             Network(seed, voters=3).run(800)
 
-    with FOUND_AT_RANDOM[rule].applied(), pytest.raises(TwoValues):
+    monkeypatch.setattr(Network, "voters", voters)
+    with pytest.raises(TwoValues):
         search()

@@ -1,0 +1,152 @@
+"""The kinds of simulation. Each turns a seed into a ``Result``."""
+
+from __future__ import annotations
+
+import traceback
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+from tests.simulation import collecting_trial, floor_trial
+from tests.simulation.campaign import coverage, plan
+from tests.simulation.campaign import run as campaign
+from tests.simulation.campaign.shrink import shrink
+from tests.simulation.campaign.trace import Trace, trace_of
+from tests.simulation.platform import plan as platform_plan
+from tests.simulation.platform import run as platform
+from tests.simulation.regions import plan as regions_plan
+from tests.simulation.regions import run as regions
+from tests.simulation.watchdog import TooLongError, limited
+from tests.simulation.year import run as year
+
+BOTH_PATHS: Final = 16
+"""One seed in so many is played again without the short path, which doubles its time."""
+
+
+class Result(NamedTuple):
+    """What a run found to be wrong, and its counts of faults, requests and rare states."""
+
+    findings: list[str]
+    happened: Counter[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """One kind of simulation.
+
+    Attributes:
+        traces: yields a seed's run as text, and then any smaller run that fails the same way.
+        rare_states: what ``coverage.SEEDS_ENOUGH`` seeds must reach.
+        seconds_max: of CPU time for a seed, several times what the longest ones take.
+        is_long: it is played only if it is named.
+    """
+
+    run: Callable[[int], Result]
+    traces: Callable[[int], Iterator[str]] = lambda _: iter(())
+    rare_states: Collection[str] = ()
+    seconds_max: float = 180.0
+    is_long: bool = False
+
+    def play(self, seed: int) -> Result:
+        """Run a seed. An exception is a finding, and so is a run that does not end."""
+        try:
+            with limited(self.seconds_max):
+                return self.run(seed)
+        except TooLongError as late:
+            return Result([f"(hung) {late}"], Counter())
+        except Exception:
+            return Result([f"(crash) {traceback.format_exc()}"], Counter())
+
+
+def of_plans(draw: Callable[[int], plan.Plan], rare_states: Collection[str] = ()) -> Kind:
+    """The kind that plays these plans with the faults and checkers of ``campaign/``."""
+
+    def run(seed: int) -> Result:
+        outcome = campaign.play(draw(seed))
+        checked = Counter({"writes checked": outcome.writes, "reads checked": outcome.reads})
+        struck = Counter({f"struck: {name}": times for name, times in outcome.struck.items()})
+        return Result([*map(str, outcome.findings)], outcome.happened + checked + struck)
+
+    def traces(seed: int) -> Iterator[str]:
+        whole = draw(seed)
+        lines, findings = trace_of(whole)
+        yield _text(whole, lines, findings)
+        if findings:
+            small = shrink(whole, findings[0], lambda it: campaign.play(it).findings)
+            yield _text(small, *trace_of(small))
+
+    return Kind(run, traces, rare_states)
+
+
+def _text(played: object, lines: list[str], findings: Collection[object]) -> str:
+    return "\n".join([*map(str, findings), f"replay({played})", "", *lines, ""])
+
+
+def _on_both_paths(draw: Callable[[int], plan.Plan]) -> Callable[[int], plan.Plan]:
+    return lambda seed: replace(draw(seed), both_paths=seed % BOTH_PATHS == 0)
+
+
+def _regions(seed: int) -> Result:
+    outcome = regions.play(regions_plan.draw(seed))
+    return Result([*map(str, outcome.findings)], outcome.happened)
+
+
+def _regions_traces(seed: int) -> Iterator[str]:
+    traces: list[Trace] = []
+
+    def watcher(world):
+        traces.append(Trace(lambda: world.now_ns))
+        return traces[0].watch
+
+    outcome = regions.play(regions_plan.draw(seed), watcher)
+    yield _text(outcome.plan, [outcome.story, *traces[0].lines], outcome.findings)
+
+
+def _collecting(seed: int) -> Result:
+    trial = collecting_trial.Trial(seed)
+    return Result(trial.play(), trial.done)
+
+
+def _floors(seed: int) -> Result:
+    seen, wrong = floor_trial.played(seed)
+    return Result(wrong, seen)
+
+
+def _platform(seed: int) -> Result:
+    result = platform.play(platform_plan.draw(seed))
+    excused = Counter({f"excused: {name}": times for name, times in result.excused.items()})
+    return Result([*map(str, result.findings)], result.happened + excused)
+
+
+def _platform_traces(seed: int) -> Iterator[str]:
+    yield platform.play(platform_plan.draw(seed)).trace
+
+
+def _year(seed: int) -> Result:
+    sizes = year.play(seed)
+    wrong = [f"{it} grew from {sizes.early[it]} to {sizes.late[it]} bytes" for it in sizes.grown]
+    if sizes.context_bytes >= year.CONTEXT_BYTES_MAX:
+        wrong.append(f"the context of a busy key has {sizes.context_bytes} bytes")
+    return Result(wrong, sizes.happened)
+
+
+KINDS: Final = {
+    "campaign": of_plans(_on_both_paths(plan.draw), coverage.STATES),
+    "atomic": of_plans(lambda seed: plan.draw(seed).for_atomic_keys),
+    "leases": of_plans(_on_both_paths(plan.draw_for_leases)),
+    "removals": of_plans(_on_both_paths(plan.draw_for_removals)),
+    "bounded": of_plans(plan.draw_bounded),
+    "clears": of_plans(plan.draw_for_clears),
+    "power-cuts": of_plans(lambda seed: plan.draw(seed).with_power_cuts, coverage.STATES),
+    "regions": Kind(_regions, _regions_traces),
+    "collecting": Kind(_collecting),
+    "floors": Kind(_floors),
+    "platform": Kind(_platform, _platform_traces, seconds_max=600.0),
+    "year": Kind(_year, seconds_max=3600.0, is_long=True),
+}
+
+
+def play(kind: str, seed: int) -> Result:
+    """``Kind.play`` by name, which can be sent to another process."""
+    return KINDS[kind].play(seed)

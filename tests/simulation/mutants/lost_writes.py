@@ -1,0 +1,410 @@
+"""Mutants that lose an acknowledged write or delete, or apply one twice."""
+
+from tests.simulation.mutants.patch import Edit, Mutant
+
+LOST_WRITES = (
+    Mutant(
+        "join drops what the other side lacks",
+        Edit(
+            "dynamokv.causality.vector_clock:join",
+            "if v.dot in by_dot or not covers(b.context, v.dot)",
+            "if v.dot in by_dot",
+        ),
+        "atomic",
+    ),
+    Mutant(
+        "join keeps what the other side replaced",
+        Edit(
+            "dynamokv.causality.vector_clock:join",
+            "if v.dot in by_dot or not covers(b.context, v.dot)",
+            "",
+        ),
+        "atomic",
+    ),
+    Mutant(
+        "the newer record wins",
+        Edit(
+            "dynamokv.wire.record:join_checked",
+            "if ahead != behind and not _may_differ_in_expiry(held, incoming):\n"
+            "        return held if ahead else incoming",
+            "if True:\n        newer = max(theirs.values()) > max(ours.values())\n"
+            "        return incoming if newer else held",
+        ),
+        "wire/test_record.py::test_states_with_one_context_and_other_versions",
+    ),
+    Mutant(
+        "a receipt covers the siblings",
+        Edit(
+            "dynamokv.protocol.coordinator.new_versions:make",
+            "return NewVersion(record, token_after(token, version.dot, key, context_key))",
+            "seal = seal_of(records.context_bytes(record), key, context_key)\n"
+            "    return NewVersion(record, token_of(record, seal))",
+        ),
+        "protocol/coordinator/test_put_versions.py::"
+        "test_the_context_of_a_receipt_leaves_the_siblings_that_its_writer_never_saw",
+    ),
+    Mutant(
+        "the actor survives a crash",
+        Edit("dynamokv.protocol.identity:next_life", "before.clean and not forgot", "not forgot"),
+        "protocol/test_identity.py::test_names_over_clean_stops_and_crashes",
+    ),
+    Mutant(
+        "time goes back with the wall clock",
+        Edit("dynamokv.causality.hlc:HybridClock.tick", "if time < after:", "if False:"),
+        "causality/test_hlc.py::test_a_wall_clock_that_went_back_costs_counts_and_no_time",
+    ),
+    Mutant(
+        "an ack that comes twice counts twice",
+        Edit(
+            "dynamokv.protocol.coordinator.quorum:Quorum.add",
+            "owner in self.owners and owner not in self.yes",
+            "owner in self.owners",
+        ),
+        "protocol/coordinator/test_quorum.py::test_the_verdict_over_every_history_of_four_answers",
+    ),
+    Mutant(
+        "a refusal counts as done",
+        Edit(
+            "dynamokv.protocol.node:MemberNode._on_reply",
+            "if type(message) is m.Refused:",
+            "if False:",
+        ),
+        "protocol/coordinator/test_put.py::test_a_lost_quorum_is_indeterminate",
+    ),
+    Mutant(
+        "a replica answers at once when nothing is new",
+        Edit(
+            "dynamokv.protocol.replica:_join",
+            "joined = state.under_way(key)",
+            "return [Send(peer, Replicated(message.id))]",
+        ),
+        "protocol/test_replica.py::test_what_is_known_already_is_acknowledged_by_the_log_as_well",
+    ),
+    Mutant(
+        "a coordinator ignores what owners show",
+        Edit(
+            "dynamokv.protocol.coordinator.put:PutOp._settle", "if self.missed and", "if False and"
+        ),
+        "protocol/coordinator/test_put_reissue.py::test_it_is_made_again_over_what_an_owner_shows",
+    ),
+    Mutant(
+        "a hint goes before it is acknowledged",
+        Edit(
+            "dynamokv.protocol.hinted_handoff.delivery:HintDelivery.deliver",
+            "return [*effects, Send(target, message)]",
+            "return [*effects, Write(hints.forget(page.rows)), Send(target, message)]",
+        ),
+        "protocol/hinted_handoff/test_delivery.py::test_only_the_target_acknowledges",
+    ),
+    Mutant(
+        "a page that is refused counts as delivered",
+        Edit(
+            "dynamokv.protocol.hinted_handoff.delivery:HintDelivery.on_reply",
+            "m.Refused(reason=m.RefusedReason.OUTDATED)",
+            "m.Refused()",
+        ),
+        "protocol/hinted_handoff/test_delivery.py::"
+        "test_a_page_that_is_refused_comes_again_later_and_smaller",
+    ),
+    Mutant(
+        "a stand-in says so before it is durable",
+        Edit(
+            "dynamokv.protocol.hinted_handoff.delivery:serve_hint",
+            ", done, HintsRefused(peer, message.id))]",
+            "), done]",
+        ),
+        "protocol/hinted_handoff/test_delivery.py::test_a_hint_is_acknowledged_when_it_is_durable",
+    ),
+    Mutant(
+        "a stand-in counts for a strict write",
+        Edit(
+            "dynamokv.protocol.coordinator.put:PutOp.__init__",
+            "request.sloppy and request.level",
+            "request.level",
+        ),
+        "protocol/coordinator/test_fallback_replicas.py::"
+        "test_where_owners_are_asked_for_a_stand_in_is_none",
+    ),
+    Mutant(
+        "what is fetched replaces what is held",
+        Edit(
+            "dynamokv.protocol.anti_entropy.exchange:ExchangeSession._on_fetched",
+            "taken = state.take_in(key, record) if record else None",
+            "taken = record or None",
+        ),
+        "protocol/anti_entropy/test_scheduler_damage.py::"
+        "test_not_before_all_other_owners_gave_what_they_have",
+    ),
+    Mutant(
+        "a copy begins with leftovers",
+        Edit(
+            "dynamokv.protocol.range_transfer.leftovers:Leftovers.delete_some",
+            "if page:",
+            "if False:",
+        ),
+        "protocol/range_transfer/test_leftovers.py::"
+        "test_a_copy_begins_with_nothing_and_a_new_actor",
+    ),
+    Mutant(
+        "one source is enough",
+        Edit(
+            "dynamokv.protocol.range_transfer.copies:PartitionCopies._is_proved",
+            "have_all_writes(state.topology, state.owners[partition], sources)",
+            "bool(sources)",
+        ),
+        "protocol/range_transfer/test_copies.py::"
+        "test_a_joint_copy_needs_owners_that_every_quorum_meets",
+    ),
+    Mutant(
+        "a copy is reported before it is durable",
+        Edit(
+            "dynamokv.protocol.range_transfer.copies:PartitionCopies._report_done",
+            "[Write(NO_ROWS, CopiesStored(done), None, synced=True)]",
+            "self.on_stored(CopiesStored(done))",
+        ),
+        "protocol/range_transfer/test_copies.py::test_a_copy_is_reported_when_it_is_on_the_disk",
+    ),
+    Mutant(
+        "a move settles without a new owner",
+        Edit(
+            "dynamokv.protocol.membership.agreeing.changes:Changes._after_joint",
+            "complete >= new | (staying & following) and",
+            "",
+        ),
+        "protocol/membership/agreeing/test_changes.py::test_a_move_waits_for_its_new_owner",
+    ),
+    Mutant(
+        "a move settles with too few copies",
+        Edit(
+            "dynamokv.protocol.membership.agreeing.changes:Changes._after_joint",
+            "and moving.are_enough(complete)",
+            "",
+        ),
+        "protocol/membership/agreeing/test_changes.py::"
+        "test_a_move_waits_for_a_write_quorum_of_the_next_owners",
+    ),
+    Mutant(
+        "a batch does not check its directory",
+        Edit(
+            "dynamokv.runtime.commits.commit_queue:CommitQueue.commit",
+            "self.guard.check()",
+            "self.guard.loss",
+        ),
+        "simulation/test_lost_directories.py::"
+        "test_the_only_member_acknowledges_nothing_more_and_stays",
+    ),
+    Mutant(
+        "a floor by age",
+        Edit(
+            "dynamokv.protocol.coordinator.new_versions:with_floor",
+            "state.horizons.collected.get(partition, 0)",
+            "state.hybrid.last - (300 << 20)",
+        ),
+        "floors",
+    ),
+    Mutant(
+        "a write below the floor is acknowledged",
+        Edit("dynamokv.protocol.replica:_is_below_floor", "newest.time <= floor", "False"),
+        "protocol/tombstone_gc/test_floors.py::"
+        "test_a_new_write_below_the_floor_is_refused_and_not_taken_for_replaced",
+    ),
+    Mutant(
+        "a member that lost writes counts at once",
+        Edit(
+            "dynamokv.protocol.stored.doubt:PartitionsInDoubt.begin",
+            "for partition in partitions}",
+            "for partition in ()}",
+        ),
+        "protocol/doubt/test_abstention.py::test_it_shows_and_coordinates_nothing",
+    ),
+    Mutant(
+        "a replica acknowledges a write over damage",
+        Edit("dynamokv.protocol.replica:_join", "not REPAIR and standing", "None and standing"),
+        "protocol/doubt/test_write_over_damage.py::"
+        "test_a_put_replaces_the_value_that_an_owner_cannot_read",
+    ),
+    Mutant(
+        "an unmarked ordinary value is evicted",
+        Edit(
+            "dynamokv.protocol.eviction.candidates:_ordinary",
+            "it.value.startswith(evictable.HEADER)",
+            "True",
+        ),
+        "bounded",
+    ),
+    Mutant(
+        "an eviction deletes any version",
+        Edit(
+            "dynamokv.protocol.eviction.removal:Remover._delete",
+            "victim.version if",
+            "atomic.ANY_VERSION if",
+        ),
+        "protocol/eviction/test_removal.py::test_a_value_that_is_written_after_it_was_judged_stays",
+    ),
+    Mutant(
+        "a removal counts on an owner that is away",
+        Edit(
+            "dynamokv.protocol.membership.leaving.removals:Removals._obstacle",
+            "peer in missing and",
+            "False and",
+        ),
+        "protocol/membership/leaving/test_removals.py::test_it_stays_while_a_second_owner_is_away",
+    ),
+    Mutant(
+        "tombstones are collected by a timer",
+        Edit(
+            "dynamokv.protocol.tombstone_gc.sweeper:TombstoneSweeper._horizon",
+            "self.state.horizons.collected.get(partition, 0)",
+            "self.state.clock.wall_ms() << 20",
+        ),
+        "protocol/tombstone_gc/test_sweeper.py::test_one_scan_lists_the_rows_of_many_later_sweeps",
+    ),
+    Mutant(
+        "old writes come in after all",
+        Edit(
+            "dynamokv.protocol.node_state:NodeState.join",
+            "admitted = self.horizons.admit(key, incoming, ours)",
+            "admitted = incoming",
+        ),
+        "protocol/tombstone_gc/test_horizons.py::"
+        "test_a_write_that_a_fence_refuses_is_not_reported_as_outdated",
+    ),
+    Mutant(
+        "values go like tombstones",
+        Edit(
+            "dynamokv.wire.horizon_rules:collectable_at",
+            "if not records.is_passing(record):",
+            "if not record:",
+        ),
+        "wire/test_horizon_rules.py::test_a_value_stays",
+    ),
+    Mutant(
+        "rounds wait for nobody",
+        Edit(
+            "dynamokv.protocol.tombstone_gc.round:RoundDriver.on_agreed",
+            "effects = self._drop(set(asked) - set(message.partitions))",
+            "effects = self._drop(set())",
+        ),
+        "collecting",
+    ),
+    Mutant(
+        "acknowledged before the fsync",
+        Edit(
+            "dynamokv.runtime.commits.commit_queue:CommitQueue.commit",
+            "rows, sync=synced",
+            "rows, sync=False",
+        ),
+        "runtime/commits/test_commit_queue.py::"
+        "test_a_write_is_released_after_its_batch_is_applied_and_synced",
+    ),
+    Mutant(
+        "the last record is taken for a torn one",
+        Edit(
+            "dynamokv.storage.lsm.framing:_record_at", "if end > len(data)", "if end >= len(data)"
+        ),
+        "storage/lsm/test_framing.py::test_a_cut_at_every_byte_costs_the_record_that_it_is_in",
+    ),
+    Mutant(
+        "the oldest log is not replayed",
+        Edit(
+            "dynamokv.storage.lsm.opening:Opening.run",
+            "if n >= tree.log_number]",
+            "if n > tree.log_number]",
+        ),
+        "storage/lsm/test_opening.py::test_a_missing_table_is_a_lost_range",
+    ),
+    Mutant(
+        "the old log is not synced before the next",
+        Edit("dynamokv.storage.lsm.write_stall:WriteStall._rotate", "self._writer.sync()", "pass"),
+        "storage/lsm/test_failing_disks.py::test_a_directory_that_cannot_be_synced_stops_the_store",
+    ),
+    Mutant(
+        "writes go on after a failed fsync",
+        Edit(
+            "dynamokv.storage.lsm.record_writer:RecordWriter.sync",
+            'raise self.fail("a sync", error) from error',
+            'raise storage_error("a sync failed", error) from error',
+        ),
+        "storage/lsm/test_failing_disks.py::test_a_failed_sync_stops_the_store",
+    ),
+    Mutant(
+        "a table is not synced",
+        Edit(
+            "dynamokv.storage.lsm.sstable.builder:TableBuilder.finish", "self._file.sync()", "pass"
+        ),
+        "storage/lsm/test_failing_disks.py::test_a_sync_of_a_table_that_fails_stops_the_store",
+    ),
+    Mutant(
+        "an edit is not synced",
+        Edit(
+            "dynamokv.storage.lsm.manifest.manifest:Manifest.append", "self.writer.sync()", "pass"
+        ),
+        "storage/lsm/manifest/test_manifest.py::test_an_edit_is_durable_when_append_returns",
+    ),
+    Mutant(
+        "logs go before their table has its place",
+        Edit(
+            "dynamokv.storage.lsm.store:TableStore.install_flush",
+            "self._refresh_cached(memtable)",
+            "self._refresh_cached(memtable)\n"
+            "    self.folder.remove([self.folder.path(FileType.WAL, p.number) for p in "
+            "memtable.logs])",
+        ),
+        "storage/lsm/test_engine.py::test_a_log_is_removed_only_after_the_manifest_names_its_table",
+    ),
+    Mutant(
+        "a step does not see its own writes",
+        Edit(
+            "dynamokv.runtime.commits.commit_queue:CommitQueue.stage",
+            "self.staged.update(staged)",
+            "pass",
+        ),
+        "runtime/commits/test_commit_queue.py::"
+        "test_a_row_on_its_way_out_is_gone_for_writes_and_there_for_reads",
+    ),
+    Mutant(
+        "one owner decides an atomic key",
+        Edit(
+            "dynamokv.protocol.atomic.operation:AtomicSteps._begin",
+            "Consistency.QUORUM,",
+            "Consistency.ONE,",
+        ),
+        "atomic",
+    ),
+    Mutant(
+        "an owner accepts what it promised to refuse",
+        Edit("dynamokv.protocol.atomic.replica:serve_propose", "if term < promised:", "if False:"),
+        "protocol/atomic/test_replica.py::test_lower_terms_are_refused_after_a_promise",
+    ),
+    Mutant(
+        "a repeated request is applied again",
+        Edit("dynamokv.protocol.atomic.decision:decide", "if before is not None:", "if False:"),
+        "atomic",
+    ),
+    Mutant(
+        "a move needs the owners of one region only",
+        Edit("dynamokv.ring.regions:have_all_writes", "return all(", "return any("),
+        "ring/test_regions.py::test_quorums_that_have_to_overlap_do",
+    ),
+    Mutant(
+        "the only whole copy is dropped",
+        Edit("dynamokv.ring.record:RingRecord.without_region", "if lacks_heir:", "if False:"),
+        "ring/test_regions.py::test_the_only_whole_copy_is_not_dropped",
+    ),
+    Mutant(
+        "a table is installed over rows",
+        Edit(
+            "dynamokv.storage.lsm.streams:Streams.install", "next(self._scan(*keys), None)", "None"
+        ),
+        "storage/lsm/test_streams.py::test_a_range_with_a_row_takes_no_table",
+    ),
+    Mutant(
+        "a worker repeats a lost put without looking",
+        Edit(
+            "dynamokv.protocol.worker:WorkerNode._send",
+            "call.lost and type(request) is m.PutRequest",
+            "False",
+        ),
+        "protocol/test_lost_write.py::test_without_an_owner_a_put_is_found_and_never_repeated",
+    ),
+)

@@ -1,0 +1,255 @@
+"""Mutants that let a read miss an acknowledged write, or show one that may be undone."""
+
+from tests.simulation.mutants.patch import Edit, Mutant
+
+STALE_READS = (
+    Mutant(
+        "half of the owners is a quorum",
+        Edit("dynamokv.types:replicas_needed", "replicas // 2 + 1", "(replicas + 1) // 2"),
+        "protocol/coordinator/test_quorum.py::test_any_two_quorums_share_an_owner",
+    ),
+    Mutant(
+        "a read trusts its own copy",
+        Edit(
+            "dynamokv.protocol.coordinator.get:GetOp._reply",
+            "joined = self._joined()",
+            "joined = self.local or self._joined()",
+        ),
+        "protocol/coordinator/test_get.py::test_answers_are_joined",
+    ),
+    Mutant(
+        "a verdict makes the quorum smaller",
+        Edit(
+            "dynamokv.protocol.coordinator.put:PutOp._replicate",
+            "quorum_of(state, level, *owner_sets)",
+            "quorum_of(state, level, *[tuple(o for o in owners if o not in state.slow) for "
+            "owners in owner_sets])",
+        ),
+        "protocol/coordinator/test_put.py::"
+        "test_while_an_owner_is_added_the_others_have_to_be_a_quorum_without_it",
+    ),
+    Mutant(
+        "joint owners are asked as one group",
+        Edit(
+            "dynamokv.protocol.coordinator.quorum:quorum_of",
+            " or type(owners) is JointOwners:",
+            ":",
+        ),
+        "protocol/coordinator/test_quorum.py::test_a_joint_move_needs_the_level_in_both_groups",
+    ),
+    Mutant(
+        "a coordinator ignores clear marks",
+        Edit("dynamokv.protocol.atomic.operation:settle", "state.clears and ", "False and "),
+        "clears",
+    ),
+    Mutant(
+        "a member in doubt answers others",
+        Edit(
+            "dynamokv.protocol.doubt.abstention:abstain",
+            "not _counts(state, peer, message)",
+            "True",
+        ),
+        "protocol/doubt/test_abstention.py::test_it_shows_and_coordinates_nothing",
+    ),
+    Mutant(
+        "a member in doubt reads its own copy",
+        Edit(
+            "dynamokv.protocol.coordinator.quorum:why_not_here",
+            "unfit is None",
+            "unfit is not standing.UNPREPARED",
+        ),
+        "protocol/doubt/test_catching_up.py::test_a_read_does_not_go_back",
+    ),
+    Mutant(
+        "a restarted member counts before it has heard its witness",
+        Edit(
+            "dynamokv.protocol.doubt.witnesses:Witnesses.holds_back",
+            "type(message) not in _WAITING",
+            "True",
+        ),
+        "protocol/doubt/test_witnesses.py::test_no_request_overtakes_the_answer_of_a_witness",
+    ),
+    Mutant(
+        "a put on the short path waits for no holder",
+        Edit(
+            "dynamokv.protocol.short_path.roles:ShortPath.count",
+            "(keys, message.records,",
+            "((), message.records,",
+        ),
+        "leases",
+    ),
+    Mutant(
+        "a put waits for no holder",
+        Edit("dynamokv.protocol.coordinator.put:PutOp._finish", "if is_seen and", "if False and"),
+        "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
+    ),
+    Mutant(
+        "an atomic read waits for no holder",
+        Edit(
+            "dynamokv.protocol.lease_state.answers:HeldAnswers.answer",
+            "if not leases:",
+            "if not leases or shown.is_read:",
+        ),
+        "simulation/schedules/test_leases.py::test_a_write_that_waits_is_read",
+    ),
+    Mutant(
+        "the lease of one other owner is enough",
+        Edit(
+            "dynamokv.protocol.read_leases.holder:LeaseHolder._reset",
+            "owners - without <= granted",
+            "owners & granted",
+        ),
+        "simulation/schedules/test_leases.py::test_one_owner_grants_nothing",
+    ),
+    Mutant(
+        "a lease counts from its arrival",
+        Edit(
+            "dynamokv.protocol.read_leases.holder:LeaseHolder.on_granted",
+            "grantor.after = message.number",
+            "grantor.after = message.number\n"
+            "    sent = self._state.clock.monotonic(), self._state.clock.wall_ms()",
+        ),
+        "simulation/schedules/test_leases.py::test_a_grant_is_late",
+    ),
+    Mutant(
+        "a grantor counts no longer than its holder",
+        Edit("dynamokv.protocol.lease_state.grants:Grants.on_request", " * MARGIN", ""),
+        "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
+    ),
+    Mutant(
+        "a write keeps the copy",
+        Edit(
+            "dynamokv.protocol.lease_state.copies:LeasedCopies._on_stage",
+            "if self.partitions and",
+            "if False and",
+        ),
+        "leases",
+    ),
+    Mutant(
+        "a restart forgets the leases that were granted",
+        Edit(
+            "dynamokv.protocol.read_leases.dispatch:ReadLeases.start",
+            "state.settings.has_witnesses",
+            "False",
+        ),
+        "simulation/schedules/test_leases.py::test_a_grantor_restarts_unnoticed",
+    ),
+    Mutant(
+        "a new owner does not wait for earlier leases",
+        Edit(
+            "dynamokv.protocol.membership.request_gate:has_to_wait",
+            "state.leases.has_outdated_copies",
+            "False",
+        ),
+        "simulation/schedules/test_leases.py::test_a_holder_freezes_and_leaves",
+    ),
+    Mutant(
+        "a grantor confirms to the absent owner at once",
+        Edit(
+            "dynamokv.protocol.read_leases.confirmations:delayed",
+            "peer in state.leases.grants.left_out or ",
+            "",
+        ),
+        "simulation/schedules/test_absent_owners.py::test_the_absent_owner_writes",
+    ),
+    Mutant(
+        "a store is current without a comparison",
+        Edit(
+            "dynamokv.protocol.lease_state.settled:SettledKeys.__contains__",
+            "self.current.get(partition, 0)",
+            "ALL_BRANCHES",
+        ),
+        "simulation/schedules/test_stores.py::test_a_holder_has_missed_a_write_before_its_leases",
+    ),
+    Mutant(
+        "a key stays settled when it is written",
+        Edit(
+            "dynamokv.protocol.lease_state.copies:LeasedCopies._on_stage",
+            "self.settled.unsettled[key] = now",
+            "pass",
+        ),
+        "simulation/schedules/test_stores.py::test_only_its_coordinator_has_a_proposal",
+    ),
+    Mutant(
+        "a loan runs for a whole term",
+        Edit(
+            "dynamokv.protocol.read_leases.lender:Lender.on_request",
+            "left / MARGIN",
+            "self._lease_seconds / MARGIN",
+        ),
+        "simulation/schedules/test_loans.py::test_a_lender_is_cut_off_from_its_grantors",
+    ),
+    Mutant(
+        "a write recalls nothing",
+        Edit(
+            "dynamokv.protocol.lease_state.copies:LeasedCopies._on_stage",
+            "if self.loans.lent:",
+            "if False:",
+        ),
+        "simulation/schedules/test_loans.py::test_the_lender_writes",
+    ),
+    Mutant(
+        "a restart forgets the loans",
+        Edit(
+            "dynamokv.protocol.read_leases.lender:Lender.start",
+            "self._loans.assume(state.leases.term.assumed_until)",
+            "pass",
+        ),
+        "simulation/schedules/test_loans.py::test_a_lender_restarts",
+    ),
+    Mutant(
+        "the caller's member waits for no holder",
+        Edit(
+            "dynamokv.protocol.short_path.roles:ShortPath.count",
+            "yes, write.owners,",
+            "write.owners, write.owners,",
+        ),
+        "simulation/schedules/test_round_trips.py::test_a_holder_hears_nothing_of_the_write",
+    ),
+    Mutant(
+        "the row cache keeps what a flush replaced",
+        Edit(
+            "dynamokv.storage.lsm.store:TableStore._refresh_cached",
+            "self.rows.refresh(memtable.rows)",
+            "pass",
+        ),
+        "storage/lsm/test_engine.py::test_rows_move_through_the_files_unseen",
+    ),
+    Mutant(
+        "the older row wins a merge",
+        Edit("dynamokv.storage.lsm.compaction.merge:_newest", "reversed(filled)", "filled"),
+        "storage/lsm/compaction/test_run_job.py::"
+        "test_a_merge_of_runs_is_the_newest_row_of_each_key",
+    ),
+    Mutant(
+        "what is found is shown at once",
+        Edit(
+            "dynamokv.protocol.atomic.operation:settle", "if register is None or known:", "if True:"
+        ),
+        "protocol/atomic/test_operation.py::"
+        "test_what_is_found_is_proposed_again_before_it_is_shown",
+    ),
+    Mutant(
+        "an owner reads alone",
+        Edit(
+            "dynamokv.protocol.atomic.reads:AtomicReadsOp._read_own",
+            "self._claim(state) if self.records else ",
+            "",
+        ),
+        "protocol/atomic/test_reads.py::test_another_owner_confirms_what_this_one_holds",
+    ),
+    Mutant(
+        "LOCAL_QUORUM is one owner of the region",
+        Edit(
+            "dynamokv.ring.regions:groups_at",
+            "groups = (parts.get(region, ()),)",
+            "return [(parts.get(region, ()), 1)]",
+        ),
+        "regions",
+    ),
+    Mutant(
+        "EACH_QUORUM is QUORUM",
+        Edit("dynamokv.ring.regions:groups_at", "groups = parts.values()", "pass"),
+        "ring/test_regions.py::test_quorums_that_have_to_overlap_do",
+    ),
+)
