@@ -74,6 +74,14 @@ def test_a_session_is_loaded_without_a_thread(cache, threaded):
     assert (asyncio.run(session.aget("user")), threaded) == ("ada", [])
 
 
+def test_the_has_key_of_a_subclass_runs_in_a_thread(member, cache, threaded):
+    class Hiding(DynamoCache):
+        def has_key(self, key, version=None):
+            return False
+
+    assert (asyncio.run(cache_of(member, Hiding).ahas_key("a")), threaded) == (False, ["a"])
+
+
 def test_reads_see_writes_and_versions(cache):
     cache.set("a", "new")
     assert asyncio.run(cache.aget("a")) == "new"

@@ -443,7 +443,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             lambda: self._bucket, name, timeout, sleep, blocking, blocking_timeout, thread_local
         )
 
-    # Local reads on the event loop. Django's ``ahas_key`` and its sessions call ``aget``.
+    # Local reads on the event loop. Django's sessions call ``aget``.
 
     async def aget(self, key: str, default: Any = None, version: int | None = None) -> Any:
         """Async version of ``get``. A local read takes no thread."""
@@ -452,6 +452,14 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             return await super().aget(key, default, version)
         await asyncio.sleep(0)  # A task that polls a key must let its writer run.
         return value
+
+    async def ahas_key(self, key: str, version: int | None = None) -> bool:
+        """Async version of ``has_key``. A local read takes no thread."""
+        value = self._get_here(key, _MISSING, version) if self._reads_here("has_key") else NOT_HERE
+        if value is NOT_HERE:
+            return bool(await sync_to_async(self.has_key)(key, version))
+        await asyncio.sleep(0)
+        return value is not _MISSING
 
     async def aget_many(self, keys: Iterable[str], version: int | None = None) -> dict[str, Any]:
         """Async version of ``get_many``. Local reads take no thread."""
@@ -522,7 +530,9 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
 
 _KEY_METHODS: Final = ("make_key", "validate_key", "make_and_validate_key")
-_OWN_METHODS: Final = {it: getattr(DynamoCache, it) for it in ("get", "get_many", *_KEY_METHODS)}
+_OWN_METHODS: Final = {
+    it: getattr(DynamoCache, it) for it in ("get", "get_many", "has_key", *_KEY_METHODS)
+}
 
 
 class _Encoding:
