@@ -15,6 +15,7 @@ WORKLOADS: Final = {
     "clearing": "Django's cache.clear() of 100,000 entries, against the time to write them",
     "collecting": "a trickle of expiries beside ten times the data; a listing among dead keys",
     "switching": "what threads that compute lose to a lowered switch interval",
+    "stdlib": "our named tuples and event loop, against those of the standard library",
     "many": "100,000 keys, three writers, 10,000 concurrent calls",
     "encrypted": "an encrypted ring against a plain ring",
     "limited": "a client at its rate limit, and the effect on another client",

@@ -123,6 +123,7 @@ def test_micro_reports_every_micro_benchmark(quick):
         ("idle", (".written", ".files")),
         ("limited", (".wait",)),
         ("switching", ()),
+        ("stdlib", ()),
         ("clearing", (".left",)),
         ("collecting", (".wrong", ".read", ".cpu")),
         ("bulk", (".wrong", "cpu")),
