@@ -62,6 +62,8 @@ def _bytecodes(work: Callable[[], object]) -> int:
         count += event == "opcode"
         return trace
 
+    # Python 3.12 reports no opcodes unless a frame has asked for them before tracing begins.
+    sys._getframe().f_trace_opcodes = sys.version_info[:2] == (3, 12)
     before = sys.gettrace()
     sys.settrace(trace)
     try:

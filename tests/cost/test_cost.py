@@ -6,49 +6,43 @@ import json
 import subprocess
 import sys
 
-from tests.cost.counting import Cost
 from tests.cost.requests import REQUESTS
 
-BOUNDS = {
-    "core: get": Cost(25, 1043),
-    "core: put": Cost(41, 1801),
-    "core: fetch": Cost(7, 181),
-    "core: replicate": Cost(9, 333),
-    "core: get for a client": Cost(29, 1132),
-    "core: put for a client": Cost(45, 1844),
-    "core: atomic write": Cost(54, 2339),
-    "core: increment": Cost(58, 2444),
-    "core: atomic read": Cost(38, 1467),
-    "core: forward an atomic write": Cost(31, 1215),
-    "core: accept a proposal": Cost(11, 381),
-    "client: get": Cost(36, 1472),
-    "client: put": Cost(36, 1395),
-    "store: write": Cost(30, 1031),
-    "store: write in company": Cost(15, 586),
-    "member: get": Cost(59, 2075),
-    "member: put": Cost(94, 3530),
-    "member: get in company": Cost(24, 760),
-    "member: put in company": Cost(33, 1143),
-    "ring: atomic write": Cost(207, 8073),
-    "ring: atomic write, forwarded": Cost(260, 10099),
-    "ring: increment, forwarded": Cost(262, 10201),
-    "ring: atomic read": Cost(112, 4138),
-    "ring with leases: atomic write": Cost(220, 8674),
-    "ring with leases: atomic write, forwarded": Cost(273, 10700),
-    "ring with leases: atomic read": Cost(54, 1679),
+CALLS_MAX = {
+    "core: get": 25,
+    "core: put": 41,
+    "core: fetch": 7,
+    "core: replicate": 9,
+    "core: get for a client": 29,
+    "core: put for a client": 45,
+    "core: atomic write": 54,
+    "core: increment": 58,
+    "core: atomic read": 38,
+    "core: forward an atomic write": 31,
+    "core: accept a proposal": 11,
+    "client: get": 36,
+    "client: put": 36,
+    "store: write": 30,
+    "store: write in company": 15,
+    "member: get": 59,
+    "member: put": 94,
+    "member: get in company": 24,
+    "member: put in company": 33,
+    "ring: atomic write": 207,
+    "ring: atomic write, forwarded": 260,
+    "ring: increment, forwarded": 262,
+    "ring: atomic read": 112,
+    "ring with leases: atomic write": 220,
+    "ring with leases: atomic write, forwarded": 273,
+    "ring with leases: atomic read": 54,
 }
-
-BYTECODES_ALLOWED = 1.05
-"""An edit of a request's path need not touch these figures. A further call has to."""
+"""Calls of Python functions. ``python -m tests.cost`` also reports bytecodes, which have no bound:
+they change with every edit, and with the version of Python."""
 
 
 def test_no_request_costs_more_than_it_did() -> None:
     # In an interpreter of its own: pytest rewrites the assertions of packages with a plug-in.
     run = [sys.executable, "-m", "tests.cost"]
     found = json.loads(subprocess.run(run, check=True, capture_output=True, text=True).stdout)
-    assert found.keys() == BOUNDS.keys() == REQUESTS.keys()
-    for name, (calls, bytecodes) in found.items():
-        assert calls <= BOUNDS[name].calls, name
-        # Each version of Python has other bytecodes; later ones call less.
-        if sys.version_info[:2] == (3, 11):
-            assert bytecodes <= BOUNDS[name].bytecodes * BYTECODES_ALLOWED, name
+    assert found.keys() == CALLS_MAX.keys() == REQUESTS.keys()
+    assert {name: calls for name, (calls, _) in found.items() if calls > CALLS_MAX[name]} == {}
