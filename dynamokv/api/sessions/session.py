@@ -137,7 +137,12 @@ class ProcessSession(BlockingAccess):
         self.thread = LoopThread(thread_name)
         self._shares_thread = is_patched()
         _started.add(self)
-        self.thread.post(self.opener.begin, self.open, self._on_failed)
+        try:
+            self.thread.post(self.opener.begin, self.open, self._on_failed)
+        except ClosedError:
+            # An opening that fails at once has ended the thread, and the opener has the reason.
+            if self.opener.error is None:
+                raise
 
     def _prepare_for_stop(self) -> None:
         """Before the join, because a stop may come in the middle of it."""

@@ -23,6 +23,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.errors import ClosedError, DataDirLocked, DynamoKVError, UsageError
 from dynamokv.ports import Row
 from dynamokv.protocol.coordinator import retries
+from dynamokv.runtime.threads.thread import LoopThread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
 from tests.support import needs
@@ -385,3 +386,19 @@ def test_a_collected_handle_ends_its_threads_and_warns() -> None:
             gc.collect()
             until(lambda: native_threads() <= threads, "libzmq's threads are gone")
         assert any("dropped without being closed" in str(found.message) for found in caught)
+
+
+def test_an_opening_that_fails_at_once_raises_its_own_error(tmp_path, monkeypatch):
+    """``join`` raised ``ClosedError`` if the loop had ended before the calling thread ran again."""
+    post = LoopThread.post
+
+    def overtaken(thread, *arguments):
+        monkeypatch.undo()
+        thread.loop.call_soon_threadsafe(*arguments)
+        until(lambda: not thread.alive, "the opening has failed")
+        post(thread, lambda: None)
+
+    with dynamokv.join(data_dir=tmp_path, durability="os"):
+        monkeypatch.setattr(LoopThread, "post", overtaken)
+        with pytest.raises(dynamokv.DataDirLocked):
+            dynamokv.join(data_dir=tmp_path)
