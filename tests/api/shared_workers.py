@@ -7,8 +7,11 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
+import dynamokv
+from dynamokv.runtime.shared.directory import SharedDirectory
 from tests.support.small_rings import small_environment
 
 WORKER = """
@@ -82,3 +85,11 @@ def runner(workers: list[Worker]) -> Worker:
     """The one that runs the member."""
     [found] = [worker for worker in workers if worker.ask("runs()")]
     return found
+
+
+def sockets_of(folder: Path) -> tuple[Path, Path]:
+    """A shared member's socket, and the one for direct calls. They are in its data directory only
+    if that has a short path."""
+    place = SharedDirectory(dynamokv.NodeConfig(data_dir=folder, shared="attach"))
+    place.leave()
+    return place.socket, place.direct_socket

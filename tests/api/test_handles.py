@@ -15,6 +15,7 @@ import pytest
 import dynamokv
 from dynamokv.errors import UsageError
 from dynamokv.testing import Ring
+from tests.support import needs
 
 WAYS: dict[str, Callable[[object], object]] = {
     "pickle": pickle.dumps,
@@ -58,6 +59,7 @@ def get(kv: dynamokv.Client) -> object:
     return kv.get("k")
 
 
+@needs.semaphores
 def test_a_pool_of_processes_hands_the_reason_back(client: dynamokv.Client) -> None:
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         for sent in (pool.submit(get, client), pool.submit(client.get, "k")):

@@ -21,7 +21,7 @@ import pytest
 import dynamokv
 from dynamokv import ConfigError, NodeConfig
 from dynamokv.runtime.shared.directory import SOCKET, SharedDirectory
-from tests.api.shared_workers import Worker, runner, sharing
+from tests.api.shared_workers import Worker, runner, sharing, sockets_of
 from tests.support.handles import session_of
 from tests.support.ports import free_addresses
 from tests.support.small_rings import small_environment
@@ -118,10 +118,10 @@ def test_a_socket_path_is_within_the_limit_of_its_system(
 
 def test_the_socket_is_closed_to_other_users(tmp_path: Path) -> None:
     with dynamokv.join(shared=True, data_dir=tmp_path, secret=dynamokv.new_secret()) as kv:
-        assert (tmp_path / "MEMBER.sock").stat().st_mode & 0o777 == 0o600
+        assert sockets_of(tmp_path)[0].stat().st_mode & 0o777 == 0o600
         kv.put("key", 1)
         assert kv.status()["encrypted"]
-    assert not (tmp_path / "MEMBER.sock").exists()
+    assert not sockets_of(tmp_path)[0].exists()
 
 
 @pytest.mark.slow
@@ -299,7 +299,7 @@ def test_a_socket_that_cannot_be_made_is_tried_again(tmp_path: Path) -> None:
     with dynamokv.join(shared=True, data_dir=tmp_path) as second:
         first.close()
         second.put("key", 1)
-    taken = tmp_path / SOCKET
+    taken = sockets_of(tmp_path)[0]
     taken.mkdir()
     with pytest.raises(dynamokv.StorageError, match=r"cannot be used as a socket.*file system"):
         dynamokv.join(shared=True, data_dir=tmp_path)

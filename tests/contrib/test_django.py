@@ -20,6 +20,7 @@ from dynamokv.protocol.atomic import operation
 from dynamokv.wire import atomic
 from tests import waiting
 from tests.chaos.ring import Ring
+from tests.support import needs
 from tests.support.handles import session_of
 
 node_of_the_application: dynamokv.Node | None = None
@@ -348,6 +349,7 @@ def work(addresses: list[str], begin: Barrier, over: Event, done: Queue[Any]) ->
         done.put((counted, added))
 
 
+@needs.semaphores
 @pytest.mark.slow
 def test_no_increment_is_lost_while_a_member_restarts(ring: Ring) -> None:
     cache = DynamoCache(ring.seeds, {})

@@ -7,6 +7,7 @@ import pytest
 
 import dynamokv
 from tests.servers.server import SECONDS, has_ended, serving
+from tests.support import needs
 from tests.waiting import until
 
 pytestmark = pytest.mark.program
@@ -51,6 +52,7 @@ SERVERS = {
 }
 
 
+@needs.proc
 @pytest.mark.parametrize("command", SERVERS)
 def test_two_workers_share_a_member(command, tmp_path):
     ring = tmp_path / "ring"

@@ -8,11 +8,12 @@ import pytest
 
 import dynamokv
 from tests.servers.server import SECONDS, has_ended, serving
+from tests.support import needs
 from tests.support.half_joins import HALF_WAY, await_alone, await_owners
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
-pytestmark = pytest.mark.program
+pytestmark = [pytest.mark.program, needs.proc]
 
 WEB = """
 import asyncio, os

@@ -9,9 +9,10 @@ import pytest
 
 import dynamokv
 from tests.servers.server import SECONDS, has_ended, serving
+from tests.support import needs
 from tests.waiting import until
 
-pytestmark = pytest.mark.program
+pytestmark = [pytest.mark.program, needs.proc]
 
 APPLICATION = """
 import os

@@ -1,5 +1,6 @@
 """Marks that skip a test where the machine lacks what it needs: ``@needs.proc``."""
 
+import multiprocessing
 import os
 import shutil
 import socket
@@ -17,6 +18,14 @@ def _can_bind(host: str) -> bool:
     return True
 
 
+def _has_semaphores() -> bool:
+    try:
+        multiprocessing.get_context("fork").Lock()
+    except (ImportError, OSError):
+        return False
+    return True
+
+
 def _unless(is_here: object, what: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(not is_here, reason=f"needs {what}")
 
@@ -29,3 +38,4 @@ linux = _unless(sys.platform == "linux", "Linux")
 proc = _unless(Path("/proc/self/stat").exists(), "Linux's /proc")
 loopback_addresses = _unless(_can_bind("127.0.0.2"), "loopback addresses besides 127.0.0.1")
 root = _unless(os.geteuid() == 0, "root")
+semaphores = _unless(_has_semaphores(), "named semaphores, which Linux keeps in /dev/shm")

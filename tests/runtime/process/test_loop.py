@@ -138,7 +138,7 @@ async def test_a_member_binds_a_name_and_is_found_by_it(monkeypatch: pytest.Monk
     def here(host: str, *_: object, **__: object) -> list[tuple[object, ...]]:
         answers.wait(20.0)
         assert host == "b.test"
-        return [(0, 0, 0, "", ("127.0.0.2", 0))]
+        return [(0, 0, 0, "", ("127.0.0.1", 0))]
 
     answers = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", here)

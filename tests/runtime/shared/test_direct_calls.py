@@ -17,7 +17,7 @@ from dynamokv.protocol.coordinator.forward import STOPPED
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.runtime.shared import direct_server, pool, unix_stream
 from dynamokv.wire import messages as m
-from tests.api.shared_workers import sharing
+from tests.api.shared_workers import sharing, sockets_of
 from tests.support.handles import runtime_of, session_of
 from tests.waiting import until
 
@@ -319,7 +319,7 @@ def test_a_worker_learns_a_new_topology_from_a_direct_reply(kv):
 
 
 def test_the_socket_is_private_and_is_created_again(host, folder):
-    path = folder / "CALLS.sock"
+    path = sockets_of(folder)[1]
     path.unlink()
     until(path.exists, "the socket is back")
     with attach(folder) as kv:
@@ -354,7 +354,7 @@ def test_connections_leave_most_descriptors_to_the_application(monkeypatch):
 @pytest.mark.parametrize("sent", [b"\xff" * 40, b"\0\0\0\1\0", m.Identify(0)])
 def test_the_member_closes_a_connection_that_sends_nonsense(host, folder, sent, caplog):
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.connect(str(folder / "CALLS.sock"))
+        connection.connect(str(sockets_of(folder)[1]))
         assert connection.recv(1000)
         end = unix_stream.UnixStream(connection)
         connection.send(sent) if type(sent) is bytes else end.send(sent)

@@ -202,6 +202,7 @@ if __name__ == "__main__":
 """
 
 
+@needs.semaphores
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["fork", "forkserver", "spawn"])
 def test_workers_open_their_own(way: str, tmp_path: Path) -> None:
