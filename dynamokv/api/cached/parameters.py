@@ -22,10 +22,10 @@ from dynamokv.interrupts import raise_interrupt
 if sys.version_info >= (3, 14):
     from annotationlib import Format
 
-    _UNEVALUATED: Final[dict[str, Any]] = {"annotation_format": Format.STRING}
+    UNEVALUATED: Final[dict[str, Any]] = {"annotation_format": Format.STRING}
     """An annotation may name what is not defined yet, or only for type checkers."""
 else:
-    _UNEVALUATED: Final[dict[str, Any]] = {}
+    UNEVALUATED: Final[dict[str, Any]] = {}
 
 
 class Parameters:
@@ -92,7 +92,7 @@ def _is_default(parameter: Parameter, value: object) -> bool:
 
 def _shown_signature(function: Callable[..., object]) -> inspect.Signature:
     """The signature under all decorators. A decorator's own defaults come before the function's."""
-    signature = inspect.signature(function, **_UNEVALUATED)
+    signature = inspect.signature(function, **UNEVALUATED)
     parameters = dict(signature.parameters)
     optional = {name for name, it in parameters.items() if it.default is not it.empty}
     while inspect.isfunction(function) and hasattr(function, "__wrapped__"):
@@ -110,7 +110,7 @@ def _own_signature(function: Callable[..., object]) -> inspect.Signature | None:
     if is_proxy or (hasattr(function, "__signature__") and not isinstance(function, type)):
         return None
     try:
-        return inspect.signature(function, follow_wrapped=False, **_UNEVALUATED)
+        return inspect.signature(function, follow_wrapped=False, **UNEVALUATED)
     except ValueError as error:  # a decorator that is written in C
         raise_interrupt(error)
         return None

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import inspect
 import logging
 from enum import Enum
+from inspect import signature
 from typing import Any, Final
 
 from django.conf import settings
@@ -12,6 +12,7 @@ from django.core.cache.backends.redis import RedisSerializer
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+from dynamokv.api.cached.parameters import UNEVALUATED
 from dynamokv.api.large.encoding import by_pickle
 from dynamokv.contrib.django.cache import _Encoding
 from dynamokv.contrib.django.redis_api.stored import wrong_type
@@ -77,7 +78,7 @@ def _serializer(chosen: Any, options: dict[str, Any]) -> Any:
         return RedisSerializer(PICKLE_PROTOCOL)
     with ignoring(ImportError):
         chosen = import_string(chosen) if isinstance(chosen, str) else chosen
-    if isinstance(chosen, type) and "options" in inspect.signature(chosen).parameters:
+    if isinstance(chosen, type) and "options" in signature(chosen, **UNEVALUATED).parameters:
         return chosen(options=options)
     return chosen
 
