@@ -19,7 +19,7 @@ from tests.simulation.pool import prepare_process, results
 from tests.simulation.watchdog import TooLongError, limited
 
 SEEDS: Final = 10
-"""Of each short kind, by default: a few minutes together."""
+"""Of each short kind, by default: about ten minutes of CPU time together."""
 
 TRACED_MAX: Final = 3
 """Failing seeds that get a trace. Those of one run mostly have one cause."""

@@ -84,7 +84,7 @@ def _text(played: object, lines: list[str], findings: Collection[object]) -> str
 
 
 def _on_both_paths(draw: Callable[[int], plan.Plan]) -> Callable[[int], plan.Plan]:
-    return lambda seed: replace(draw(seed), both_paths=seed % BOTH_PATHS == 0)
+    return lambda seed: replace(draw(seed), both_paths=(seed + 1) % BOTH_PATHS == 0)
 
 
 def _regions(seed: int) -> Result:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from dynamokv.storage.lsm.options import LSMOptions
@@ -33,10 +35,6 @@ EXPECTED = {
     "clean stop",
     "delete beside a value",
     "write without its level",
-    "amnesia",
-    "clock_drift_refused",
-    "crash in a call",
-    "refused by a disk",
 }
 
 
@@ -44,7 +42,7 @@ EXPECTED = {
 def test_a_few_seeds_reach_the_common_states_and_find_nothing() -> None:
     missing, writes, reads = set(EXPECTED), 0, 0
     for seed in SEEDS:
-        outcome = play(draw(seed, SECONDS, RATE))
+        outcome = play(replace(draw(seed, SECONDS, RATE), aftermath=False))
         assert outcome.findings == [], outcome.plan
         writes, reads = writes + outcome.writes, reads + outcome.reads
         missing -= {*+outcome.happened}

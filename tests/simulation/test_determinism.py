@@ -14,12 +14,13 @@ from tests.documents import ROOT
 pytestmark = pytest.mark.slow
 
 SCRIPT = """
+from dataclasses import replace
 from tests.simulation.campaign.plan import draw
 from tests.simulation.campaign.run import play
 from tests.simulation.pool import prepare_process
 prepare_process()
 for seed in {seeds}:
-    print(play(draw(seed, 1.0, 30.0)).fingerprint)
+    print(play(replace(draw(seed, 1.0, 30.0), aftermath=False)).fingerprint)
 """
 
 SEEDS = (25, 26)

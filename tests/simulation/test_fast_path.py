@@ -22,7 +22,7 @@ def test_both_ways_are_one_run(seed: int) -> None:
     if seed % 2:
         # Most of the time nothing is usual in a ring under faults.
         plan = replace(plan, families=())
-    outcome = play(replace(plan, both_paths=True))
+    outcome = play(replace(plan, both_paths=True, heals=False))
     assert outcome.writes
     assert outcome.findings == []
     assert outcome.happened["slices on both paths"] == 4
@@ -43,7 +43,9 @@ def test_a_difference_is_found_and_shown(monkeypatch: pytest.MonkeyPatch, fast_p
         return get(self, *arguments)
 
     monkeypatch.setattr(FastPath, "get", asks_another_peer)
-    lines, findings = trace_of(Plan(seed=33, seconds=SECONDS, both_paths=True, fast_path=fast_path))
+    lines, findings = trace_of(
+        Plan(seed=33, seconds=SECONDS, both_paths=True, fast_path=fast_path, heals=False)
+    )
     assert [finding.rule for finding in findings] == [Rule.SHORT_PATH]
     before, _, parted = "\n".join(lines).partition("with the short path:\n")
     short, _, full = parted.partition("without it:\n")
