@@ -16,6 +16,7 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Iterator
+from dataclasses import MISSING
 from enum import Enum
 from functools import WRAPPER_ASSIGNMENTS, cached_property, lru_cache
 from types import CodeType, FunctionType, ModuleType
@@ -159,7 +160,7 @@ def _fields(kind: type) -> dict[str, Any]:
 def _defaults(field: Any) -> list[object]:
     """The default and its factory, without the markers that stand for none."""
     found = field.default, field.default_factory
-    return [it for it in found if package(type(it)) not in ("dataclasses", "pydantic_core")]
+    return [it for it in found if it is not MISSING and package(type(it)) != "pydantic_core"]
 
 
 def _may_use_variables(kind: type) -> bool:
