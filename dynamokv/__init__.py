@@ -97,6 +97,7 @@ else:
     if "_DYNAMOKV_WORKER" not in _os.environ:
         # The only further modules of the standard library that a member needs. A service may drop
         # its privileges before it joins, and then cannot read a Python that belongs to root.
+        import array as _array  # noqa: F401
         import fractions as _fractions  # noqa: F401
         import queue as _queue  # noqa: F401
         import shlex as _shlex  # noqa: F401
