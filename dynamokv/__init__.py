@@ -103,6 +103,7 @@ else:
         import shlex as _shlex  # noqa: F401
         import zlib as _zlib  # noqa: F401
 
+        from dynamokv import libc as _libc  # noqa: F401  # It makes ``ctypes`` load a module.
         from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
         from dynamokv.api.url import from_url
 

@@ -133,8 +133,9 @@ def test_the_import_is_light() -> None:
 def test_a_member_needs_nothing_more_of_python_after_the_import() -> None:
     """A service that has given up its rights may not be able to read it any more."""
     script = "import sys, dynamokv; before = {*sys.modules}; dynamokv.join; "
-    later = printed(script + "print(*({*sys.modules} - before) & sys.stdlib_module_names, 'end')")
-    assert later == {"end"}
+    later = printed(script + "print(*{*sys.modules} - before)")
+    assert "dynamokv.api.node" in later
+    assert not {it for it in later if it.partition(".")[0] in sys.stdlib_module_names}
 
 
 def test_the_import_compiles_little() -> None:
