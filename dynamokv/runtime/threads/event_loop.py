@@ -29,11 +29,14 @@ from _asyncio import _get_running_loop, _set_running_loop
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from socket import socket
 from struct import Struct
 from time import monotonic
 from typing import Any, Final, Protocol, runtime_checkable
 
 from dynamokv.gil import c_function
+from dynamokv.interrupts import ignoring
 from dynamokv.system import IS_KNOWN_PYTHON
 
 EVENTS_MAX: Final = 64
@@ -72,7 +75,16 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     if KEEPS_GIL and hasattr(select, "epoll"):
         with suppress(AttributeError):  # a patch release may rename the selector's private fields
             return _Loop()
-    return asyncio.new_event_loop()
+    loop = asyncio.new_event_loop()
+    if IS_KNOWN_PYTHON and (waker := getattr(loop, "_csock", None)) is not None:
+        vars(loop)["_write_to_self"] = partial(_wake, waker)
+    return loop
+
+
+def _wake(waker: socket) -> None:
+    """asyncio's own method swallows each ``OSError``, and so a signal handler's time limit."""
+    with ignoring(OSError):
+        waker.send(b"\0")
 
 
 def all_tasks(loop: asyncio.AbstractEventLoop) -> set[asyncio.Task[Any]]:
