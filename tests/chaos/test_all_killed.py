@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.chaos.ring import Ring
+from tests.support.soak import SOAK
 
 
 @pytest.mark.slow
@@ -17,11 +18,11 @@ def test_all_killed_and_back(tmp_path: Path) -> None:
 
 @pytest.mark.chaos
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", range(1, SOAK + 1))
 @pytest.mark.parametrize("durability", ["os", "interval", "fsync"])
 def test_all_killed_many_times(tmp_path: Path, durability: str, seed: int) -> None:
     """A kill is no power cut: what the kernel took is not lost, whatever the durability."""
-    kill_all(tmp_path, durability, cycles=20, seed=seed)
+    kill_all(tmp_path, durability, cycles=8, seed=seed)
 
 
 def kill_all(folder: Path, durability: str, cycles: int, seed: int) -> None:

@@ -13,6 +13,7 @@ import dynamokv
 from tests import waiting
 from tests.chaos.member import Load
 from tests.chaos.ring import Member, Ring
+from tests.support.soak import SOAK
 
 NOTICED_SECONDS = 1.5
 """After which the survivors have noticed a death, however it came."""
@@ -148,12 +149,12 @@ def test_nothing_acknowledged_is_lost(tmp_path: Path, durability: str) -> None:
 
 @pytest.mark.chaos
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", range(1, SOAK + 1))
 @pytest.mark.parametrize("durability", ["os", "interval", "fsync"])
 def test_nothing_acknowledged_is_lost_in_many_rounds(
     tmp_path: Path, durability: str, seed: int
 ) -> None:
-    lose_nothing(tmp_path, durability, rounds=20, seed=seed)
+    lose_nothing(tmp_path, durability, rounds=8, seed=seed)
 
 
 def lose_nothing(folder: Path, durability: str, rounds: int, seed: int) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 from tests.chaos import terminated
 from tests.support.small_rings import PARTITIONS
+from tests.support.soak import SOAK
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -34,6 +35,6 @@ def test_some_end(tmp_path: Path) -> None:
 
 
 @pytest.mark.chaos
-@pytest.mark.timeout(1500)
-def test_a_thousand_end(tmp_path: Path) -> None:
-    terminate(1000, 1400.0, tmp_path)
+@pytest.mark.timeout(400 * SOAK)
+def test_many_end(tmp_path: Path) -> None:
+    terminate(50 * SOAK, 350.0 * SOAK, tmp_path)

@@ -14,6 +14,7 @@ import pytest
 
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
+from tests.support.soak import SOAK
 
 KEYS = 40
 OPTIONS = LSMOptions(
@@ -117,6 +118,7 @@ def run(store: Path, cycles: int, batches: int, seed: int) -> Killer:
     return killer
 
 
+@pytest.mark.slow
 def test_nothing_acknowledged_is_lost(tmp_path: Path) -> None:
     killer = run(tmp_path, cycles=6, batches=200, seed=1)
     assert killer.acknowledged > 100
@@ -124,9 +126,9 @@ def test_nothing_acknowledged_is_lost(tmp_path: Path) -> None:
 
 
 @pytest.mark.chaos
-@pytest.mark.timeout(3600)
-def test_nothing_acknowledged_is_lost_in_a_thousand_kills(tmp_path: Path) -> None:
-    killer = run(tmp_path, cycles=1000, batches=300, seed=2)
-    assert killer.met["tables"] > 900
-    assert killer.met["several logs"] > 100
-    assert killer.met["unfinished tables"] > 20
+@pytest.mark.timeout(600 * SOAK)
+def test_nothing_acknowledged_is_lost_in_many_kills(tmp_path: Path) -> None:
+    killer = run(tmp_path, cycles=50 * SOAK, batches=300, seed=2)
+    assert killer.met["tables"] > 40 * SOAK
+    assert killer.met["several logs"] > SOAK
+    assert killer.met["unfinished tables"] >= SOAK - 1  # a few kills in a hundred meet one

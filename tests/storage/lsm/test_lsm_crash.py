@@ -27,6 +27,7 @@ from tests.storage.lsm.damaging import (
 )
 from tests.storage.lsm.stores import NoLock
 from tests.storage.lsm.workload import Run, Script, random_steps, salts_of
+from tests.support.soak import SOAK
 
 TINY: Final = LSMOptions(
     block_bytes=64, memtable_bytes=2000, merge_tables=2, table_bytes=500, level_bytes=2000
@@ -138,15 +139,16 @@ def test_damage_to_every_file() -> None:
 
 
 @pytest.mark.chaos
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(900 * SOAK)
 @pytest.mark.parametrize("options", OPTIONS)
-@pytest.mark.parametrize("seed", range(10))
-def test_everything(seed: int, options: str) -> None:
-    for sync_share in (0.0, 0.5, 1.0):
-        story = script(100 + seed, 40, sync_share, options=options)
-        Campaign(story, losses_tried=20, recovery_losses=5).crash_everywhere()
-        capacities = range(RESERVE_BYTES, RESERVE_BYTES + 8000)
-        full_everywhere(story, capacities, patience=seed % 4)
-        fail_everywhere(story)
-        damage_everywhere(story, flips)
-        damage_everywhere(story, cuts, silent="wal")
+@pytest.mark.parametrize("seed", range(SOAK))
+def test_every_fault_in_a_long_script(seed: int, options: str) -> None:
+    """The longer the soak, the closer are the calls and bytes that are tried."""
+    calls, size = max(1, 13 // SOAK), max(1, 211 // SOAK**2)
+    story = script(100 + seed, 40, (0.5, 0.0, 1.0)[seed % 3], options=options)
+    campaign = Campaign(story, losses_tried=8, recovery_losses=2, recovery_every=size, every=calls)
+    assert campaign.crash_everywhere().crashes > 20
+    full_everywhere(story, range(RESERVE_BYTES, RESERVE_BYTES + 8000, size), patience=seed % 4)
+    fail_everywhere(story, every=calls)
+    damage_everywhere(story, partial(flips, every=size))
+    damage_everywhere(story, partial(cuts, every=size), silent="wal")

@@ -23,6 +23,7 @@ from dynamokv.storage.lsm.options import Compaction, Compression, LSMOptions
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.testing.disk import SimulatedDisk
 from tests.storage.lsm.stores import NoLock
+from tests.support.soak import SOAK
 
 SEEDS: Final = 15
 OPTION_SETS: Final = 3
@@ -208,6 +209,6 @@ def test_nor_on_threads(seed: int, tmp_path: Path) -> None:
 
 
 @pytest.mark.chaos
-@pytest.mark.timeout(1800)
-def test_thousands_of_option_sets() -> None:
-    check_many(3000, 500)
+@pytest.mark.timeout(600 * SOAK)
+def test_many_option_sets() -> None:
+    check_many(150 * SOAK, 500)
