@@ -1,76 +1,48 @@
-# Every target does its own set-up: a virtual environment in .venv, made by the first target that
-# needs it and renewed when pyproject.toml changes. Needed: Python 3.11 or newer, git, make.
+# Every target does its own set-up: it installs what it needs into a virtual environment, in the
+# versions of constraints/. Needed: Python 3.11 or newer, and make.
 #
 # PYTHON chooses the interpreter (make test PYTHON=/opt/python/bin/python3). Left empty, it is the
 # first of these that runs, is new enough and can make environments.
 PYTHON ?=
-CANDIDATES := $(if $(PYTHON),$(PYTHON),python3.14 python3.13 python3.12 python3.11 python3)
+CANDIDATES := $(or $(PYTHON),python3.15 python3.14 python3.13 python3.12 python3.11 python3)
+OLDEST := 3.11
+NEWEST := 3.15
 
 VENV := .venv
 PY := $(VENV)/bin/python
-# Two stamps, one environment: the demo does not wait for test tools to be downloaded.
-READY := $(VENV)/.ready
-READY_DEV := $(VENV)/.ready-dev
-READY_BENCH := $(VENV)/.ready-bench
-READY_SERVERS := $(VENV)/.ready-servers
-READY_TESTS := $(VENV)/.ready-tests
-# They hold the path of the checkout: an environment that was moved or copied here, or whose
-# interpreter is gone, is made again.
-$(shell if [ -f $(READY) ] && ! { [ -x $(PY) ] && [ "$$(cat $(READY))" = "$$(pwd -P)" ]; }; \
-    then rm -f $(PY) $(READY) $(READY_DEV); fi)
+LOCK := constraints/locked.txt
+# Most modules of these packages are never imported, and compiling them is most of the time.
+INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(PY) -m pip install -q --no-compile
+# A file $(HAS)-test says that the environment has the extra `test`.
+HAS := $(VENV)/.has
 
-# Another version of Python, where one is installed: a seed is the same run in both.
-SECOND := .venv-second
-READY_SECOND := $(SECOND)/.ready
-$(shell [ -x $(SECOND)/bin/python ] || rm -f $(READY_SECOND))
+# An environment is made again if it was moved or copied here, or if PYTHON names another build.
+IDENTITY := -c 'import os, sys; print(os.getcwd(), sys.version)'
+$(shell now=$$($(or $(PYTHON),$(PY)) $(IDENTITY) 2>/dev/null); \
+    [ "$$now" = "$$(cat $(VENV)/.identity 2>/dev/null)" ] || rm -f $(PY))
 
-# The sample chooses which part of a long check is run: every fifth case of a `sampled` test, and
-# with QUICK=1 every third test or suite, one example, and a few seeds and mutants. It comes from
-# the commit's files, or without git from the changelog. SAMPLE=7 repeats a run.
-ifndef SAMPLE
-SAMPLE := $(shell { git rev-parse -q --verify 'HEAD^{tree}' || cat CHANGELOG.md; } 2>/dev/null \
-    | cksum | awk '{ print $$1 % 1000 }')
-endif
-# The seeds from 0 to SEEDS, or so many of these as a quick run plays.
-QUICK_SEEDS := 3
-FIRST_SEED = $(if $(QUICK),$$(($(SAMPLE) % ($(SEEDS) - $(QUICK_SEEDS) + 1))),0)
-SEED_COUNT = $(if $(QUICK),$(QUICK_SEEDS),$(SEEDS))
-SEED_OPTIONS = --first $(FIRST_SEED) --seeds $(SEED_COUNT) $(if $(SEED),--seed $(SEED))
-SAY_SEEDS = $(if $(QUICK),echo "Sample $(SAMPLE): $(QUICK_SEEDS) seeds from $(FIRST_SEED) on",:)
+PYTEST = $(PY) -m pytest -q --benchmark-disable
+PARALLEL := -n auto --dist=worksteal
+PLAIN := not chaos and not program and not site
+QUICK_TESTS = $(PYTEST) $(PARALLEL) -m 'not slow and $(PLAIN)' -rfEs tests
+# Each process of pytest collects all that it is given, so it gets only the files with a mark.
+marked = -m '$(1)' $$(grep -rl --include='test_*.py' 'mark\.$(firstword $(1))' tests | sort)
 
-OPTIONS = -q --benchmark-disable --sample=$(SAMPLE)
-PART = $(if $(QUICK),--quick)
-CORES = $(shell getconf _NPROCESSORS_ONLN)
-PARALLEL = --dist=worksteal -n $(CORES)
-# One more, for tests that also wait.
-CROWDED = --dist=worksteal -n $$(($(CORES) + 1))
-NO_PROGRAMS := not chaos and not program and not site
-# Each process of pytest collects all that it is given, so it gets only the files with programs.
-PROGRAMS = $$(grep -rl --include='test_*.py' 'mark\.program' tests | sort)
 # The packages whose own tests have to reach every branch (the source list in pyproject.toml).
 COVERED := $(addprefix tests/,causality merkle protocol ring wire)
 EXAMPLES := cart sessions flags chat django_site
-CHOSEN_EXAMPLE = $(word $(shell expr $(SAMPLE) % $(words $(EXAMPLES)) + 1),$(EXAMPLES))
-# The source. Tests need no annotations.
-TYPED := dynamokv examples benchmarks
 
-# What meets the packages underneath: bytes, values, sockets, engines, Flask's sessions.
-VERSIONS_SLICE = .venv-$@/bin/python -m pytest $(OPTIONS) $(PART) \
-    $(addprefix tests/wire/test_,codec.py frame.py golden.py) tests/transport/test_zeromq.py \
+# What meets the packages underneath: bytes, values, sockets, engines, and the adapters.
+LOWEST := $(addprefix tests/wire/test_,codec.py frame.py golden.py) tests/transport/test_zeromq.py \
     tests/storage/test_conformance.py tests/api/test_values.py tests/api/test_serializers.py \
     tests/api/three/test_keys.py tests/api/sessions/test_interrupts.py tests/test_surface.py \
     tests/contrib/test_flask_side_by_side.py
-
-# The quick tests of the adapters, on the oldest releases of their libraries. An old Starlette uses
-# a name that AnyIO has deprecated.
-ADAPTERS_SLICE = .venv-$@/bin/python -m pytest $(OPTIONS) $(PART) -m 'not slow and $(NO_PROGRAMS)' \
-    -W 'ignore:The anyio.abc:DeprecationWarning' \
-    $(patsubst %,tests/contrib/test_%.py,cachelib celery celery_chords channel_layer django fastapi \
-        key_value limits opentelemetry socketio)
+ADAPTERS := $(patsubst %,tests/contrib/test_%.py,cachelib celery celery_chords channel_layer django \
+    fastapi key_value limits opentelemetry socketio)
 
 # What threads share without a lock, and what meets the compiled packages.
-NOGIL := tests/api/test_threads.py tests/runtime/threads/test_thread.py tests/storage/test_conformance.py \
-    tests/wire/test_golden.py tests/api/three/test_keys.py
+NOGIL := tests/api/test_threads.py tests/runtime/threads/test_thread.py tests/wire/test_golden.py \
+    tests/storage/test_conformance.py tests/api/three/test_keys.py
 
 # The caller's own Python settings stay out of the environment, and pip does not advertise. Without
 # the bytecode of the last run, each of the many processes of the tests compiles all that it imports.
@@ -79,190 +51,178 @@ export PIP_USER := 0
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 
 .DEFAULT_GOAL := help
-.PHONY: help install sample demo docs examples test test-changed test-slow coverage test-all everything
-.PHONY: check lowest newest nogil chaos nemesis sim floors platform year model mutants fuzz bench
-.PHONY: programs conformance scale format clean
+.PHONY: help install demo examples test test-changed test-slow coverage test-all programs chaos
+.PHONY: everything check docs conformance mac newest lowest lowest-tests nogil nogil-tests
+.PHONY: sim mutants model nemesis fuzz bench scale format lock clean
 .NOTPARALLEL:
 
 help: ## this list
 	@echo 'make TARGET, where TARGET is one of:'
-	@sed -n 's/^\([a-z-]*\):[^#]*## /  \1|/p' Makefile | awk -F'|' '{ printf "%-14s %s\n", $$1, $$2 }'
+	@sed -n 's/^\([a-z%-]*\):[^#]*## /  \1|/p' Makefile | awk -F'|' '{ printf "%-14s %s\n", $$1, $$2 }'
 
-install: $(READY_TESTS) ## only the environment, with the development tools
+install: $(HAS)-dev $(HAS)-bytecode ## only the environment, with the development tools
 
-sample: ## the number that chooses this commit's part of the long checks
-	@echo $(SAMPLE)
-
-demo: $(READY) ## start a small ring on this machine and show what it does
+demo: $(HAS)-library ## start a small ring on this machine and show what it does
 	@$(PY) -m dynamokv demo
 
-examples: $(READY_DEV) ## five small web services whose instances are members, under faults and restarts
-	@for service in $(if $(QUICK),$(CHOSEN_EXAMPLE),$(EXAMPLES)); do \
+examples: $(HAS)-test ## five small web services whose instances are members, under faults and restarts
+	@for service in $(EXAMPLES); do \
 	    printf '\n%s\n' "examples/$$service"; $(PY) examples/$$service/demo.py || exit 1; \
 	done
 
+# Tests
+
 # A test that is listed at the end for its duration may need the mark `slow`.
-test: $(READY_TESTS) ## the quick tests, with one of each slow kind
-	@echo 'Sample $(SAMPLE). To run the same cases again: make test SAMPLE=$(SAMPLE)'
-	$(PY) -m pytest $(OPTIONS) $(CROWDED) -m 'not slow and $(NO_PROGRAMS)' \
-	    --durations=5 --durations-min=3 tests
+test: $(HAS)-bytecode ## the quick tests
+	$(QUICK_TESTS) --durations=5 --durations-min=3
 
 test-changed: BASE ?= HEAD
-test-changed: $(READY_DEV) ## all tests of the folders that differ from BASE=HEAD, also the slow ones
-	@$(PY) -m tests.changed '$(BASE)' $(OPTIONS) $(PARALLEL) -m 'not chaos and not site'
+test-changed: install ## all tests of the folders that differ from BASE=HEAD, also the slow ones
+	@$(PY) -m tests.changed '$(BASE)' -q --benchmark-disable $(PARALLEL) -m 'not chaos and not site'
 
-test-slow: $(READY_TESTS) $(READY_SECOND) ## the tests that neither `make test` nor `make coverage` runs
-	$(PY) -m pytest $(OPTIONS) $(PART) $(CROWDED) -m 'slow and not measured and $(NO_PROGRAMS)' tests
+test-slow: install ## the tests that neither `make test` nor `make coverage` runs
+	$(PYTEST) $(PARALLEL) -m 'slow and not measured and $(PLAIN)' tests
 
-# Never a sample: any case may be the only one that reaches a branch.
-coverage: $(READY_TESTS) ## the tests of the pure packages, which must reach every branch
+coverage: install ## the tests of the pure packages, which must reach every branch
 	$(PY) -m coverage erase
-	$(PY) -m coverage run -m pytest $(OPTIONS) $(PARALLEL) -m 'measured and $(NO_PROGRAMS)' \
+	$(PY) -m coverage run -m pytest -q --benchmark-disable $(PARALLEL) -m 'measured and $(PLAIN)' \
 	    --timeout=1800 $(COVERED)
 	$(PY) -m coverage combine -q
 	$(PY) -m coverage report
 
 test-all: test test-slow coverage ## the quick tests, the slow tests and the coverage
 
-everything: ## all checks, each of them whole, for many hours; goes on after a failure
-	@.ci/run --whole
+programs: $(HAS)-servers ## the tests that run whole programs: benchmarks, examples, servers, upgrades
+	$(PYTEST) $(PARALLEL) $(call marked,program)
 
-check: $(READY_DEV) ## lint, format, types, layers, sizes
+chaos: $(HAS)-dev ## the long tests, in which members are killed for minutes; SOAK=20 for hours
+	$(PYTEST) $(PARALLEL) $(call marked,chaos)
+
+# SUITES names some of tests/conformance/suites/.
+conformance: $(HAS)-dev ## other libraries' own tests, against our adapters on a real ring
+	@$(PY) -m tests.conformance $(SUITES)
+
+everything: ## all tests and mutants, and fresh seeds; goes on after a failure
+	@.ci/run; usual=$$?; .ci/run --long && exit $$usual
+
+check: $(HAS)-dev ## lint, format, types, layers, sizes
 	$(PY) -m ruff check .
 	$(PY) -m ruff format --check .
-	$(PY) -m mypy $(TYPED) tests/examples/typed_program.py
+	$(PY) -m mypy dynamokv examples benchmarks tests/examples/typed_program.py
 	$(VENV)/bin/lint-imports --no-logo
-	$(PY) -m pytest -q tests/test_tidy.py
+	$(PYTEST) tests/test_tidy.py
 
-docs: $(READY_DEV) ## build the documentation as a site with search, in build/site, and check it
+docs: $(HAS)-dev ## build the documentation as a site with search, in build/site, and check it
 	NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build
-	$(PY) -m pytest -q -m site tests/test_site.py
+	$(PYTEST) -m site tests/test_site.py
 	@echo 'To read it at http://127.0.0.1:8000, run: $(PY) -m http.server -b 127.0.0.1 -d build/site'
 
-lowest: .venv-lowest/.ready ## a slice of the tests, on the oldest Python and packages that are supported
-	$(VERSIONS_SLICE)
-	$(ADAPTERS_SLICE)
+# Other versions and systems
 
-newest: .venv-newest/.ready ## the same slice, on the newest of both
-	$(VERSIONS_SLICE)
-	.venv-$@/bin/python -m pytest $(OPTIONS) -m 'not slow and $(NO_PROGRAMS)' tests/contrib/test_django.py
+# $(call on,3.12) runs make with that Python, in an environment that is named after the target.
+on = @python=$$(.ci/python $(1)) && $(MAKE) --no-print-directory PYTHON="$$python" VENV=.venv-$@
 
-nogil: $(READY_DEV) ## a slice of the tests, on free-threaded Python 3.14, if it is installed
-	@[ -x .venv-nogil/bin/python ] && [ .venv-nogil/.ready -nt pyproject.toml ] \
-	    || $(PY) -m tests.versions nogil .venv-nogil
-	@[ ! -f .venv-nogil/.ready ] || .venv-nogil/bin/python -m pytest $(OPTIONS) $(PART) $(NOGIL)
+python%: ## the demo and the quick tests on another Python, as in `make python3.15`
+	$(call on,$*) demo test
 
-chaos: $(READY_DEV) ## the long tests, in which members are killed for minutes
-	$(PY) -m pytest $(OPTIONS) -m chaos tests
+mac: $(HAS)-bytecode ## the demo and the quick tests without what only Linux has
+	.ci/like-a-mac $(PY) -m dynamokv demo
+	.ci/like-a-mac $(QUICK_TESTS)
 
-# SEED chooses the faults; a finding leaves history and logs in nemesis-findings/.
+newest: ## the quick tests with today's release of each package; no other target floats
+	rm -rf .venv-$@
+	$(call on,$(NEWEST)) LOCK= test
+
+lowest: ## a slice of the tests, on the oldest Python and packages that are supported
+	$(call on,$(OLDEST)) LOCK=constraints/lowest.txt lowest-tests
+
+lowest-tests: $(PY)
+	@$(INSTALL) -e . -r $(LOCK)
+	$(PYTEST) $(LOWEST)
+	$(PYTEST) -m 'not slow and $(PLAIN)' $(ADAPTERS)
+
+nogil: ## a slice of the tests, on free-threaded Python
+	$(call on,3.14t) nogil-tests
+
+# Other test packages would turn the GIL back on.
+nogil-tests: $(PY)
+	@$(INSTALL) -e . hypothesis pytest-asyncio pytest-benchmark pytest-timeout
+	$(PYTEST) $(NOGIL)
+
+# Faults (docs/internals/fault-tests.md)
+
+sim: $(HAS)-library ## whole rings under virtual time and faults: KIND=atomic, SEEDS=50, SEED=7, MINUTES=5
+	@$(PY) -m tests.simulation $(KIND) $(SEEDS:%=--seeds %) $(SEED:%=--seed %) $(MINUTES:%=--minutes %)
+
+mutants: $(HAS)-test ## take safeguards out one at a time: a checker or a test must miss each
+	@$(PY) -m tests.simulation.mutants
+
+model: $(HAS)-test ## all orders of three events, for the table that decides which ring serves
+	@$(PY) -m tests.protocol.membership.joining.model
+
 NEMESIS_faults = tests.nemesis --seconds $(SECONDS)
 NEMESIS_regions = $(NEMESIS_faults) --regions $(REGIONS)
 NEMESIS_platform = tests.nemesis.platform operate --seconds $(SECONDS)
 NEMESIS_scale-in = tests.nemesis.platform scale-in
+nemesis: MODE ?= faults
 nemesis: SECONDS ?= 300
 nemesis: REGIONS ?= 2
-nemesis: $(if $(MODE),$(READY_DEV),$(READY)) ## real processes under faults, or MODE=platform or regions, for SECONDS=300; needs root
-	@$(PY) -m $(or $(NEMESIS_$(or $(MODE),faults)),$(error MODE is faults, regions, platform or scale-in)) \
-	    $(if $(SEED),--seed $(SEED))
+nemesis: $(HAS)-test ## real processes under faults, or MODE=platform or regions, for SECONDS=300; needs root
+	@$(PY) -m $(or $(NEMESIS_$(MODE)),$(error MODE is faults, regions, platform or scale-in)) \
+	    $(SEED:%=--seed %)
 
-# SEEDS is how many, SEED plays one again; what fails leaves its trace in sim-findings/. KIND is
-# atomic, leases, removals, bounded, clears or power-cuts.
-sim: SEEDS ?= $(if $(KIND),50,1000)
-SEED ?=
-sim: $(READY) ## whole rings under virtual time and faults: SEEDS=1000, or one SEED; REGIONS=1, KIND=atomic
-	@$(SAY_SEEDS)
-	@$(PY) -m tests.simulation.$(if $(REGIONS),regions,campaign) $(KIND:%=--%) $(SEED_OPTIONS)
-
-floors: SEEDS ?= 50
-floors: $(READY) ## stored records against exact causal histories, while contexts get floors: SEEDS=50
-	@$(SAY_SEEDS)
-	@$(PY) -m tests.simulation.floor_trial $(if $(SEED),1 $(SEED),$(SEED_COUNT) $(FIRST_SEED))
-
-platform: SEEDS ?= 500
-platform: $(READY) ## drains, deploys and restarts of simulated sites: SEEDS=500, or one SEED
-	@$(SAY_SEEDS)
-	@$(PY) -m tests.simulation.platform $(SEED_OPTIONS)
-
-model: $(READY_DEV) ## all orders of three events, for the table that decides which ring serves
-	@$(PY) -m tests.protocol.membership.joining.model
-
-year: $(READY) ## a thousand faults in virtual time, after which nothing may have grown
-	@$(PY) -m tests.simulation.year $(if $(SEED),--seed $(SEED))
-
-# SEEDS is how many each mutant may take at most.
-mutants: SEEDS ?= 50
-mutants: $(READY_DEV) ## take safeguards out one at a time: a checker or a test must miss each
-	@$(PY) -m tests.simulation.mutants --seeds $(SEEDS) $(if $(QUICK),--sample $(SAMPLE))
-
-# SECONDS is the time for each parser.
 fuzz: SECONDS ?= 600
-fuzz: $(READY_DEV) ## look for input that breaks a parser, for hours: SECONDS=600 for each of them
-	@$(PY) -m pip install -q -e '.[fuzz]'
+fuzz: $(HAS)-test $(HAS)-fuzz ## look for input that breaks a parser: SECONDS=600 for each of them
 	@$(PY) -m tests.fuzz --guided --seconds $(SECONDS)
 
-bench: $(READY_BENCH) ## measure, also beside other stores where they are installed
+# Tools
+
+bench: $(HAS)-test $(HAS)-bench ## measure, also beside other stores where they are installed
 	@$(PY) -m benchmarks
 
-programs: $(READY_SERVERS) ## the tests that run whole programs: benchmarks, examples, servers, an upgrade, a short nemesis
-	$(PY) -m pytest $(OPTIONS) $(PART) $(PARALLEL) -m program $(PROGRAMS)
-
-# SUITES names some of tests/conformance/suites/.
-conformance: $(READY_DEV) ## other libraries' own tests, against our adapters on a real ring
-	@$(PY) -m tests.conformance $(SUITES) $(if $(QUICK),--quick --sample $(SAMPLE))
-
-scale: $(READY_DEV) ## what a ring costs its members as it grows, in virtual time
+scale: $(HAS)-test ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs
 
-format: $(READY_DEV) ## apply ruff's fixes and formatting
+format: $(HAS)-dev ## apply ruff's fixes and formatting
 	$(PY) -m ruff check --fix-only .
 	$(PY) -m ruff format .
 
-clean: ## remove the environment, caches and build products
-	rm -rf $(VENV) $(SECOND) .venv-lowest .venv-newest .venv-nogil build dist
+lock: $(PY) ## write constraints/ again, after a change of the packages in pyproject.toml
+	@$(PY) -m pip install -q packaging uv
+	$(PY) -m tests.constraints
+
+clean: ## remove the environments, caches and build products
+	rm -rf $(VENV) .venv-* .pythons build dist
 	rm -rf .coverage .coverage.* htmlcov .benchmarks .hypothesis .conformance
 	rm -rf .import_linter_cache .mypy_cache .pytest_cache .ruff_cache
 	find . -name .git -prune -o \( -name __pycache__ -o -name '*.egg-info' \) -prune -exec rm -rf {} +
 
-$(READY): pyproject.toml $(PY)
-	@echo 'Installing dynamokv into $(VENV) ...'
-	@$(PY) -m pip install -q -e .
-	@pwd -P > $@
+# Set-up
 
-$(READY_DEV): pyproject.toml $(PY)
-	@echo 'Installing dynamokv and its development tools into $(VENV) ...'
-	@# Most modules of these packages are never imported, and compiling them is most of the time.
-	@$(PY) -m pip install -q --no-compile -e '.[dev]'
-	@pwd -P > $(READY) && pwd -P > $@
+$(HAS)-library: pyproject.toml $(LOCK) $(PY)
+	@echo 'Installing dynamokv into $(VENV) ...'
+	@$(INSTALL) -e .
+	@touch $@
+
+$(addprefix $(HAS)-,test dev bench fuzz): $(HAS)-%: pyproject.toml $(LOCK) $(PY)
+	@echo 'Installing dynamokv[$*] into $(VENV) ...'
+	@$(INSTALL) -e '.[$*]'
+	@touch $(HAS)-library $@
 
 # Without their bytecode, each process of a parallel run would compile all tests at the same time.
 # Here each compiles a share. What cannot be imported is reported by the run that follows.
-$(READY_TESTS): $(READY_DEV)
+$(HAS)-bytecode: $(HAS)-test
 	@echo 'Compiling the tests ...'
-	@set -- $$(find tests -name 'test_*.py' | sort); echo "$$@" \
-	    | xargs -P $(CORES) -n $$(($$# / $(CORES) + 1)) $(PY) -m pytest -q --collect-only >/dev/null || :
-	@pwd -P > $@
-
-$(READY_BENCH): $(READY_DEV)
-	@echo 'Installing clients of other stores into $(VENV) ...'
-	@$(PY) -m pip install -q -e '.[bench]'
-	@pwd -P > $@
+	@find tests -name 'test_*.py' | sort | xargs -P 2 -n 350 $(PYTEST) --collect-only >/dev/null || :
+	@touch $@
 
 # uWSGI has no wheels, and needs a C compiler. The tests of a server that is missing are skipped.
-$(READY_SERVERS): $(READY_DEV)
+$(HAS)-servers: $(HAS)-dev
 	@echo 'Installing granian, hypercorn and uWSGI into $(VENV) ...'
-	@$(PY) -m pip install -q --only-binary=granian 'granian>=2' || echo 'SKIPPED: granian'
-	@$(PY) -m pip install -q hypercorn || echo 'SKIPPED: hypercorn'
-	@$(PY) -m pip install -q 'uwsgi>=2.0.28' || echo 'SKIPPED: uWSGI'
-	@pwd -P > $@
-
-# Nothing fails where it cannot be made: the stamp is missing then, and the test is skipped.
-$(READY_SECOND): $(READY_DEV)
-	@$(PY) -m tests.simulation.second_python $(SECOND)
-
-.venv-lowest/.ready .venv-newest/.ready: .venv-%/.ready: pyproject.toml $(PY)
-	@echo 'Installing the $* versions into .venv-$* ...'
-	@$(PY) -m tests.versions $* .venv-$*
+	@for server in granian hypercorn uwsgi; do \
+	    $(INSTALL) --only-binary=granian $$server || echo "SKIPPED: $$server"; \
+	done
+	@touch $@
 
 # A candidate may be on the PATH and still not run (a version manager's shim), be too old, or come
 # without the parts of the standard library that make environments (Debian packs them separately).
@@ -287,3 +247,4 @@ $(PY):
 	echo "Making $(VENV) with $$found ..."; \
 	trap 'rm -rf $(VENV); exit 1' INT TERM; \
 	$$found -m venv --clear $(VENV) || { rm -rf $(VENV); exit 1; }
+	@$(PY) $(IDENTITY) > $(VENV)/.identity

@@ -6,36 +6,47 @@ import gc
 import os
 import signal
 import sys
-from collections import defaultdict
+from collections import Counter
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from importlib import import_module
 from pkgutil import walk_packages
-from zlib import crc32
 
 import hypothesis
 import pytest
+from hypothesis.internal.conjecture import providers
 
 from tests.support.garbage import collect_seldom
-from tests.support.sample import CASES_STEP, chosen
 from tests.support.small_rings import PARTITIONS
+from tests.support.time_limits import limit_time
 
 EXAMPLES = 50
 """Of each property: half of those that Hypothesis' own profile "ci" plays."""
 
 PURE_PACKAGES = ("causality", "merkle", "protocol", "ring", "wire")
 
+CASES_STEP = 5
+"""Of a ``sampled`` test, ``make test`` runs the first case and every fifth after it."""
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--sample", type=int, default=0, help="chooses the part of long series")
-    parser.addoption("--quick", action="store_true", help="run only the sample's part of the tests")
+PROCESSES_MAX = 8
+"""Each process of a parallel run collects all tests, so more of them gain little."""
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    """One more than there are cores, because many tests wait."""
+    return min((os.cpu_count() or 1) + 1, PROCESSES_MAX)
 
 
 @pytest.hookimpl(trylast=True)
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     """After Hypothesis' plug-in, which loads the profile that pyproject.toml names."""
     hypothesis.settings.register_profile("quick", hypothesis.settings(), max_examples=EXAMPLES)
     hypothesis.settings.load_profile("quick")
+    # Hypothesis also draws the constants of the modules that are imported, and has no setting for
+    # it. A property would get other examples after each commit, and when it is run alone.
+    providers.is_local_module_file = lambda path: False
+    limit_time(config)
 
 
 @contextmanager
@@ -75,25 +86,19 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Before ``-m`` selects: the cases of a ``sampled`` test are slow unless the sample has them,
-    and ``--quick`` keeps only the sample's part of all tests. Each ``measured`` test counts as
-    sampled, because ``make coverage`` runs all its cases anyway."""
-    sample, series = config.getoption("sample"), defaultdict(list)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Before ``-m`` selects: most cases of a ``sampled`` test are slow. Each ``measured`` test
+    counts as sampled, because ``make coverage`` runs all its cases anyway."""
     pure = tuple(f"tests/{package}/" for package in PURE_PACKAGES)
+    cases = Counter[str]()
     for item in items:
         if item.nodeid.startswith(pure) and not item.get_closest_marker("unmeasured"):
             item.add_marker("measured")
         if item.get_closest_marker("sampled") or item.get_closest_marker("measured"):
-            series[item.nodeid.partition("[")[0]].append(item)
-    for name, cases in series.items():
-        # Each series begins elsewhere, or one sample would have the first case of them all.
-        for item in set(cases) - set(chosen(cases, sample + crc32(name.encode()), CASES_STEP)):
-            item.add_marker("slow")
-    if config.getoption("quick"):
-        kept = chosen(items, sample)
-        config.hook.pytest_deselected(items=list(set(items) - set(kept)))
-        items[:] = kept
+            test = item.nodeid.partition("[")[0]
+            if cases[test] % CASES_STEP:
+                item.add_marker("slow")
+            cases[test] += 1
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -20,6 +20,11 @@ ROOT: Final = Path(__file__).resolve().parents[1]
 IN_PROCESSES: Final = "app.py: in three processes"
 """The mark of the one block that is a program of its own: ``tests/test_readme.py`` runs it."""
 
+OUR_WARNINGS: Final = (
+    "ignore,error::ResourceWarning,error::RuntimeWarning,error:::__main__,error:::/dynamokv.*/"
+)
+"""As in pyproject.toml, only our own warnings are errors. Python knows the last form from 3.15."""
+
 SECONDS: Final = 150.0
 _PRINTED = re.compile(r"\s*print\(.*\)(?:  # (?P<output>.*))?$")
 
@@ -68,7 +73,7 @@ def expected_output(code: str) -> list[str]:
 def clean_environment() -> dict[str, str]:
     """The environment, without settings that are meant for somebody else's members."""
     environment = {k: v for k, v in os.environ.items() if not k.startswith("DYNAMOKV_")}
-    return {**environment, "PYTHONPATH": str(ROOT), "PYTHONWARNINGS": "error"}
+    return {**environment, "PYTHONPATH": str(ROOT), "PYTHONWARNINGS": OUR_WARNINGS}
 
 
 def complaints(stderr: str) -> str:

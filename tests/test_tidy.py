@@ -18,7 +18,6 @@ from itertools import chain
 from pathlib import Path, PurePosixPath
 from typing import Final, TypeGuard
 
-import grimp
 import pytest
 
 from dynamokv.version import VERSION
@@ -257,10 +256,11 @@ def test_purity_has_something_to_hold() -> None:
     assert {"causality", "protocol", "ring"} <= seen
 
 
+@pytest.mark.slow
 def test_no_modules_import_each_other_in_a_circle() -> None:
     """Imports inside functions and under ``TYPE_CHECKING`` count too. Only a blocking class and
     its asyncio twin know each other, because ``.asyncio`` and ``.blocking`` return each other."""
-    graph = grimp.build_graph("dynamokv", cache_dir=None)
+    graph = pytest.importorskip("grimp").build_graph("dynamokv", cache_dir=None)
     for package in ("dynamokv.api", "dynamokv.api.atomic", "dynamokv.api.sets"):
         graph.remove_import(importer=f"{package}.blocking", imported=f"{package}.asynchronous")
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}

@@ -20,8 +20,7 @@ from dynamokv.backup import object_store
 from dynamokv.backup.targets import Target, open_target
 from dynamokv.testing.ring import Ring
 
-pytest.importorskip("obstore", reason="the extra s3 is not installed")
-moto_server = pytest.importorskip("moto.server", reason="moto is not installed")
+pytestmark = pytest.mark.slow
 
 A, B = "20260101T000000Z", "20260102T000000Z"
 
@@ -37,7 +36,7 @@ class Store:
 
     def __init__(self) -> None:
         self.refusal: Callable[[dict[str, Any]], tuple[str, str] | None] = lambda _: None
-        self._moto = moto_server.create_backend_app("s3")
+        self._moto = pytest.importorskip("moto.server").create_backend_app("s3")
 
     def __call__(self, request: dict[str, Any], start: Any) -> Any:
         refusal = self.refusal(request)
@@ -69,6 +68,7 @@ def serving(store: Store) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def store() -> Store:
+    pytest.importorskip("obstore", reason="the extra s3 is not installed")
     return Store()
 
 
@@ -112,7 +112,6 @@ def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
     found.close()
 
 
-@pytest.mark.slow
 def test_targets_are_alike(target: Target) -> None:
     assert target.names() == {}
     large = bytes(range(256)) * 50_000
@@ -140,7 +139,6 @@ FOREIGN = {
 }
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["directory", "s3"])
 def test_a_backup_leaves_files_of_other_programs_alone(kv: Any, kind: str, tmp_path: Path) -> None:
     place = str(tmp_path) if kind == "directory" else f"s3://backups/{tmp_path.name}"
@@ -155,7 +153,6 @@ def test_a_backup_leaves_files_of_other_programs_alone(kv: Any, kind: str, tmp_p
     assert backup.verify(place) == (second.name, 1)
 
 
-@pytest.mark.slow
 def test_a_ring_is_backed_up_and_restored(kv: Any, small_files: None) -> None:
     place = "s3://backups/rings/one/"
     kv.batch_put({f"key-{number}": number for number in range(300)})
@@ -186,7 +183,6 @@ def test_errors_name_the_bucket_and_no_secret(
     assert SECRET not in "".join(texts)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "url",
     [
@@ -203,7 +199,6 @@ def test_other_places_are_refused_without_being_repeated(kv: Any, url: str) -> N
     assert "hunter2" not in str(caught.value)
 
 
-@pytest.mark.slow
 def test_a_store_needs_no_bulk_delete_and_no_multipart_upload(
     kv: Any, store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -216,7 +211,6 @@ def test_a_store_needs_no_bulk_delete_and_no_multipart_upload(
     open_target("s3://backups/plain").write(f"{A}/large", bytes(6 << 20))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(
     "refusal",
     [("503 Busy", "SlowDown"), ("429 Busy", "TooManyRequests"), ("400 Bad", "RequestTimeout")],
@@ -290,7 +284,6 @@ def test_a_store_that_has_answered_is_waited_for(
     assert len(pauses) == 3
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("key", ["notes//a", "/a", "notes/../a", "", "{}//a", "{}/notes//a", "{}/"])
 def test_keys_that_are_no_paths_stop_no_listing(endpoint: str, tmp_path: Path, key: str) -> None:
     place = f"backups/{tmp_path.name}"

@@ -17,7 +17,6 @@ import pytest
 from tests.chaos.ring import Ring
 from tests.conformance.sources import missing_clone, unpacked
 from tests.conformance.suite import URL_VARIABLE, Suite, load, matching, names
-from tests.support.sample import chosen
 from tests.support.small_rings import PARTITIONS, small_environment
 
 REPEATS = 2
@@ -77,15 +76,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.conformance", description=__doc__)
     parser.add_argument("suites", nargs="*", metavar="SUITE", help=", ".join(names()))
     parser.add_argument("--quick", action="store_true", help="only quick suites, no timed tests")
-    parser.add_argument("--sample", type=int, help="chooses a part of the quick suites")
     arguments = parser.parse_args()
     if unknown := set(arguments.suites) - set(names()):
         parser.error(f"no suite {', '.join(sorted(unknown))}: choose from {', '.join(names())}")
     suites = {name: load(name).SUITE for name in arguments.suites or names()}
     if arguments.quick and not arguments.suites:
         suites = {name: suite for name, suite in suites.items() if suite.quick}
-        if arguments.sample is not None:
-            suites = dict(chosen(list(suites.items()), arguments.sample))
     verdicts = []
     for name, suite in list(suites.items()):
         if commands := missing_clone(suite):  # That fails only a suite that was asked for by name.

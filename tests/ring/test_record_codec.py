@@ -140,15 +140,19 @@ def test_a_hundred_members_take_less_than_ten_kilobytes() -> None:
     [
         settled_record(1),
         settled_record(5, n=9, partitions=1),
-        settled_record(limits.MEMBERS_MAX, n=9, partitions=limits.PARTITIONS_MAX),
         replace(settled_record(3), context_key=b""),
         replace(settled_record(3), epoch=2**64 - 1, seed=2**64 - 1, durable=False),
         settled_record(3).recovered(2**31 - 1, ids(0, 1, 2)),
     ],
-    ids=["one", "nine copies", "largest", "client", "last epoch", "recovered"],
+    ids=["one", "nine copies", "client", "last epoch", "recovered"],
 )
 def test_round_trip(record: RingRecord) -> None:
     assert decode(codec.decode(codec.encode(encode(record)))) == record
+
+
+@pytest.mark.slow
+def test_round_trip_of_the_largest() -> None:
+    test_round_trip(settled_record(limits.MEMBERS_MAX, n=9, partitions=limits.PARTITIONS_MAX))
 
 
 @pytest.mark.sampled
