@@ -43,6 +43,7 @@ def test_a_scheme_is_named_with_the_address_behind_it(address: str) -> None:
         spelled(address)
 
 
+@pytest.mark.slow
 def test_canonical_addresses_are_stable_and_can_be_split() -> None:
     rng, taken = Random(5), 0
     for _ in range(20_000):

@@ -111,6 +111,7 @@ with dynamokv.join(data_dir=sys.argv[1], partitions=8) as kv:
 """
 
 
+@pytest.mark.slow
 def test_an_unknown_python_runs_a_ring_on_the_standard_tuples_and_loop(tmp_path: Path) -> None:
     command = [sys.executable, "-c", ON_A_LATER_PYTHON, str(tmp_path)]
     assert subprocess.check_output(command, cwd=ROOT, text=True, timeout=50) == "value\n"

@@ -35,6 +35,7 @@ def test_there_is_something_to_look_at() -> None:
     assert {"README.md", "docs/README.md", "docs/reference/configuration.md"} <= set(NAMES)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", NAMES)
 def test_links_lead_somewhere(name: str) -> None:
     page = ROOT / name
@@ -48,6 +49,7 @@ def test_links_lead_somewhere(name: str) -> None:
         assert not anchor or anchor in anchors(found), f"{name}: {target} has no such heading"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", NAMES)
 def test_files_that_are_named_exist(name: str) -> None:
     for path in SOURCE_FILE.findall(prose(ROOT / name)):
@@ -66,6 +68,7 @@ def test_every_page_can_be_found() -> None:
             assert page in linked, f"docs/README.md does not lead to {page.relative_to(ROOT)}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["architecture.md", "protocol.md"])
 def test_pages_name_what_is_in_the_code(name: str) -> None:
     """A page that follows the code must not speak of functions that were renamed."""

@@ -240,6 +240,7 @@ RULES: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rule", "folders"), RULES, ids=[rule.__name__ for rule, _ in RULES])
 def test_rule_holds(rule: Rule, folders: tuple[str, ...]) -> None:
     findings = [

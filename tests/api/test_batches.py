@@ -219,6 +219,7 @@ def only_numbers(values: list[Any]) -> int:
     return sum(values)
 
 
+@pytest.mark.slow
 def test_the_other_keys_of_the_batch_are_read() -> None:
     with Ring(3) as ring:
         bucket = ring[0].bucket("b", resolver=only_numbers)

@@ -36,6 +36,7 @@ def test_every_row_is_run() -> None:
     assert len(ROWS) == TABLE.count("\n|") - 2 > 10
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row[0])
 def test_the_table_is_true(ring: Ring, row: tuple[str, ...], kind: str) -> None:
@@ -97,6 +98,7 @@ def test_clear_is_seen_by_local_copies(ring: Ring) -> None:
     assert (bucket.get("k"), bucket.clear(), bucket.get("k")) == (1, 1, None)
 
 
+@pytest.mark.slow
 def test_channels_belong_to_a_bucket_and_locks_do_not(ring: Ring) -> None:
     x, y = ring[0].bucket("x"), ring[0].bucket("y")
     with x.lock("L"), x.subscribe("news") as messages:

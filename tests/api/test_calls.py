@@ -49,6 +49,7 @@ def test_siblings_read_at_level_one_can_be_merged() -> None:
 LONG = [1e9, 1e10, 1e11, 1e300, float("inf"), 10**400]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seconds", LONG, ids=lambda value: str(value)[:8])
 def test_any_long_duration_is_accepted(seconds: float) -> None:
     with dynamokv.join(timeout=seconds, durability="os") as kv:
@@ -84,6 +85,7 @@ def test_an_updated_value_still_expires() -> None:
         assert node.read("session").ttl is None
 
 
+@pytest.mark.slow
 def test_a_given_ttl_replaces_the_remaining_one() -> None:
     with Ring(3) as ring:
         brief = ring[0].bucket("brief", ttl=10)
@@ -96,6 +98,7 @@ def test_a_given_ttl_replaces_the_remaining_one() -> None:
         assert (ring[0].get("key"), brief.get("key")) == (2, 2)
 
 
+@pytest.mark.slow
 def test_a_value_with_a_permanent_sibling_does_not_expire() -> None:
     """The sibling without an expiry decides."""
     with Ring(3) as ring:

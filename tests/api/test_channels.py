@@ -64,6 +64,7 @@ def test_subscribers_get_what_is_published_later_in_order_and_unmarked(ring, kv)
     assert list(messages) == []
 
 
+@pytest.mark.slow
 def test_tasks_publish_in_the_order_of_their_calls(ring, kv):
     async def run():
         store = kv.asynchronous
@@ -105,6 +106,7 @@ def test_channels_are_added_and_removed(ring, kv):
         assert messages.channels == [b"b", "c"]
 
 
+@pytest.mark.slow
 def test_each_bucket_has_its_own_channels_and_nothing_is_stored(ring):
     with ring[0].bucket("b").subscribe("news") as messages:
         ring[1].publish("news", "default bucket")
@@ -114,6 +116,7 @@ def test_each_bucket_has_its_own_channels_and_nothing_is_stored(ring):
     assert list(ring[0].keys()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["crash", "pause"])
 def test_messages_go_on_when_the_owner_that_fans_out_fails_and_returns(ring, fault):
@@ -201,6 +204,7 @@ def test_a_message_from_before_the_subscription_is_no_loss(ring, monkeypatch, is
     assert messages.get(timeout=1) == Message("after", "news", missed=False)
 
 
+@pytest.mark.slow
 def test_a_slow_subscriber_loses_its_oldest_messages_and_slows_no_one(ring, monkeypatch):
     monkeypatch.setattr(inbox, "MESSAGES_MAX", 2)
     slow, quick = ring[1].subscribe("a", "b"), ring[1].subscribe("a")
@@ -237,6 +241,7 @@ def test_the_numbers_of_a_publisher_keep_order_and_show_losses(ring, sent, expec
     assert [(message.value, message.missed) for message in drain(messages)] == expected
 
 
+@pytest.mark.slow
 def test_a_rate_limit_refuses_calls_and_marks_no_loss(ring):
     client, messages = ring.client().bucket("limited"), ring[1].bucket("limited").subscribe("news")
     for node in ring:
@@ -262,6 +267,7 @@ def test_a_value_that_cannot_be_decoded_raises_once_and_counts_as_lost(ring):
     assert next(messages) == Message(1, "news", missed=True)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_metrics_count_messages_and_a_dropped_subscription_leaves_nothing(ring, kv):
     messages = kv.subscribe("a", "b")

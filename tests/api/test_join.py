@@ -21,6 +21,7 @@ from dynamokv.ports import StorageEngine
 from tests.waiting import threads_from_now, until, until_async
 
 
+@pytest.mark.slow
 def test_a_third_member_joins_while_one_of_two_is_down() -> None:
     with dynamokv.join("127.0.0.1:0") as a:
         b = dynamokv.join("127.0.0.1:0", seeds=[a.address])

@@ -142,6 +142,7 @@ def test_large_buckets_are_skipped() -> None:
         assert list(kv.bucket("b").keys("k89")) != []
 
 
+@pytest.mark.slow
 def test_one_owner_may_be_down() -> None:
     with Ring(3) as ring:
         ring[0].batch_put(dict.fromkeys(KEYS[:100], 1))

@@ -64,6 +64,7 @@ def watched_rows(ring):
     return [len(session_of(node).process.state.watched) for node in ring]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("face", FACES)
 def test_a_key_that_was_read_is_answered_from_its_copy_and_follows_writes(ring, face):
     kv = face_of(ring, face)
@@ -88,6 +89,7 @@ def test_the_copy_of_a_quiet_key_stays_usable(ring, kv, max_stale):
         hit(ring, flags, "k")
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("level", ["QUORUM", "ONE"])
 @pytest.mark.parametrize("cut", ["member", "client", "client with its member"])
@@ -137,6 +139,7 @@ def test_a_paused_process_does_not_use_its_old_copy(ring):
     assert figures(ring[1])[0] == 0
 
 
+@pytest.mark.slow
 def test_copies_are_not_used_after_the_machine_was_suspended(ring, kv):
     flags = copied(ring, kv, "k")
     hit(ring, flags, "k")
@@ -146,6 +149,7 @@ def test_copies_are_not_used_after_the_machine_was_suspended(ring, kv):
     hit(ring, flags, "k")
 
 
+@pytest.mark.slow
 def test_copies_follow_a_ring_that_went_back(ring):
     kv = ring.client()
     kv.bucket("flags").batch_put({"changed": "saved", "deleted": "saved"})
@@ -187,6 +191,7 @@ def test_an_own_restore_is_seen_before_the_watch_reports_it(ring, monkeypatch, t
     assert [flags.get("changed"), flags.get("deleted")] == ["saved", "saved"]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("face", FACES)
 def test_own_writes_are_seen_before_the_watch_reports_them(ring, face, monkeypatch):
@@ -204,6 +209,7 @@ def test_own_writes_are_seen_before_the_watch_reports_them(ring, face, monkeypat
             assert [flags.get("k"), flags.get("k")] == [expected] * 2, name
 
 
+@pytest.mark.slow
 def test_a_copy_is_used_again_after_an_own_write_and_one_read(ring, kv):
     flags = copied(ring, kv, "k")
     flags.put("k", 1)
@@ -452,6 +458,7 @@ def test_a_limit_of_zero_turns_copies_off():
         assert figures(ring[1]) == [0, 2, 0, 0]
 
 
+@pytest.mark.slow
 def test_a_scan_starts_few_watches_and_spares_the_copies_in_use(monkeypatch):
     monkeypatch.setattr(cache, "EVICTIONS_PER_SECOND", 5)
     with Ring(3, local_copies_max=20) as ring:
@@ -498,6 +505,7 @@ def test_a_watch_over_a_rate_limit_is_not_asked_for_at_every_get(ring, caplog):
     hit(ring, copied(ring, kv, "k"), "k")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("bad", [0, -1, 0.01, math.nan, math.inf, True, "1", [1]])
 def test_a_bad_max_stale_is_refused(bad):
     with Ring(1) as ring:

@@ -74,6 +74,7 @@ def test_a_client_lets_a_member_leave_and_removes_another(ring: list[dynamokv.No
         assert client.get("k") == "v"
 
 
+@pytest.mark.slow
 def test_a_plan_changes_nothing(ring: list[dynamokv.Node]) -> None:
     a, _, c = ring
     epoch = c.status()["epoch"]
@@ -85,6 +86,7 @@ def test_a_plan_changes_nothing(ring: list[dynamokv.Node]) -> None:
     assert a.status()["epoch"] == epoch
 
 
+@pytest.mark.slow
 def test_asyncio_has_the_same_calls() -> None:
     async def change() -> None:
         async with (

@@ -32,6 +32,7 @@ def test_a_member_without_a_quorum_is_not_healthy() -> None:
         assert ring["n1"].status()["healthy"]
 
 
+@pytest.mark.slow
 def test_health_depends_on_the_default_level_of_the_caller() -> None:
     with Ring(3, consistency="ALL") as ring:
         ring.crash("n3")

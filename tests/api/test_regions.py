@@ -42,6 +42,7 @@ def use_every_call(kv, level):
         assert "key" in copied
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("level", LEVELS)
 def test_without_regions_both_levels_are_quorum(level):

@@ -31,6 +31,7 @@ def test_a_restart_with_settings_of_another_ring_is_refused(
         dynamokv.join("127.0.0.1:0", data_dir=tmp_path, **setting).close()
 
 
+@pytest.mark.slow
 def test_a_member_of_another_ring_is_refused_by_its_seeds(tmp_path: Path) -> None:
     dynamokv.join("127.0.0.1:0", data_dir=tmp_path).close()
     with dynamokv.join("127.0.0.1:0") as ring, pytest.raises(dynamokv.ClusterMismatch):

@@ -221,6 +221,7 @@ def test_sets_refuse_an_ordinary_value(simulated, carts, key):
     assert carts.get(key) == {"eggs"}
 
 
+@pytest.mark.slow
 def test_full_sets_refuse_adds_and_still_shrink(simulated, carts, key):
     large = [letter * (SET_BYTES_MAX - 1000) for letter in "abc"]
     for side, item in zip(sides_of(simulated), large, strict=True):
@@ -243,6 +244,7 @@ def test_an_add_without_a_majority_writes_nothing(simulated, carts, key):
     assert merged(simulated, key) == set()
 
 
+@pytest.mark.slow
 def test_more_writers_than_the_sibling_cap_lose_nothing(key):
     with Ring(3, sibling_cap=2) as ring:
         clients = [ring.client().asynchronous.sets("carts") for _ in range(8)]
@@ -289,6 +291,7 @@ def together(*calls):
     return asyncio.run(gather())
 
 
+@pytest.mark.slow
 def test_waiting_changes_share_a_write(simulated, key):
     carts = simulated.client().asynchronous.sets("carts")
     together(carts.add(key, "tea"))
@@ -364,6 +367,7 @@ def test_a_shared_write_that_was_applied_is_not_sent_again(simulated, carts, key
     assert merged(simulated, key) == {"a"}
 
 
+@pytest.mark.slow
 def test_a_shared_write_that_a_busy_set_has_forgotten_is_indeterminate(simulated, key):
     shared = SharedWrite(simulated[0], key)
     shared.session.call(shared.put)
@@ -448,6 +452,7 @@ def test_golden_sets_are_read_and_written_alike(line):
         decode_value(value, CBOR)
 
 
+@pytest.mark.slow
 def test_a_malformed_set_gives_a_typed_error():
     random, whole = Random(0), bytes.fromhex(GOLDEN[-1].split()[1])
     refused = 0

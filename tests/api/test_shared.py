@@ -155,6 +155,7 @@ def threads_in_child(kv: dynamokv.Node, end: Connection) -> None:
         end.send("closed")
 
 
+@pytest.mark.slow
 def test_threads_of_a_forked_child_open_it_once(tmp_path: Path) -> None:
     with dynamokv.join(shared=True, data_dir=tmp_path) as kv:
         kv.put("key", 1)
@@ -217,6 +218,7 @@ def use(kv: dynamokv.Node, end: Connection) -> None:
     kv.close()
 
 
+@pytest.mark.slow
 def test_a_handle_goes_on_in_a_forked_child(tmp_path: Path) -> None:
     """``gunicorn --preload`` imports the application before it forks its workers."""
     with dynamokv.join(shared=True, data_dir=tmp_path) as kv:

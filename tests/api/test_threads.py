@@ -69,6 +69,7 @@ def handles(tmp_path_factory):
         }
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["member", "worker", "client"])
 def test_threads_of_one_handle_get_their_own_answers_and_lose_no_write(handles, kind):

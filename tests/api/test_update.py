@@ -48,6 +48,7 @@ def set_clocks(ring: Ring, seconds: float) -> None:
 # --- nothing to write -----------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 def test_nothing_is_written_where_there_is_nothing_and_nothing_is_returned(
     kv: Face, key: str
 ) -> None:

@@ -141,6 +141,7 @@ def test_what_the_standard_library_encodes_is_parsed_back(seed):
         assert parse(f"dynamokv://{hosts}?{query}") == (False, {"nodes": hosts, **settings})
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(3))
 def test_a_mistyped_url_is_taken_or_refused_and_never_shows_its_secret(seed):

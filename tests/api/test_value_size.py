@@ -66,6 +66,7 @@ def kv():
         yield ring[0]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("serializer", [CBOR, PackedJson()], ids=["default", "own"])
 @pytest.mark.parametrize("kind", SHARED)
 def test_shared_parts_are_refused_without_being_unfolded(kind, serializer):

@@ -124,6 +124,7 @@ def test_short_waits_without_a_majority_do_not_claim_that_nothing_has_changed(ri
         ring[1].wait("k", seen, timeout=0.1)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("cut", range(3))
 def test_a_client_turns_from_a_member_that_is_cut_off_from_the_others(ring, cut):
     watch = ring.client().watch("k")
@@ -134,6 +135,7 @@ def test_a_client_turns_from_a_member_that_is_cut_off_from_the_others(ring, cut)
     assert next(watch).value == 1
 
 
+@pytest.mark.slow
 def test_a_watch_with_a_short_timeout_is_not_failed_by_a_check_that_was_due(ring):
     other = ring[0].watch("other")
     next(other)
@@ -169,6 +171,7 @@ def test_owners_hear_of_a_change_before_the_write_is_acknowledged(ring):
     assert events.index(Changed) < events.index(Written)
 
 
+@pytest.mark.slow
 def test_wait_never_returns_a_state_from_before_the_seen_one(ring):
     ring[0].put("k", "old", consistency="ALL")
     ring.partition([0])
@@ -204,6 +207,7 @@ def snapshot(ring):
     return go_back
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @KINDS
 @pytest.mark.parametrize("change", ["put", "delete", "create"])
@@ -229,6 +233,7 @@ def test_a_watch_shows_that_the_ring_went_back(ring, kind, change):
     assert next(watch).value == "later"
 
 
+@pytest.mark.slow
 def test_a_majority_is_enough_to_show_a_watch_that_the_ring_went_back(ring):
     kv = ring.client()
     kv.put("k", "saved")
@@ -252,6 +257,7 @@ def test_watchers_of_one_key_each_get_every_latest_state(ring, kv):
     assert [next(watch).value for watch in watches] == ["last", "last"]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_a_watch_that_is_dropped_leaves_nothing_at_the_owners(ring, kv):
     for _ in kv.watch("k"):

@@ -49,6 +49,7 @@ def filled(kv: Any, small_files: None) -> Any:
     return kv
 
 
+@pytest.mark.slow
 def test_unchanged_keys_are_not_copied_again(filled: Any, tmp_path: Path) -> None:
     first = create(filled, tmp_path)
     assert (first.keys, first.read) == (300, 300)
@@ -61,6 +62,7 @@ def test_unchanged_keys_are_not_copied_again(filled: Any, tmp_path: Path) -> Non
     assert second.name > first.name
 
 
+@pytest.mark.slow
 def test_an_extended_expiry_costs_no_copy(filled: Any, tmp_path: Path) -> None:
     filled.put("session", 1, ttl=60)
     create(filled, tmp_path)
@@ -92,6 +94,7 @@ def test_a_sibling_that_was_evicted_since_the_last_backup_is_not_restored(tmp_pa
         assert list(other[0].read("key").values) == ["newer"]
 
 
+@pytest.mark.slow
 def test_an_interrupted_backup_is_taken_over(filled: Any, tmp_path: Path) -> None:
     def interrupt(progress: backup.Progress) -> None:
         if progress.keys >= 150:
@@ -122,6 +125,7 @@ def test_a_backup_deletes_the_temporary_files_of_backups_and_no_others(kv, tmp_p
     assert foreign.read_text() == "dynamokv, half"
 
 
+@pytest.mark.slow
 def test_only_so_many_backups_are_kept(filled: Any, tmp_path: Path) -> None:
     (tmp_path / "notes").mkdir()
     (tmp_path / "notes" / "mine.txt").write_text("stays")
@@ -223,6 +227,7 @@ def test_damage_that_is_left_out_is_logged(
     assert path.name in caplog.text
 
 
+@pytest.mark.slow
 def test_a_damaged_manifest_stops_the_pruning_only(filled: Any, tmp_path: Path) -> None:
     """What its backup needs is unknown, so nothing may go. The message says what to delete."""
     create(filled, tmp_path)
@@ -233,6 +238,7 @@ def test_a_damaged_manifest_stops_the_pruning_only(filled: Any, tmp_path: Path) 
     assert backup.verify(tmp_path)[1] == 300
 
 
+@pytest.mark.slow
 def test_another_ring_copies_all(filled: Any, tmp_path: Path) -> None:
     """Its keys have another order, and its dots are others."""
     create(filled, tmp_path)
@@ -263,6 +269,7 @@ def test_files_that_vanish_meanwhile_are_missed(filled: Any, tmp_path: Path) -> 
         create(filled, tmp_path, progress=delete)
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_named(filled: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def write(*_: object) -> None:
         raise OSError(errno.ENOSPC, "full")
@@ -285,6 +292,7 @@ def test_an_empty_ring_has_a_backup(kv: Any, tmp_path: Path) -> None:
     assert backup.verify(tmp_path / "new" / "folder") == (made.name, 0)
 
 
+@pytest.mark.slow
 def test_progress_is_told(filled: Any, tmp_path: Path) -> None:
     told: list[backup.Progress] = []
     made = create(filled, tmp_path, progress=told.append)
@@ -326,6 +334,7 @@ def test_a_backup_waits_for_members_that_return(ring: Ring, filled: Any, tmp_pat
     assert waits == sorted(waits)
 
 
+@pytest.mark.slow
 def test_reads_of_merged_pages_leave_the_rest_of_the_time(filled: Any, monkeypatch: Any) -> None:
     """Such a page, as all of an earlier release are, does not say whether its member is busy."""
     monkeypatch.setattr(agreed_pages, "roots_of", lambda *_: {})

@@ -59,6 +59,7 @@ def load(kv: Any, data: bytes | str, **options: Any) -> backup.Restored:
     return backup.import_from(kv, io.BytesIO(content), **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", FORMATS)
 def test_all_values_survive(kv: Any, other: Ring, format: str) -> None:
     kv.batch_put(VALUES)
@@ -172,6 +173,7 @@ def test_a_value_that_is_nested_too_deep_is_named(kv: Any) -> None:
         load(kv, '{"key": "x", "value": ' + "[" * 5000 + "]" * 5000 + "}")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("end", [b"\xa1\x61", b"\xff", cbor2.dumps(5)])
 def test_a_faulty_object_is_named(kv: Any, end: bytes) -> None:
     data = cbor2.dumps({"key": "a", "value": 1}) + end
@@ -243,6 +245,7 @@ def test_the_rows_of_a_table_become_dicts(kv: Any) -> None:
     assert dict(kv) == {"7": {"name": "Ada", "Zip": "01234"}}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("data", "name"),
     [
@@ -264,6 +267,7 @@ def test_a_row_of_another_encoding_is_named(kv: Any) -> None:
     assert dict(kv) == {"a": "Bob"}
 
 
+@pytest.mark.slow
 def test_a_cell_may_be_as_large_as_a_value(kv: Any) -> None:
     value = ("x" * 999 + "\n") * 1000
     load(kv, f'key,value\na,"{value}"\n', format="csv")

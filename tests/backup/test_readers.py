@@ -86,6 +86,7 @@ def dumped(random: Random, value: Any) -> str:
     return text.replace("\n", random.choice(["\n", "\r\n"]))
 
 
+@pytest.mark.slow
 def test_json_is_read_as_it_was_written() -> None:
     for random in map(Random, range(SEEDS)):
         pairs = {f"k{any_text(random)}": any_value(random) for _ in range(random.randint(0, 5))}

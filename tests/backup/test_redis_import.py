@@ -38,6 +38,7 @@ def refusal(kv: Any, url: str, kind: type[Exception], named: str) -> None:
     assert PASSWORD not in "".join(traceback.format_exception(caught.value, limit=0))
 
 
+@pytest.mark.slow
 def test_strings_are_copied_with_their_expiry(kv: Any, server: RedisServer) -> None:
     server.client.mset({"text": "Zoë", b"\xff": b"\x80\0", "number": 7, "empty": "", "mine": 1})
     server.client.set("session", "ada", ex=1000)
@@ -56,6 +57,7 @@ def test_strings_are_copied_with_their_expiry(kv: Any, server: RedisServer) -> N
     assert server.client.dbsize() == 6
 
 
+@pytest.mark.slow
 def test_many_keys_take_few_round_trips(kv: Any, server: RedisServer, monkeypatch) -> None:
     monkeypatch.setattr(connection, "SCAN_KEYS", 100)
     monkeypatch.setattr(connection, "READ_BYTES", 150)

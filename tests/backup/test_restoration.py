@@ -59,6 +59,7 @@ def other() -> Iterator[Ring]:
         yield found
 
 
+@pytest.mark.slow
 def test_all_kinds_of_keys_return(place: Path, other: Ring) -> None:
     kv = other.client()
     assert backup.restore(kv, place)[1:] == (26, 0, 0)
@@ -301,6 +302,7 @@ def test_versions_rise_in_a_ring_whose_clocks_are_behind(saved, tmp_path, caplog
     assert "lower versions" not in caplog.text
 
 
+@pytest.mark.slow
 def test_an_overwriting_restore_does_not_bring_back_an_old_version(kv, saved, tmp_path):
     for key in KEYS:
         kv.atomic("stock").incr(key)

@@ -112,6 +112,7 @@ def test_an_import_tells_how_much_of_its_file_is_read(real, tmp_path, monkeypatc
     assert 0 < told[0].done < told[-1].done == 1
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("seconds", "largest"), [(0.001, 40), (1.0, 10)])
 def test_batches_grow_only_while_the_ring_is_quick(ring, kv, monkeypatch, seconds, largest):

@@ -72,6 +72,7 @@ def test_restored_sets_have_their_items_and_merge_again(source, saved, ring, kv)
     assert expiries(kv) == expiries(source[0])
 
 
+@pytest.mark.slow
 def test_overwriting_removes_the_present_items_for_good(saved, ring, kv):
     kv.sets("carts").add("ada", "stale")
     kv.bucket("carts").put("bob", "ordinary")

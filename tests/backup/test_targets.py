@@ -118,6 +118,7 @@ def test_an_unreadable_backup_is_neither_passed_over_nor_broken(
     assert backup.verify(tmp_path, name=theirs.name) == (theirs.name, 1)
 
 
+@pytest.mark.slow
 def test_a_failed_pruning_says_that_the_backup_is_complete(
     kv: Any, tmp_path: Path, permissions: Permissions
 ) -> None:

@@ -126,6 +126,7 @@ def test_without_trees_all_keys_are_listed(saved, tmp_path, listed, monkeypatch)
     assert contents(tmp_path) == before
 
 
+@pytest.mark.slow
 def test_fingerprints_outlast_a_move(ring, saved, tmp_path, listed):
     ring.add()
     assert backup.create(saved, tmp_path).keys == len(KEYS) + 2

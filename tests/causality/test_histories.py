@@ -28,6 +28,7 @@ def picked(world: World, data: st.DataObject) -> KeyState:
     return data.draw(st.sampled_from(world.views)).state
 
 
+@pytest.mark.slow
 @given(worlds())
 def test_what_survives_is_what_nobody_overwrote(world: World) -> None:
     for view in world.views:
@@ -58,6 +59,7 @@ def touched(state: KeyState, data: st.DataObject) -> KeyState:
     return KeyState(tuple(versions), state.context)
 
 
+@pytest.mark.slow
 @given(worlds(), st.data())
 def test_the_later_expiry_reaches_every_state(world: World, data: st.DataObject) -> None:
     a, b, c = (touched(picked(world, data), data) for _ in range(3))
@@ -71,6 +73,7 @@ def test_the_later_expiry_reaches_every_state(world: World, data: st.DataObject)
     records_agree(a, b)
 
 
+@pytest.mark.slow
 @given(worlds(), st.data())
 def test_a_context_dominates_what_its_history_contains(world: World, data: st.DataObject) -> None:
     """And then the other state has nothing to add, which is what records are joined by."""

@@ -190,6 +190,7 @@ def test_what_is_observed_may_be_above_the_ceiling() -> None:
 # --- many clocks ----------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(20))
 def test_an_effect_is_above_its_causes(seed: int) -> None:
     """Random messages between clocks that are wrong, jump, and have a ceiling that lags."""

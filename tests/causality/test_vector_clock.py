@@ -168,6 +168,7 @@ def test_siblings_of_one_actor_overwrite_one_by_one() -> None:
 # --- the failures that the rules prevent ----------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("replicas", [1, 3])
 @pytest.mark.parametrize("reads", [True, False])

@@ -33,6 +33,7 @@ def other() -> Iterator[dynamokv.Node]:
         yield node
 
 
+@pytest.mark.slow
 def test_a_ring_is_backed_up_and_restored(
     kv: dynamokv.Node, other: dynamokv.Node, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -63,6 +64,7 @@ def test_a_ring_is_backed_up_and_restored(
     assert (other["key-1"], other["key-2"]) == ("new 2", 2)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", ["keys.jsonl", "keys.cbor"])
 def test_keys_are_exported_and_imported(

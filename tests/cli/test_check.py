@@ -152,6 +152,7 @@ def in_background(url):
     return join_in_background(url, startup_wait=0.01)
 
 
+@pytest.mark.slow
 def test_every_kind_of_call_names_the_command_once_the_outage_has_lasted():
     with Ring(3) as ring:
         client = ring.client()

@@ -117,6 +117,7 @@ def test_an_error_of_the_library_is_one_line(capsys: pytest.CaptureFixture[str])
     assert "JoinTimeout" in said.err
 
 
+@pytest.mark.slow
 def test_a_taken_data_directory_is_one_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -183,6 +183,7 @@ def store(tmp_path: Path) -> Path:
     return tmp_path / "store"
 
 
+@pytest.mark.slow
 def test_sound_files_exit_with_0(store: Path, capsys: pytest.CaptureFixture[str]) -> None:
     paths = sorted(map(str, store.iterdir()))
     assert main(["inspect", *paths]) == 0

@@ -32,6 +32,7 @@ def run(kv, capsys):
     return run
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("key", ["a b's", "-x", "\x1b[2J\n\\'\u202e", b"\xff\x9b"])
 def test_a_printed_key_stays_text_and_can_be_pasted_after_explain(kv, run, key):
@@ -45,6 +46,7 @@ def test_a_printed_key_stays_text_and_can_be_pasted_after_explain(kv, run, key):
     assert json.loads(run("buckets", "--json").out)["buckets"][0]["keys"] == 1
 
 
+@pytest.mark.slow
 def test_a_printed_prefix_can_be_pasted_after_keys(kv, run):
     for key in ("a:1", "b:1"):
         kv.atomic("pages").put(key, "x")

@@ -31,6 +31,7 @@ def kv() -> Iterator[dynamokv.Node]:
         yield node
 
 
+@pytest.mark.slow
 def test_put_get_and_delete(
     kv: dynamokv.Node, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -152,6 +153,7 @@ def test_get_prints_a_set(kv: dynamokv.Node, capsys: pytest.CaptureFixture[str])
     assert main([*get, "sets"]) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("options", [[], ["--atomic"], ["--bucket", "django"]])
 def test_a_miss_names_the_buckets_that_have_keys(capsys, options):

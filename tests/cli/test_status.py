@@ -33,6 +33,7 @@ def ring() -> Iterator[list[dynamokv.Node]]:
             yield [first, second, third]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("number", range(3))
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])

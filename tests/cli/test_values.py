@@ -100,6 +100,7 @@ def test_put_reads_back_what_get_prints(kv, capsys):
         assert typed(kv["to"]) == typed(one)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", ["keys.jsonl", "keys.cbor"])
 def test_import_reads_back_what_export_writes(kv, tmp_path, name):

@@ -59,6 +59,7 @@ async def answer(http: httpx2.AsyncClient, path: str, text: str) -> httpx2.Respo
             await asyncio.to_thread(pass_time, POLL_SECONDS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shared", [False, True])
 @pytest.mark.asyncio
 async def test_probes_answer_until_the_ring_comes(seed: str, shared: bool, tmp_path: Path) -> None:
@@ -140,6 +141,7 @@ async def test_a_late_timeout_is_tried_again_and_a_late_refusal_fails_liveness(
             await as_handler(kv.get("k"))
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_shutdown_ends_the_join_and_frees_the_directory(seed: str, tmp_path: Path) -> None:
     async with served(seeds=[seed], data_dir=tmp_path, timeout=3600, **QUICK) as (kv, http):

@@ -125,6 +125,7 @@ def test_the_command_line_tells_the_role(program, line, role):
     assert detect().role is role
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("command", "name"), [("run", "flask"), ("routes", "command")])
 def test_a_script_with_the_commands_of_flask_is_flask(command, name, program, monkeypatch):

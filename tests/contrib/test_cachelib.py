@@ -53,6 +53,7 @@ def theirs(request, tmp_path):
         found._write_client.close()
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @since("cachelib", "0.17")  # whose own caches take a timedelta
 def test_random_calls_answer_as_cachelibs_own_caches(cache, theirs):

@@ -67,6 +67,7 @@ def test_a_secret_is_not_shown(backend_of, node):
     assert secret not in str(refused.value)
 
 
+@pytest.mark.slow
 def test_transport_options_carry_a_secret_that_reports_hide(backend_of):
     secret = dynamokv.new_secret()
     options = {"dynamokv": {"secret": secret}, "global_keyprefix": "shop", "retry_policy": {}}

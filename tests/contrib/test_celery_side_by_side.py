@@ -66,6 +66,7 @@ def test_the_first_outcome_of_a_part_counts(shop):
     assert shop.bodies == [[value, 2]]
 
 
+@pytest.mark.slow
 def test_a_chord_that_a_repeated_task_sends_twice_runs_its_body_once(shop):
     (shop.echo.s(1) | group(shop.echo.s(), shop.quiet.s(5)) | shop.body.s()).delay()
     (start,) = shop.take()
@@ -226,6 +227,7 @@ def pass_time(shop, seconds):
             backend.expire(key, round(life - seconds))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "pauses"),
     [

@@ -130,6 +130,7 @@ def test_a_pattern_with_many_stars_does_not_backtrack():
 # --- locks ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_lock_has_one_holder(cache):
     cache.set("count", 0)
 

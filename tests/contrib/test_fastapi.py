@@ -72,6 +72,7 @@ def check_counts(http, prefix=""):
         http.post(f"{prefix}/mistake")
 
 
+@pytest.mark.slow
 def test_the_test_of_the_page_passes(page, simulated):
     page["test_report"](simulated)
 

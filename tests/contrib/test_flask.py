@@ -266,6 +266,7 @@ SLOW = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("slow", SLOW)
 @pytest.mark.parametrize("logout", [clear, lambda: (clear(), flask.flash("good bye"))])
 def test_a_slow_request_does_not_undo_a_clear(browser, slow, logout):
@@ -277,6 +278,7 @@ def test_a_slow_request_does_not_undo_a_clear(browser, slow, logout):
     assert earlier.entries() == {}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("slow", SLOW)
 def test_a_slow_request_does_not_undo_logout_user(browser, slow):
     browser.set(_permanent=True, token="first")
@@ -294,6 +296,7 @@ def test_a_slow_logout_holds_although_the_id_has_changed(browser, logout):
     assert renewed.ask(user) is None
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("quick", [login_with_renew, login_with_clear])
 @pytest.mark.parametrize("slow", [write(), write(user="eve"), renew, lambda: session.pop("next")])
 @pytest.mark.parametrize("entries", [{}, {"_permanent": True}])

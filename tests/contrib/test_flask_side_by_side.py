@@ -67,6 +67,7 @@ STEPS = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "config",
     [

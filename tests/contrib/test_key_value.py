@@ -79,6 +79,7 @@ def roughly(result):
     return result
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 @pytest.mark.filterwarnings("ignore:A configured store is unstable")
 async def test_it_answers_as_the_librarys_own_store(store, theirs):

@@ -135,6 +135,7 @@ def test_the_elastic_expiry_of_older_releases_is_refused(blocking):
         blocking.incr("elastic", 60, elastic_expiry=True)
 
 
+@pytest.mark.slow
 def test_a_moving_window_decides_as_the_librarys_own(blocking, clock, monkeypatch):
     monkeypatch.setattr(memory, "time", clock)
     idle = SimpleNamespace(start=lambda: None, is_alive=lambda: True)
@@ -209,6 +210,7 @@ def test_keys_expire_when_their_hits_no_longer_count(simulated, open_storage, st
 # --- keys -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @each_strategy
 def test_any_text_is_a_key_of_its_own(storage, strategy):
     limiter = limiter_of(storage, strategy)
@@ -266,6 +268,7 @@ def test_without_a_majority_calls_raise(simulated, open_storage, wrap, error):
         storage.reset()
 
 
+@pytest.mark.sampled
 @each_strategy
 @pytest.mark.parametrize("applied", [False, True])
 def test_a_hit_with_an_unknown_outcome_does_not_pass(storage, strategy, applied, monkeypatch):
@@ -288,6 +291,7 @@ def test_a_hit_with_an_unknown_outcome_does_not_pass(storage, strategy, applied,
 # --- as applications live -------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("strategy", [MOVING, SLIDING])
 def test_threads_on_one_key_waste_no_writes(url, options, strategy, monkeypatch):
@@ -356,6 +360,7 @@ def test_flask_limiter(url, options, strategy):
     limiter.storage.close()
 
 
+@pytest.mark.sampled
 @each_strategy
 @pytest.mark.filterwarnings("ignore::DeprecationWarning:slowapi")
 def test_slowapi(url, options, strategy):

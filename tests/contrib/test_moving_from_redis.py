@@ -103,6 +103,7 @@ def test_a_large_value_of_cachelib_goes_both_ways(node, server):
     assert (server.client.get("page") == data, server.client.ttl("page")) == (True, HOUR)
 
 
+@pytest.mark.sampled
 @pytest.mark.filterwarnings("ignore:Cache key")
 @pytest.mark.parametrize("prefix", ["", "shop", "shop:eu", "p" * 70])
 def test_django_cache(node, server, django_caches, prefix):
@@ -159,6 +160,7 @@ def evictable_keys(node):
     return {it["key"] for it in map(json.loads, file.getvalue().splitlines()) if it.get("evict")}
 
 
+@pytest.mark.slow
 def test_imported_entries_may_be_evicted_but_no_sessions_or_counters(node, server, django_caches):
     """Imported pages that nobody read took the room of new ones until they expired."""
     session, copy = "django.contrib.sessions.cacheabc", "django.contrib.sessions.cached_dbabc"

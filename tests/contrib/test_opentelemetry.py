@@ -167,6 +167,7 @@ STORES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("bucket", STORES)
 def test_each_call_has_one_span(kv, spans, bucket):
     store, count = STORES[bucket](kv), 0
@@ -414,6 +415,7 @@ def endless_lock_extended(kv):
         lock.extend(1)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "mistake",
     [

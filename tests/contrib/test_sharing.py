@@ -55,6 +55,7 @@ ADAPTERS = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ADAPTERS)
 def test_deleting_the_keys_of_another_adapter_names_the_cure(url, caplog, name):
     make, setting = ADAPTERS[name]

@@ -115,6 +115,7 @@ def test_a_member_that_is_ready_but_not_healthy_gives_no_reason() -> None:
         assert http.get("/readyz").json() == {"ready": True, "reason": ""}
 
 
+@pytest.mark.slow
 def test_the_reason_refers_to_the_level_of_the_caller() -> None:
     """It was that of the member: missing at a higher level, and untrue at a lower one."""
     with Ring(3) as ring:

@@ -12,6 +12,7 @@ from tests.fuzz.targets import TARGETS
 pytestmark = pytest.mark.unmeasured
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", TARGETS)
 def test_nothing_but_a_refusal_comes_of_damaged_input(name: str) -> None:

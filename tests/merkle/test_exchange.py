@@ -206,6 +206,7 @@ def test_one_side_without_the_partition(full_asks: bool) -> None:
     assert empty.rows_read <= len(contents)
 
 
+@pytest.mark.slow
 def test_many_short_keys_are_listed_in_pages() -> None:
     contents = {b"%05d" % n: b"x" for n in range(10_000)}
     one, other = Store(contents), Store(dict.fromkeys(contents, b"y"))

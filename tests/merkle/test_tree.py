@@ -47,6 +47,7 @@ def number(sums: bytes) -> int:
     return sum(int.from_bytes(sums[at : at + SUM_BYTES]) for at in places) % 2**128
 
 
+@pytest.mark.slow
 @given(WRITES)
 def test_any_writes_give_the_tree_of_what_is_left(writes: list[tuple[bytes, int]]) -> None:
     tree = Tree(SEED)
@@ -57,6 +58,7 @@ def test_any_writes_give_the_tree_of_what_is_left(writes: list[tuple[bytes, int]
     assert tree == tree_of({key: digest for key, digest in model.items() if digest})
 
 
+@pytest.mark.slow
 @given(CONTENTS, st.randoms(use_true_random=False))
 def test_the_order_of_writes_says_nothing(contents: dict[bytes, int], random: Random) -> None:
     shuffled = list(contents.items())
@@ -64,6 +66,7 @@ def test_the_order_of_writes_says_nothing(contents: dict[bytes, int], random: Ra
     assert tree_of(dict(shuffled)) == tree_of(contents)
 
 
+@pytest.mark.slow
 @given(CONTENTS, CONTENTS)
 def test_trees_differ_exactly_when_contents_differ(
     one: dict[bytes, int], other: dict[bytes, int]
@@ -93,6 +96,7 @@ def test_exactly_the_leaves_of_differing_keys_differ(
     assert found == leaves
 
 
+@pytest.mark.slow
 @given(CONTENTS)
 def test_each_level_adds_up_to_the_one_above(contents: dict[bytes, int]) -> None:
     tree = tree_of(contents)
@@ -105,6 +109,7 @@ def test_each_level_adds_up_to_the_one_above(contents: dict[bytes, int]) -> None
         assert number(tree.leaves(branch)) == number(branches[at : at + SUM_BYTES])
 
 
+@pytest.mark.slow
 @given(CONTENTS)
 def test_a_stored_tree_comes_back(contents: dict[bytes, int]) -> None:
     tree = tree_of(contents)
@@ -116,6 +121,7 @@ def test_a_stored_tree_comes_back(contents: dict[bytes, int]) -> None:
     assert again == tree
 
 
+@pytest.mark.slow
 @given(CONTENTS, st.data())
 def test_a_damaged_tree_is_refused(contents: dict[bytes, int], data: st.DataObject) -> None:
     good = tree_of(contents).encode()

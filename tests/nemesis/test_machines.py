@@ -48,6 +48,7 @@ def test_cuts_and_full_disks_take_effect_and_are_repaired():
     assert done.stdout.split() == ["False", "True", "False", "True", "ENOSPC", "1"], done.stderr
 
 
+@pytest.mark.slow
 def test_clock_offset_reaches_the_store(tmp_path):
     code = """
 import time

@@ -107,6 +107,7 @@ def test_a_new_life_starts_above_every_time_of_the_last_one(clean: bool) -> None
     assert cluster.start(machine).state.mint() > used, "although its clock went back"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fast_path", [True, False])
 @pytest.mark.parametrize("is_atomic", [True, False])
 def test_time_does_not_go_back_behind_the_first_write_after_a_pause(
@@ -128,6 +129,7 @@ def test_time_does_not_go_back_behind_the_first_write_after_a_pause(
         assert cluster.start(machine).state.mint() > written
 
 
+@pytest.mark.slow
 def test_an_idle_member_that_crashes_refuses_all_earlier_terms() -> None:
     """The terms of a member that has crashed begin at its ceiling, which is ahead of the time."""
     cluster = plain_cluster()
@@ -212,6 +214,7 @@ def test_a_crash_at_any_disk_call_does_not_hide_the_loss(loss: Loss) -> None:
     assert calls > reported > CALLS
 
 
+@pytest.mark.slow
 def test_a_loss_is_reported_again_if_the_disk_refuses_the_new_identity() -> None:
     """Other rows that are written meanwhile acknowledge nothing."""
     cluster = Cluster()

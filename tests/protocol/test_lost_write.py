@@ -250,6 +250,7 @@ def test_a_batch_over_large_records_is_read_in_parts():
     assert (worker.asked.names, worker.asked.values) == ([A], [b"other"])
 
 
+@pytest.mark.slow
 def test_a_put_outlives_a_coordinator_that_stops():
     """Three hosts replaced their workers at once, and a put on a fourth was indeterminate."""
     cluster = plain_cluster()

@@ -163,6 +163,7 @@ def test_what_is_past_its_deadline_when_the_topology_comes_is_not_served() -> No
     assert lone.node.gate.parked == []
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_so_much_waits_and_no_more() -> None:
     lone = SingleNode()

@@ -16,6 +16,7 @@ SEEDS = st.integers(0, 2**64 - 1)
 POWERS = st.integers(0, 15).map(lambda exponent: 1 << exponent)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=64), SEEDS, POWERS)
 def test_a_partition_is_the_top_bits_of_the_position(key: bytes, seed: int, count: int) -> None:
     partition = partition_of(key, seed, count)

@@ -120,6 +120,7 @@ def test_each_join_from_1_to_100_members_moves_the_newcomers_share_and_no_more()
     assert plan(ring, owners, 3, moves_max=ALL) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("zones", "n"), [("ab", 3), ("abc", 4), ("abcde", 3)])
 def test_one_plan_is_enough_for_a_join(zones: str, n: int) -> None:
     ring = members(6, zones=zones)

@@ -29,6 +29,7 @@ def test_shares(
     assert fair_shares(total, weights, lows, highs) == shares
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_shares_add_up_and_stand_at_one_level(data: st.DataObject) -> None:
     rows = data.draw(

@@ -195,6 +195,7 @@ def test_a_truncated_record_is_refused() -> None:
             decode(fields[:size])
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_an_altered_record_is_refused_or_is_another_valid_one() -> None:
     """Whatever is read is written in the same way again, so no part of it was ignored."""

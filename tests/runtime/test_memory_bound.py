@@ -35,6 +35,7 @@ def accepts(store):
         return store.put("again", VALUE)
 
 
+@pytest.mark.slow
 def test_a_full_ring_serves_reads_deletes_and_locks_and_then_writes_again():
     with contextlib.ExitStack() as stack:
         members = [stack.enter_context(dynamokv.join(memory_bytes_max="1MiB"))]
@@ -87,6 +88,7 @@ def test_a_join_fails_also_if_the_whole_share_is_stored_at_once(monkeypatch):
             dynamokv.join(seeds=[first.address], memory_bytes_max="1MiB").close()
 
 
+@pytest.mark.slow
 def test_a_shared_member_keeps_its_files_within_the_bound():
     [address] = free_addresses(1)
     with dynamokv.join(address, shared=True, memory_bytes_max="2MiB", request_timeout=60) as kv:

@@ -194,6 +194,7 @@ def test_a_synced_write_that_fails_is_cut_off(
     engine.close()
 
 
+@pytest.mark.slow
 def test_an_engine_survives_short_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = os.write
     monkeypatch.setattr(os, "write", lambda descriptor, data: real(descriptor, data[:7]))

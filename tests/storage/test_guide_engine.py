@@ -48,6 +48,7 @@ def test_its_errors_are_ours(tmp_path: Path) -> None:
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_scan_that_nobody_reads_is_let_go_of(tmp_path: Path) -> None:
     engine = SQLiteEngine(tmp_path)
     engine.apply([(b"a", b"1"), (b"b", b"1")], sync=True)

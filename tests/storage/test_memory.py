@@ -54,6 +54,7 @@ def test_a_batch_that_frees_space_is_taken_with_all_its_rows():
     assert engine.get(b"of other owners") == TOMBSTONE
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("value_bytes", [60, 1000])
 def test_it_counts_about_what_python_allocates(value_bytes):

@@ -173,6 +173,7 @@ def test_a_member_is_closed_by_its_application(ring: Ring) -> None:
     assert node.get("key") == 1
 
 
+@pytest.mark.slow
 def test_a_paused_member_goes_on_where_it_was(ring: Ring) -> None:
     a, b, _ = ring
     ring.pause(b)
@@ -224,6 +225,7 @@ def test_a_ring_that_cannot_heal_says_who_is_missing(ring: Ring) -> None:
     assert ring.seconds > HEAL_SECONDS
 
 
+@pytest.mark.slow
 def test_members_tell_of_themselves_as_real_ones_do(ring: Ring) -> None:
     node = ring[0]
     node.put("key", 1)

@@ -46,6 +46,7 @@ def test_a_member_leaves_and_its_data_stays(ring: Ring) -> None:
     assert names(ring) == ["n1", "n2"]
 
 
+@pytest.mark.slow
 def test_a_member_that_left_returns_with_an_empty_disk(ring: Ring) -> None:
     c = ring["n3"]
     before = c.node_id
@@ -58,6 +59,7 @@ def test_a_member_that_left_returns_with_an_empty_disk(ring: Ring) -> None:
     assert c.batch_get(ROWS) == ROWS
 
 
+@pytest.mark.slow
 def test_a_client_lets_a_member_leave_and_removes_another(ring: Ring) -> None:
     a, b, c = ring
     client = ring.client()
@@ -150,6 +152,7 @@ def test_a_call_without_a_timeout_logs_its_progress_and_times_out(
     assert caplog.text.count("a membership change is not done yet: 2 of the 3") == 1
 
 
+@pytest.mark.slow
 def test_a_removal_that_timed_out_takes_effect_when_the_voters_are_back(ring: Ring) -> None:
     ring.crash("n2")
     ring.crash("n3")
@@ -238,6 +241,7 @@ def test_a_member_that_dies_under_a_change_says_so(ring: Ring) -> None:
     asyncio.run(change())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("member", [True, False])
 def test_a_process_that_is_paused_under_a_change_hears_of_nothing(
     ring: Ring, *, member: bool

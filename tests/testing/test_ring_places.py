@@ -36,6 +36,7 @@ def test_zones_are_a_round_trip_apart_also_after_healing() -> None:
         assert 0.06 <= seconds_to_read_all(ring, ring[0]) < 0.08
 
 
+@pytest.mark.slow
 def test_each_pair_has_its_own_round_trip() -> None:
     with Ring(3, zones=ZONES, round_trip=PAIRS) as ring:
         assert 0.15 <= seconds_to_read_all(ring, ring[0]) < 0.17
@@ -65,6 +66,7 @@ def test_a_region_is_cut_off_with_its_clients_also_with_later_ones() -> None:
         assert ring.add().config.region == "eu"
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("one_way", [True, False])
 def test_a_write_arrives_through_a_one_way_cut_and_is_not_acknowledged(one_way: bool) -> None:
@@ -77,6 +79,7 @@ def test_a_write_arrives_through_a_one_way_cut_and_is_not_acknowledged(one_way: 
         assert ring[2].get("key", consistency="ONE") == (1 if one_way else None)
 
 
+@pytest.mark.slow
 def test_a_partition_ends_a_cut() -> None:
     with Ring(3, zones=ZONES) as ring:
         ring.cut_off("c")

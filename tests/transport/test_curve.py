@@ -176,6 +176,7 @@ async def test_a_client_cannot_take_the_name_of_a_member() -> None:
         assert server.frames == []
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.asyncio

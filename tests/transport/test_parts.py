@@ -38,6 +38,7 @@ async def test_frames_of_all_sizes_arrive_both_ways() -> None:
         assert server.frames == client.frames == frames
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     "sizes",

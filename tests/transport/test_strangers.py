@@ -24,6 +24,7 @@ async def still_works(end: End) -> None:
     assert end.frames == [b"from a friend"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", GARBAGE)
 @pytest.mark.asyncio
 async def test_garbage_is_counted_and_harmless(name: str) -> None:
@@ -73,6 +74,7 @@ async def test_friends_and_strangers_are_told_apart_when_they_come_together() ->
         assert end.frames == [b"hello"]
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_strangers_do_not_stop_the_network_thread_of_a_busy_process() -> None:
     """libzmq waited for room among the events that the event loop had not read yet, and answered no

@@ -20,6 +20,7 @@ ROWS = st.dictionaries(
 ).map(lambda rows: sorted(rows.items()))
 
 
+@pytest.mark.slow
 @given(ROWS, st.integers(0, 200))
 def test_consecutive_blocks_hold_each_live_row_once(rows, size_bytes):
     start, found = START, []
@@ -31,6 +32,7 @@ def test_consecutive_blocks_hold_each_live_row_once(rows, size_bytes):
     assert found == [row for row in rows if row[1] is not None]
 
 
+@pytest.mark.slow
 @given(ROWS, st.data())
 def test_a_torn_or_damaged_block_is_refused(rows, data):
     block = encode_block(rows, START, END, 1000)

@@ -40,6 +40,7 @@ def refuse(decode: Any, data: bytes) -> None:
     assert decode(GOOD) == [[1, 2**64 - 1, True, "text", [b"bytes", b""]]]
 
 
+@pytest.mark.slow
 @given(ITEMS)
 def test_round_trip(item: object) -> None:
     assert codec.decode(codec.encode(item)) == KEPT.decode(codec.encode(item)) == item
@@ -50,6 +51,7 @@ def test_a_named_tuple_is_a_list_of_its_fields() -> None:
     assert codec.encode([1, b"a", "b", True]) == bytes.fromhex("84 01 41 61 61 62 f5")
 
 
+@pytest.mark.slow
 @given(ITEMS, st.binary(min_size=1, max_size=3))
 def test_bytes_after_the_end(item: object, more: bytes) -> None:
     for decode in (codec.decode, KEPT.decode):
@@ -82,6 +84,7 @@ def test_every_short_tag(content: bytes, step: int) -> None:
     assert KEPT.decode(GOOD)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_tags_in_every_width(decode: Any) -> None:
     for tag in (*range(300), 1004, 1040, 43000, 55799, 2**31, 2**32, 2**64 - 1):
@@ -186,6 +189,7 @@ def test_depth(decode: Any, open_one: bytes) -> None:
 # --- what it may cost -----------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("lead", ["9a", "ba", "5a", "7a", "9b", "bb", "5b", "7b"])
 @pytest.mark.parametrize("content", [b"", b"\x01", b"\x61a\x01" * 5, b"\x9a\xff\xff\xff\xff" * 9])
 def test_a_huge_length_costs_nothing(decode: Any, lead: str, content: bytes) -> None:

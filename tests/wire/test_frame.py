@@ -96,6 +96,7 @@ def test_bytes_after_the_messages() -> None:
             unpack(GOOD + more)
 
 
+@pytest.mark.slow
 def test_cut_short_anywhere() -> None:
     whole = pack(*MESSAGES)
     for size in range(len(whole)):

@@ -237,6 +237,7 @@ def test_a_declaration_is_all_that_a_new_message_needs(monkeypatch):
         unpack(pack(Novel(True, [b"one"], [])))
 
 
+@pytest.mark.slow
 def test_each_message_gets_its_functions():
     """The tables make them only at their first call, in whichever test that is."""
     for one in MESSAGES:
@@ -252,6 +253,7 @@ def test_a_tag_is_declared_once():
         declaration.message(5)(Novel)
 
 
+@pytest.mark.slow
 def test_the_schema_imports_every_declaration():
     script = "from dynamokv.wire.schema import TAG_OF; print(len(TAG_OF))"
     # Without the package's ``__init__``, whose imports could hide a missing one.

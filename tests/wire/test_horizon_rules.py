@@ -117,6 +117,7 @@ def test_nothing_goes_that_a_read_would_show(state: KeyState, horizon: int) -> N
 # --- what a busy round compares -------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(states(), HORIZONS.filter(bool))
 def test_the_part_below_a_horizon_decides_as_the_record_does(state: KeyState, horizon: int) -> None:
     whole = records.encode(state)

@@ -157,6 +157,7 @@ def test_a_context_alone_shows_nothing() -> None:
     assert records.latest_value(raw_record([(A, 1)], []), 0) is None
 
 
+@pytest.mark.slow
 @given(states(), WALLS | st.integers(0, U64 - 1))
 def test_the_newest_version_decides_dead_or_alive(state: KeyState, wall_ms: int) -> None:
     record = records.encode(state)
@@ -166,6 +167,7 @@ def test_the_newest_version_decides_dead_or_alive(state: KeyState, wall_ms: int)
     assert records.newest_first(record)[:1] == ([newest] if newest else [])
 
 
+@pytest.mark.slow
 @given(states(), WALLS)
 def test_a_value_that_stays_is_the_latest_one(state: KeyState, wall_ms: int) -> None:
     record = records.encode(state)
@@ -266,6 +268,7 @@ def test_a_hash_of_zero_is_not_taken_for_no_record(monkeypatch: pytest.MonkeyPat
 # --- joining --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(worlds(), st.data())
 def test_records_join_as_their_states_do(world: World, data: st.DataObject) -> None:
     """Of all states that can come about: whether a record may be taken whole is seen from contexts
@@ -277,6 +280,7 @@ def test_records_join_as_their_states_do(world: World, data: st.DataObject) -> N
     assert (joined is held) == (join(one, other) == one)
 
 
+@pytest.mark.slow
 @given(states(), WALLS, WALLS)
 def test_only_values_that_live_are_extended(state: KeyState, wall_ms: int, expires_ms: int) -> None:
     record = records.encode(state)
@@ -301,6 +305,7 @@ def test_a_record_that_is_behind_may_have_the_later_expiry() -> None:
     assert records.join_records(both, behind) is both
 
 
+@pytest.mark.slow
 @given(worlds(), st.data())
 def test_records_without_values_join_as_whole_ones_do(world: World, data: st.DataObject) -> None:
     one, other = (records.encode(data.draw(st.sampled_from(world.views)).state) for _ in range(2))

@@ -56,6 +56,7 @@ def test_one_byte_too_many(state: KeyState) -> None:
             records.decode(records.encode(state) + bytes((byte,)))
 
 
+@pytest.mark.slow
 def test_random_damage() -> None:
     random = Random(1)
     pool = [records.encode(state) for state in (EMPTY, LONE, DELETED, STATE)]

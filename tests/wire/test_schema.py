@@ -52,6 +52,7 @@ def refuse(fields: list[Any]) -> None:
         check_all([list(fields)])
 
 
+@pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("message", MESSAGES + MODEST, ids=lambda message: type(message).__name__)
 def test_round_trip(message: Message) -> None:

@@ -43,6 +43,7 @@ def test_every_face_has_batches_clear_and_conditional_deletes(face):
     assert face.batch_get([]) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_more_keys_than_are_sent_at_once_all_arrive(bucket):
     items = {f"{n}": n for n in range(MANY)}
@@ -148,6 +149,7 @@ def test_asyncio_items_leave_out_what_has_expired():
         assert asyncio.run(items(ring[1].asynchronous.atomic())) == [("a1", 1)]
 
 
+@pytest.mark.slow
 def test_buckets_lists_buckets_and_no_atomic_keys():
     """Each atomic key and each lock was shown as a bucket."""
     with Ring(1, partitions=2) as ring:

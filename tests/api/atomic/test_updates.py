@@ -114,6 +114,7 @@ def test_a_marker_as_the_default_keeps_its_identity(node, key, marker):
 # --- the deadline ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_update_ends_at_its_timeout_and_backs_off_while_others_win(simulated, face, monkeypatch):
     """The timeout began anew with each attempt, and there was no pause between them."""
@@ -191,6 +192,7 @@ def test_tasks_take_turns_and_need_one_write_each(simulated, patient, asked):
     assert (asked.count(Action.WRITE), asked.count(Action.READ)) == (64, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_threads_take_turns_and_need_one_write_each(kv, key, patient, asked):
     def update(_):

@@ -69,6 +69,7 @@ def test_a_lock_is_renewed_until_it_is_released(ring):
     assert ring[1].lock("job").acquire(timeout=0)
 
 
+@pytest.mark.slow
 def test_a_timeout_counts_virtual_time(ring):
     with ring[0].lock("job"):
         began = ring.seconds
@@ -195,6 +196,7 @@ def test_an_acquire_that_ends_with_an_uncertain_attempt_leaves_no_lock(ring, mod
     assert not lock.locked()
 
 
+@pytest.mark.slow
 def test_acquire_warns_and_fails_at_its_timeout_while_the_ring_is_unreachable(ring, caplog):
     ring.partition([ring[0]])
     for _ in ("before the cut is noticed", "afterwards"):
@@ -232,6 +234,7 @@ def test_on_lost_may_acquire_again_and_the_block_releases_that(ring):
     assert not lock.locked()
 
 
+@pytest.mark.slow
 def test_a_crash_ends_a_lock_and_its_object_works_after_the_restart(ring):
     lock = ring[0].lock("job", ttl=3)
     with lock:
@@ -288,6 +291,7 @@ def test_on_lost_may_withdraw_its_candidate(ring):
         assert not ring[1].lock("leader").locked()
 
 
+@pytest.mark.slow
 def test_tasks_wait_for_each_other_in_virtual_time(ring):
     async def work(node):
         async with node.asynchronous.lock("job"):

@@ -47,6 +47,7 @@ def in_child(check):
     return os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("shared", [False, True], ids=["own objects", "one object"])
 def test_threads_hold_a_lock_one_at_a_time_with_growing_tokens(kv, key, shared):
     inside, tokens, common = threading.Semaphore(1), [], kv.lock(key)
@@ -220,6 +221,7 @@ def test_a_forked_child_holds_nothing_and_releases_nothing(kv, key):
         assert lock.locked()
 
 
+@pytest.mark.slow
 @forks
 def test_a_forked_worker_of_a_shared_member_competes_with_its_parent(tmp_path):
     def check():

@@ -61,6 +61,7 @@ def watched_keys(place):
     return len(place.session.scheduler().parts.get(WatchedKeys, ()))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["member", "client"])
 def test_a_release_wakes_a_waiter_that_made_no_attempts_meanwhile(ring, kind):
@@ -87,12 +88,14 @@ def test_a_free_lock_and_a_single_attempt_start_no_watch(ring):
     assert WatchedKeys not in ring[0].session.scheduler().parts
 
 
+@pytest.mark.slow
 def test_a_waiter_that_gives_up_leaves_no_watch(ring):
     with ring[0].lock("job"):
         assert not ring[1].lock("job").acquire(timeout=1)
         assert watched_keys(ring[1]) == 0
 
 
+@pytest.mark.slow
 def test_a_waiter_keeps_one_session_at_its_member_for_many_waits(ring):
     for _ in range(5):
         with ring[0].lock("job"):

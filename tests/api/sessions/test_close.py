@@ -124,6 +124,7 @@ async def test_a_member_that_was_not_started_says_how_to() -> None:
             pytest.fail(f"{name} gave {await outcome(call, kv)!r}")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_client_connects_at_its_first_call() -> None:
     async with dynamokv.AsyncNode() as node:
@@ -371,6 +372,7 @@ def test_a_closing_member_refuses_requests_at_once(tmp_path: Path, monkeypatch) 
         thread.join(20.0)
 
 
+@pytest.mark.slow
 @needs.proc
 def test_a_collected_handle_ends_its_threads_and_warns() -> None:
     with dynamokv.join() as node:

@@ -60,6 +60,7 @@ def test_a_stalled_loop_makes_a_write_behind_a_read_indeterminate(stalled):
         session_of(stalled).call_all([read, m.Touch(0, 0, 1, 0, 1000, b"\0key")])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", CALLS)
 def test_close_makes_a_blocking_write_in_flight_indeterminate(name):
     with ThreadPoolExecutor(1) as pool, dynamokv.join() as kv:

@@ -28,6 +28,7 @@ def test_increments_of_all_members_at_once_are_all_counted(members: list[dynamok
     assert buckets[0].get("page") == 300
 
 
+@pytest.mark.slow
 def test_a_key_is_added_once(members: list[dynamokv.Node]) -> None:
     buckets = [member.atomic() for member in members]
     for number in range(20):

@@ -97,6 +97,7 @@ def test_an_iterator_that_fails(kv: Store) -> None:
         kv.batch_get(keys())
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_any_number_of_keys(kv: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 100)
@@ -109,6 +110,7 @@ def test_any_number_of_keys(kv: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     assert kv.batch_get(values, 0) == dict.fromkeys(values, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_a_thousand_keys(kv: Store) -> None:
     values = {f"k{n}": str(n).encode() * 300 for n in range(1000)}
@@ -118,6 +120,7 @@ def test_a_thousand_keys(kv: Store) -> None:
     assert set(kv.batch_get(values, "gone", timeout=20).values()) == {"gone"}
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 def test_large_values(kv: Store) -> None:
     values = {f"l{n}": bytes([n]) * 200_000 for n in range(30)}

@@ -26,6 +26,7 @@ def key() -> str:
     return uuid.uuid4().hex
 
 
+@pytest.mark.slow
 def test_get_and_defaults(kv: Store, key: str) -> None:
     assert kv.get(key) is None
     assert kv.get(key, 7) == 7

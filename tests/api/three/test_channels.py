@@ -43,6 +43,7 @@ def test_closing_the_store_fails_its_subscriptions(members):
     messages.remove("quiet")  # as a handler does that cleans up
 
 
+@pytest.mark.slow
 def test_a_forked_child_subscribes_anew_and_is_a_publisher_of_its_own(members):
     with dynamokv.from_url(f"dynamokv://{members[0].address}") as kv, kv.subscribe("fork") as sub:
         kv.publish("fork", "parent")
@@ -60,6 +61,7 @@ def test_a_forked_child_subscribes_anew_and_is_a_publisher_of_its_own(members):
         assert [next(sub).value, next(sub).value] == ["parent", "child"]
 
 
+@pytest.mark.slow
 def test_a_cancelled_get_loses_nothing_and_threads_subscribe_too(members):
     async def run():
         async with (

@@ -221,6 +221,7 @@ def test_a_joiner_that_disagrees(option: str, ours: int, theirs: int) -> None:
         assert len(founder.status()["members"]) == 1
 
 
+@pytest.mark.slow
 def test_another_cluster() -> None:
     with dynamokv.join("127.0.0.1:0", cluster="shop") as founder:
         for call in (

@@ -27,6 +27,7 @@ BAD_KEYS: list[tuple[object, type[InvalidKey], str]] = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("key", "error", "message"), BAD_KEYS)
 def test_bad_keys(kv: Store, key: object, error: type[InvalidKey], message: str) -> None:
     bad: str = key  # type: ignore[assignment]

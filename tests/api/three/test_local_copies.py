@@ -39,6 +39,7 @@ def key(request):
     return request.node.name
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.usefixtures("never_behind")
 def test_threads_see_their_own_writes_beside_other_readers(kv, key):
@@ -92,6 +93,7 @@ def test_a_closed_handle_gets_no_hit_from_the_connection_that_it_shared(members,
             flags.get(key)
 
 
+@pytest.mark.slow
 def test_a_forked_child_does_not_use_the_copies_of_its_parent(members, client, key):
     with dynamokv.from_url(f"dynamokv://{members[0].address}") as lazy:
         refused, reopened = copied(client, key), copied(lazy, key)
@@ -132,6 +134,7 @@ def test_tasks_and_threads_of_an_asyncio_client_share_its_copies(members, key):
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_the_copies_of_a_handle_whose_loop_has_ended_are_forgotten(members, key):
     kv = dynamokv.DistributedKVStore([members[0].address])
     registry = scope_of(kv).copies
@@ -158,6 +161,7 @@ def test_prometheus_gets_the_figures_of_the_handle(kv, key):
         assert found[f"dynamokv_{name}"] == own[name.removesuffix("_total")] > 0
 
 
+@pytest.mark.slow
 def test_a_worker_has_copies_and_metrics_of_its_own(tmp_path, key):
     with (
         dynamokv.join(data_dir=tmp_path, shared=True, durability="os") as runner,

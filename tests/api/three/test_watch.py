@@ -20,6 +20,7 @@ def test_a_watcher_follows_a_counter_to_its_end_and_never_goes_back(kv, members)
     assert seen == sorted(seen)
 
 
+@pytest.mark.slow
 def test_another_thread_ends_a_loop_by_closing_the_watch(kv):
     with ThreadPoolExecutor() as pool:
         watch = kv.watch("quiet")

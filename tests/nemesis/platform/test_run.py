@@ -3,6 +3,8 @@
 from collections import Counter
 from random import Random
 
+import pytest
+
 from tests.nemesis.platform.run import Deck
 from tests.platform.operations import ACCIDENTS, HOSTS_MAX, Kind
 
@@ -17,6 +19,7 @@ def play(deck, random, operations):
     return kinds, sizes
 
 
+@pytest.mark.slow
 def test_two_dozen_operations_have_every_ordinary_kind_and_both_extreme_sizes():
     for seed in range(10):
         kinds, sizes = play(Deck("example", HOSTS_MAX, Counter()), Random(seed), 24)

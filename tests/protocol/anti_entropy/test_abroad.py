@@ -45,6 +45,7 @@ def lose_messages(ring, is_lost):
     ring.rules.append(rule)
 
 
+@pytest.mark.slow
 def test_a_write_in_a_cut_leaves_one_hint_and_crosses_once():
     ring = cut_ring()
     ring.put(ring["eu1"], KEYS)
@@ -57,6 +58,7 @@ def test_a_write_in_a_cut_leaves_one_hint_and_crosses_once():
     assert not any(map(hints_of, ring.members))
 
 
+@pytest.mark.slow
 def test_an_owner_that_is_down_in_a_reachable_region_gets_hints_of_its_own():
     ring = FarRing("eu", "us")
     for owner in ring.owners(KEY, "us")[1:]:
@@ -66,6 +68,7 @@ def test_an_owner_that_is_down_in_a_reachable_region_gets_hints_of_its_own():
     assert hints_of(ring["eu1"]) == 2
 
 
+@pytest.mark.slow
 def test_comparisons_wait_for_the_hints_that_are_being_delivered():
     keys, ring = names(900), cut_ring(background_bytes_per_second=1_000_000)
     ring.put(ring["eu1"], keys)
@@ -73,6 +76,7 @@ def test_comparisons_wait_for_the_hints_that_are_being_delivered():
     assert ring.copies_sent("eu", "us", len(keys)) < 1.1
 
 
+@pytest.mark.slow
 def test_writes_beyond_the_hint_space_cross_once_too():
     ring = cut_ring(hint_bytes=500)
     ring.put(ring["eu1"], KEYS)
@@ -84,6 +88,7 @@ def test_writes_beyond_the_hint_space_cross_once_too():
     assert ring.copies_sent("us", "eu", len(KEYS)) < 1.4
 
 
+@pytest.mark.slow
 def test_routine_comparisons_abroad_are_between_the_first_live_owners():
     ring = FarRing("eu", "us", partitions=1)
     ring.cluster.kill(ring.owners(KEY, "us")[0])
@@ -95,6 +100,7 @@ def test_routine_comparisons_abroad_are_between_the_first_live_owners():
     assert {(a, b) for a, b in pairs if a[:2] != b[:2]} == {(here, there), (there, here)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reached", [0, 1])
 def test_a_write_that_dies_with_its_relay_reaches_the_other_owners_soon(reached):
     ring = FarRing("eu", "us")
@@ -109,6 +115,7 @@ def test_a_write_that_dies_with_its_relay_reaches_the_other_owners_soon(reached)
     ring.cluster.run_until(lambda: all(map(ring.rows, others)), 5.0, every=0.1)
 
 
+@pytest.mark.slow
 def test_a_write_that_only_a_restarted_owner_has_reaches_the_other_region_soon():
     ring = FarRing("eu", "us")
     last = ring.owners(KEY, "eu")[-1]
@@ -121,6 +128,7 @@ def test_a_write_that_only_a_restarted_owner_has_reaches_the_other_region_soon()
     ring.cluster.run_until(lambda: all(map(ring.rows, ring.members)), 9.0, every=0.1)
 
 
+@pytest.mark.slow
 def test_an_owner_that_returns_is_repaired_by_its_neighbours():
     ring = FarRing("eu", "us", hint_bytes=1)
     machine = ring.cluster.stop(ring["us1"])
@@ -145,6 +153,7 @@ def test_read_repair_at_local_quorum_stays_in_its_region():
     assert not ring.count(m.Replicate, "eu", "us") + ring.count(m.Fetch, "eu", "us")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hint_bytes", [1 << 20, 500])
 def test_the_lag_of_a_region_lasts_until_it_has_the_writes_also_after_a_restart(hint_bytes):
     ring = cut_ring(hint_bytes=hint_bytes)

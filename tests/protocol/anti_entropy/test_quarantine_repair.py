@@ -72,6 +72,7 @@ def lose_rows_with_n2_away(ring: QuarantinedRing) -> None:
     assert ring.keys[0] not in disk.damaged
 
 
+@pytest.mark.slow
 def test_an_answer_from_before_more_was_lost_does_not_count() -> None:
     ring = QuarantinedRing()
     lose_rows_with_n2_away(ring)
@@ -97,6 +98,7 @@ def test_an_answer_from_before_a_row_was_lost_again_does_not_count() -> None:
     assert ring.disks[0].given_up == []
 
 
+@pytest.mark.slow
 def test_reads_that_fail_again_do_not_restart_the_repair() -> None:
     ring = QuarantinedRing()
     lose_rows_with_n2_away(ring)
@@ -111,6 +113,7 @@ def test_reads_that_fail_again_do_not_restart_the_repair() -> None:
     assert disk.given_up == [ring.keys[0] + NOWHERE]
 
 
+@pytest.mark.slow
 def test_rows_lost_as_the_quarantine_ends_are_not_given_up() -> None:
     """Rows read as absent, and a quorum did not show an acknowledged write.
 

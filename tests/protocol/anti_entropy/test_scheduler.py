@@ -284,6 +284,7 @@ def test_the_earliest_comparison_sets_the_deadline() -> None:
 # for 0 read old copies.
 
 
+@pytest.mark.slow
 def test_partitions_without_a_tree_are_waiting() -> None:
     with Ring(3) as ring:
         ring[0].put("key", 0)
@@ -303,6 +304,7 @@ def test_partitions_without_a_tree_are_waiting() -> None:
         assert ring[2].get("key", consistency="ONE") == 1
 
 
+@pytest.mark.slow
 def test_an_owner_counts_as_behind_until_it_has_been_compared() -> None:
     with Ring(3, partitions=8) as ring:
         a, b, c = ring

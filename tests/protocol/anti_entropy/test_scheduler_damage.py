@@ -98,6 +98,7 @@ def up(pair: Pair) -> None:
         side.state.owners = two
 
 
+@pytest.mark.slow
 def test_what_cannot_be_read_is_brought_back_and_then_read_again() -> None:
     pair, mended = pair_with_rot()
     up(pair)
@@ -108,6 +109,7 @@ def test_what_cannot_be_read_is_brought_back_and_then_read_again() -> None:
     assert not pair.one.state.trees.unreadable
 
 
+@pytest.mark.slow
 def test_damage_that_shows_later_is_brought_back_at_once_as_well() -> None:
     """Long after everything was compared, and long before it is again."""
     pair = Pair(some(20), some(20))
@@ -128,6 +130,7 @@ def test_not_before_all_other_owners_gave_what_they_have() -> None:
     assert pair.one.state.trees.root(3) is None
 
 
+@pytest.mark.slow
 def test_an_exchange_that_began_before_more_was_lost_does_not_count() -> None:
     pair, mended = pair_with_rot()
     up(pair)
@@ -163,6 +166,7 @@ def test_what_was_written_again_and_is_lost_again_is_another_damage() -> None:
     assert lone.state.trees.unreadable[3] is not damage
 
 
+@pytest.mark.slow
 def test_who_gave_under_another_ring_is_asked_again() -> None:
     pair, _ = pair_with_rot()
     pair.run(5.0)
@@ -174,6 +178,7 @@ def test_who_gave_under_another_ring_is_asked_again() -> None:
     assert not damage.given
 
 
+@pytest.mark.slow
 def test_a_key_that_could_not_be_had_keeps_the_quarantine() -> None:
     pair, mended = pair_with_rot()
     up(pair)
@@ -191,6 +196,7 @@ def test_a_key_that_could_not_be_had_keeps_the_quarantine() -> None:
     assert mended == [e.LiftQuarantine(ranges(row(3), row(4)))], "long before the slow round"
 
 
+@pytest.mark.slow
 def test_two_who_cannot_read_everything_tell_each_other_what_they_can() -> None:
     pair, mended = pair_with_rot()
     others = rot(pair.other, row(7))
@@ -239,6 +245,7 @@ def test_one_who_cannot_read_everything_answers_only_another_such_one() -> None:
     assert differing.leaves == [*range(FAN_OUT), *range(2 * FAN_OUT, 3 * FAN_OUT)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["stamp", "poison", "fence"])
 def test_a_key_that_is_not_taken_in_keeps_the_quarantine(
     why: str, monkeypatch: pytest.MonkeyPatch

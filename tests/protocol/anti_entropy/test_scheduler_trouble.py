@@ -132,6 +132,7 @@ def capture(pair: Pair, kind: str) -> list[tuple[Any, Any, Any]]:
     return found
 
 
+@pytest.mark.slow
 def test_poison_and_stamps_of_the_future_are_left_out() -> None:
     pair = Pair({}, some(3))
     asked = capture(pair, "Fetched")
@@ -219,6 +220,7 @@ def test_a_row_that_cannot_be_read_is_not_pushed(monkeypatch: pytest.MonkeyPatch
     assert {*some(9)} - pair.other.rows.keys() == {row(4)}
 
 
+@pytest.mark.slow
 def test_what_the_peer_knows_to_be_deleted_holds_up_nothing() -> None:
     new = {row(9): held(NOW + 900)}
     pair = Pair({**some(9), **new}, {})
@@ -273,6 +275,7 @@ def test_an_asker_that_cannot_read_gives_up(monkeypatch: pytest.MonkeyPatch) -> 
     assert lone.state.trees.unreadable.keys() == {3}
 
 
+@pytest.mark.slow
 def test_repair_waits_while_the_foreground_is_hindered() -> None:
     pair = Pair(some(2), some(3))
     for side in (pair.one, pair.other):

@@ -66,6 +66,7 @@ def test_most_writes_take_one_round_trip_while_a_member_joins(per_zone, round_tr
     assert median(ring.writes(ring.client, range(40))) == 1.0
 
 
+@pytest.mark.slow
 def test_a_read_of_a_client_takes_one_round_trip():
     ring = DistantRing()
     key = ring.key_of("b0")
@@ -74,6 +75,7 @@ def test_a_read_of_a_client_takes_one_round_trip():
     assert (call.reply.version, call.round_trips) == (version, 1.0)
 
 
+@pytest.mark.slow
 def test_a_client_with_an_earlier_topology_keeps_the_short_path_for_keys_that_have_not_moved():
     ring = DistantRing(partitions=8)
     joiner = ring.add("c1")
@@ -85,6 +87,7 @@ def test_a_client_with_an_earlier_topology_keeps_the_short_path_for_keys_that_ha
     assert ring.client.state.version < ring["a0"].state.version
 
 
+@pytest.mark.slow
 def test_a_near_owner_that_cannot_take_the_short_path_leaves_the_term_to_the_first_owner():
     ring = DistantRing(fast_path=False)
     key = ring.key_of("b0")
@@ -93,6 +96,7 @@ def test_a_near_owner_that_cannot_take_the_short_path_leaves_the_term_to_the_fir
     assert not ring.sent["a0", atomic.Claim]
 
 
+@pytest.mark.slow
 def test_an_owner_coordinates_what_another_owner_sends():
     """Two owners that reach different coordinators must not pass a request back and forth."""
     ring = DistantRing()
@@ -126,6 +130,7 @@ def test_a_detour_needs_an_owner_that_is_up_clearly_nearer_and_of_this_release()
         assert route_of(ring, ring.client, key) == ["b0", "c0", "a0"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["a0", "b0"])
 def test_an_increment_counts_once_if_an_owner_is_lost_after_its_proposal(lost):
     ring = DistantRing()
@@ -139,6 +144,7 @@ def test_an_increment_counts_once_if_an_owner_is_lost_after_its_proposal(lost):
     assert atomic.integer_in(ring.call(ring.client, read(**key)).reply.content) == 2
 
 
+@pytest.mark.slow
 def test_a_write_that_the_near_owner_has_submitted_is_never_reported_as_not_applied():
     ring = DistantRing()
     key = named(ring.key_of("b0"))

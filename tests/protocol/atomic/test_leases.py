@@ -41,6 +41,7 @@ def set_clock(ring, number, seconds):
     ring[number].session.machine.clock.jump(seconds * 1000)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("behind", [-8, 0, 8, 60, 3600])
 def test_the_next_coordinator_ends_a_lease_after_its_ttl(behind):
@@ -65,6 +66,7 @@ def test_a_wall_clock_that_jumps_ahead_does_not_end_a_lease():
         assert not take(ring[0])
 
 
+@pytest.mark.slow
 def test_a_restarted_coordinator_counts_the_ttl_again():
     with Ring(3) as ring:
         first, second, _ = owners(ring)
@@ -79,6 +81,7 @@ def test_a_restarted_coordinator_counts_the_ttl_again():
         assert take(ring[first])
 
 
+@pytest.mark.slow
 def test_the_only_member_knows_after_a_restart_when_a_lease_ends():
     """A cron job that crashed under its lock tries once in each run."""
     with Ring(1) as ring:
@@ -105,6 +108,7 @@ def test_collection_waits_for_the_clock_of_the_coordinator():
         assert not take(ring[first])
 
 
+@pytest.mark.slow
 def test_a_lease_whose_holder_is_gone_is_collected():
     with Ring(3, tombstone_grace=1) as ring:
         assert take(ring[0], ttl=1)

@@ -97,6 +97,7 @@ FIRST_WRITES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("members", [1, 2, 3, 5])
 def test_a_first_write_takes_one_round_trip(members):

@@ -19,6 +19,7 @@ from tests.protocol.single_node import reply
 from tests.protocol.test_worker import Worker, sent
 
 
+@pytest.mark.slow
 def test_earlier_writes_go_and_later_ones_stay_whatever_the_clocks_say() -> None:
     ring, other = CacheRing(), [atomic_name(b"", b"other")]
     ring.coordinator.clock.jump(5_000)
@@ -68,6 +69,7 @@ def test_another_coordinator_cannot_tell_whether_a_cleared_write_came_in_time() 
     assert ring.ask(other, request._replace(again=True)).code == m.FailedCode.INDETERMINATE
 
 
+@pytest.mark.slow
 def test_a_coordinator_that_has_missed_the_clear_acknowledges_nothing_that_is_cleared() -> None:
     ring = CacheRing()
     stale, caller = ring.coordinator, next(it for it in ring.owners if it is not ring.coordinator)
@@ -83,6 +85,7 @@ def test_a_coordinator_that_has_missed_the_clear_acknowledges_nothing_that_is_cl
     assert ring.value(stale) == b""
 
 
+@pytest.mark.slow
 def test_a_member_that_was_down_does_not_delay_it_and_brings_nothing_back() -> None:
     ring = CacheRing()
     machine = ring.cluster.kill(ring.owners[0])
@@ -95,6 +98,7 @@ def test_a_member_that_was_down_does_not_delay_it_and_brings_nothing_back() -> N
     assert ring.value(back) == b""
 
 
+@pytest.mark.slow
 def test_a_member_that_is_behind_does_not_take_an_earlier_mark_for_its_own() -> None:
     ring = CacheRing()
     behind = next(it for it in ring.owners[1:] if it is not ring.coordinator)
@@ -130,12 +134,14 @@ def with_a_deaf_holder():
     return ring, leader, holder, ticket
 
 
+@pytest.mark.slow
 def test_it_outwaits_a_holder_that_hears_nothing() -> None:
     ring, leader, holder, ticket = with_a_deaf_holder()
     assert ring.finish(leader, ticket).is_done
     assert not ring.read_table(holder)
 
 
+@pytest.mark.slow
 def test_no_listing_leaves_out_what_a_holder_still_shows() -> None:
     """A clear that goes key by key would return too early."""
     ring, leader, holder, _ = with_a_deaf_holder()
@@ -168,6 +174,7 @@ def test_a_backup_does_not_take_a_cleared_partition_for_unchanged() -> None:
     assert ring.ask(ring.coordinator, page).fingerprints == [UNKNOWN]
 
 
+@pytest.mark.slow
 def test_a_ring_with_an_earlier_release_makes_no_mark() -> None:
     ring = CacheRing()
     caller, _, earlier = ring.owners

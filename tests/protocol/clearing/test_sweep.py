@@ -110,6 +110,7 @@ def test_a_copy_that_arrives_after_the_mark_has_gone_brings_nothing_back() -> No
     assert [ring.value(it) for it in ring.owners] == [b""] * 3
 
 
+@pytest.mark.slow
 def test_the_sweep_waits_for_its_deletes() -> None:
     ring = CacheRing(sweeps=True)
     held = [ring.hold(ring.coordinator, it, Claim) for it in ring.owners]

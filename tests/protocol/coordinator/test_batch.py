@@ -6,6 +6,8 @@ from itertools import permutations
 from random import Random
 from typing import Any
 
+import pytest
+
 from dynamokv import limits
 from dynamokv.protocol.coordinator.batch import common_owners, first_owner, group
 from dynamokv.ring.record import JointOwners
@@ -20,6 +22,7 @@ def names_of(count: int) -> list[bytes]:
     return [name_of(b"", b"name %d" % number) for number in range(count)]
 
 
+@pytest.mark.slow
 def test_names_of_the_same_owners_travel_together() -> None:
     lone = SingleNode(5)
     names = names_of(200)

@@ -415,6 +415,7 @@ def test_any_member_may_tell_its_status() -> None:
 KEYS = 300
 
 
+@pytest.mark.slow
 def test_puts_of_many_keys_are_spread_over_the_members() -> None:
     cluster = Cluster()
     members = cluster.ring(3, partitions=64)
@@ -431,6 +432,7 @@ def test_puts_of_many_keys_are_spread_over_the_members() -> None:
     assert len(coordinated) == len(members)
 
 
+@pytest.mark.slow
 def test_a_put_replaces_the_earlier_put_of_the_same_client() -> None:
     cluster = Cluster()
     slow = Delay(cluster.random, 50 * MILLISECOND, 50 * MILLISECOND)

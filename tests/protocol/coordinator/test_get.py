@@ -288,6 +288,7 @@ def test_a_late_answer_is_hedged_by_another_owner_once() -> None:
     assert reply(lone.receive(second, m.Same(asked[second].id))).replicas == [lone.me, second]
 
 
+@pytest.mark.slow
 def test_a_hedged_read_repairs_without_the_late_one() -> None:
     lone = SingleNode()
     lone.hold(NEWER)

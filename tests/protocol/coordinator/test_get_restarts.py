@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import combinations_with_replacement
 
+import pytest
+
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
@@ -79,6 +81,7 @@ def test_in_a_joint_move_old_and_new_owners_are_read() -> None:
     assert reply(shown[0]).records == [BOTH]
 
 
+@pytest.mark.slow
 def test_in_a_joint_move_enough_owners_are_asked_whichever_are_slow() -> None:
     """A read asked the other shared owner and one that counts for one group only. Just a hedge
     could complete it, so under load it waited for its whole timeout."""

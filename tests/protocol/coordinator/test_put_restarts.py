@@ -259,6 +259,7 @@ class Parted:
         assert len(self.groups) == 2
 
 
+@pytest.mark.slow
 def test_names_that_a_new_topology_parts_go_to_the_owners_of_each() -> None:
     parted = Parted()
     assert set(parted.parts) == set(ids(1, 2, 3, 4))

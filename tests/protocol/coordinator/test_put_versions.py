@@ -235,6 +235,7 @@ def test_a_read_and_a_write_of_a_name_agree_on_its_row() -> None:
 # The next context then claimed to know everything that was forgotten.
 
 
+@pytest.mark.slow
 def test_a_write_that_only_the_coordinator_lost_becomes_a_sibling() -> None:
     cluster = plain_cluster()
     first, second, third = cluster.ring(3)

@@ -49,6 +49,7 @@ def before_the_relay_arrives(ring, fault):
     ring.cluster.watchers.append(watch)
 
 
+@pytest.mark.slow
 def test_a_value_crosses_once_and_reaches_all_owners(ring):
     crossed, eu = ring.cluster.network.bytes_between, ring[0]
     for number, level in enumerate(("ONE", "LOCAL_QUORUM", "EACH_QUORUM", "QUORUM", "ALL")):
@@ -62,6 +63,7 @@ def test_a_value_crosses_once_and_reaches_all_owners(ring):
     assert 1 < (crossed["eu", "us"] - before) / len(VALUE) < 1.2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("level", "round_trips"), [("ONE", 0), ("LOCAL_QUORUM", 0), ("QUORUM", 1), ("EACH_QUORUM", 1)]
 )
@@ -80,6 +82,7 @@ def test_what_a_call_costs_from_a_member_and_from_a_client(ring, level, round_tr
         ring.advance(1)
 
 
+@pytest.mark.slow
 def test_a_relay_that_dies_hides_no_write(ring):
     before_the_relay_arrives(ring, ring.cluster.kill)
     began = ring.seconds
@@ -87,6 +90,7 @@ def test_a_relay_that_dies_hides_no_write(ring):
     assert ring.seconds - began < 3 * ROUND_TRIP
 
 
+@pytest.mark.slow
 def test_a_relay_that_cannot_be_sent_to_is_bypassed(ring):
     coordinator, (relay, *onward) = ring[0].session.process, map(state_of, ring.nodes_in("us"))
     write = m.Replicate(7, 1, 1000, [b"\0\0\0key"], [b"record"])
@@ -95,6 +99,7 @@ def test_a_relay_that_cannot_be_sent_to_is_bypassed(ring):
     assert effects == [e.Send(it.node_id, write) for it in onward]
 
 
+@pytest.mark.slow
 def test_a_write_that_a_relay_cannot_pass_on_is_repaired_soon(ring):
     relay, other = ring[3].session.process, state_of(ring[4]).node_id
     write = m.Replicate(7, 1, 1000, [b"\0\1\0key"], [b"record"])
@@ -121,12 +126,14 @@ def regional_sends(ring, call, is_lost):
     return [type(it) is Relay and it.is_regional for it in found]
 
 
+@pytest.mark.slow
 def test_a_regional_write_that_is_sent_again_is_still_regional(ring):
     """It arrived as a plain write, whose acknowledgement waits for copies in other regions."""
     put = partial(ring[0].put, "key", 1, consistency="LOCAL_QUORUM")
     assert regional_sends(ring, put, lambda count: count <= 2) == [True] * 4
 
 
+@pytest.mark.slow
 def test_a_regional_write_whose_keys_have_come_apart_is_still_regional(ring):
     """A batch that a move has split is sent in parts, which were plain writes."""
     state = state_of(ring[0])
@@ -159,6 +166,7 @@ def test_a_client_that_has_missed_its_new_region_is_served_by_no_other(knows_all
         assert client.get("key", consistency="LOCAL_QUORUM") == "new"
 
 
+@pytest.mark.slow
 def test_a_region_without_copies_refuses_local_calls_and_never_serves_them_abroad(ring):
     for caller in (ring.client(region="ap"), ring.add(region="su")):
         for call in (caller.get, caller.delete):
@@ -181,6 +189,7 @@ def test_a_relay_carries_the_same_write(write):
     assert (type(carried), carried) == (type(write), write)
 
 
+@pytest.mark.slow
 def test_a_relay_waits_like_a_write_until_its_sender_has_been_heard_as_a_witness(ring):
     relay, sender = ring[3].session.process, state_of(ring[0]).node_id
     write = m.Replicate(7, 1, 1000, [b"\0\0\0key"], [b"record"])
@@ -189,6 +198,7 @@ def test_a_relay_waits_like_a_write_until_its_sender_has_been_heard_as_a_witness
     assert relay.core.receive(sender, message) == []
 
 
+@pytest.mark.slow
 def test_a_fallback_member_is_in_the_region_of_the_owner_that_it_replaces():
     with Ring(4, regions=["eu", "eu", "us", "us"], n=1, partitions=2) as ring:
         owner, far = ring.owners("key")
@@ -199,6 +209,7 @@ def test_a_fallback_member_is_in_the_region_of_the_owner_that_it_replaces():
         assert (receipt.sloppy, set(receipt.replicas)) == (True, {owner.node_id, spare.node_id})
 
 
+@pytest.mark.slow
 def test_a_far_client_asks_each_member_for_its_status(ring):
     client = ring.client(region="us")
     ring.advance(1)
@@ -208,6 +219,7 @@ def test_a_far_client_asks_each_member_for_its_status(ring):
     assert asked == set(state.member_ids)
 
 
+@pytest.mark.slow
 def test_a_member_without_a_copy_passes_its_get_to_an_owner_beside_it():
     zones = [*"aabbcc"]
     with Ring(6, zones=zones, round_trip=ROUND_TRIP, partitions=2, read_lease=0.5) as ring:
@@ -221,6 +233,7 @@ def test_a_member_without_a_copy_passes_its_get_to_an_owner_beside_it():
         assert asked == state_of(owner).node_id
 
 
+@pytest.mark.slow
 def test_a_member_that_owns_nothing_is_no_fallback_member():
     with Ring(3, n=2, partitions=1) as ring:
         owner, other = ring.owners("key")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.effects import Effect
@@ -31,6 +33,7 @@ def upkeep(lone: SingleNode, *, are_slow: bool = False) -> list[Effect]:
     return lone.node.retransmission.upkeep(lone.state.clock.monotonic())
 
 
+@pytest.mark.slow
 def test_calls_outlive_the_loss_of_their_answers() -> None:
     """If only the peer noticed that its link had broken, each call waited for its timeout."""
     touch = m.Touch(0, 0, 5000, Consistency.QUORUM, 1000, NAME)

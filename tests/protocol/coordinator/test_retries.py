@@ -86,6 +86,7 @@ def test_calls_of_every_kind_and_process_wait_for_a_restart() -> None:
     assert outage.codes_after(1.5) == {None}
 
 
+@pytest.mark.slow
 def test_calls_wait_within_their_timeout_and_not_at_all_once_the_outage_has_lasted() -> None:
     outage = Outage()
     outage.cluster.run(9.5)
@@ -96,6 +97,7 @@ def test_calls_wait_within_their_timeout_and_not_at_all_once_the_outage_has_last
     assert outage.codes_after(0.1) == {FailedCode.UNAVAILABLE}
 
 
+@pytest.mark.slow
 def test_no_call_waits_for_an_owner_that_is_long_gone_because_another_comes() -> None:
     outage = Outage()
     cluster = outage.cluster
@@ -204,6 +206,7 @@ def test_a_shared_member_that_closes_gives_the_calls_back() -> None:
     assert failed(lone.put(ticket=2)) == FailedCode.UNAVAILABLE
 
 
+@pytest.mark.slow
 def test_a_closed_member_does_not_have_its_own_caller_repeat_a_write_for_ever() -> None:
     outage = Outage()
     member, again = outage.member, increment(1)._replace(again=True)

@@ -74,6 +74,7 @@ def test_repair_goes_on():
     assert only(m.Fetched, lone.receive(lone.peers[0], fetch)).records == [THEIRS]
 
 
+@pytest.mark.slow
 def test_no_timeout_makes_a_read_pass_for_repair():
     """With the budget of anti-entropy, a read counted the copy in doubt, and missed a write."""
     ring = after_a_lost_log()

@@ -11,6 +11,7 @@ from dynamokv.wire import messages as m
 from tests.protocol.doubt.forgetful_ring import NAME, ForgetfulRing, after_a_lost_log
 
 
+@pytest.mark.slow
 def test_a_read_does_not_go_back():
     ring = after_a_lost_log()
     ring.cluster.client("client", "n1:1")
@@ -22,6 +23,7 @@ def test_a_read_does_not_go_back():
     assert [ring.get(name) for name in ("n1", "n3", "client")] == [[b"acknowledged"]] * 3
 
 
+@pytest.mark.slow
 def test_a_counter_does_not_go_back():
     ring = after_a_lost_log()
     assert [ring.incr("n1"), ring.incr("n3")] == [None, None]
@@ -31,6 +33,7 @@ def test_a_counter_does_not_go_back():
     assert [ring.incr("n1"), ring.incr("n3")] == [4, 5]
 
 
+@pytest.mark.slow
 def test_a_restart_does_not_end_the_doubt():
     ring = after_a_lost_log()
     ring.restart("n1")
@@ -41,6 +44,7 @@ def test_a_restart_does_not_end_the_doubt():
     assert ring.in_doubt() == []
 
 
+@pytest.mark.slow
 def test_it_says_what_it_waits_for(caplog):
     ring = after_a_lost_log()
     state = ring["n1"].state
@@ -60,6 +64,7 @@ def test_it_says_what_it_waits_for(caplog):
     assert ring["n3"].state.peers_in_doubt == set()
 
 
+@pytest.mark.slow
 def test_members_that_are_all_in_doubt_come_back():
     ring = ForgetfulRing()
     ring.restart("n2")
@@ -76,6 +81,7 @@ def test_members_that_are_all_in_doubt_come_back():
     assert ring.incr("n3") == 2
 
 
+@pytest.mark.slow
 def test_a_torn_tail_is_no_damage():
     ring = ForgetfulRing()
     ring.stop("n3")
@@ -96,6 +102,7 @@ def test_the_only_member_has_nobody_to_wait_for():
     assert ring.incr("n1") == 1
 
 
+@pytest.mark.slow
 def test_it_does_not_wait_for_a_member_that_was_removed():
     ring = after_a_lost_log()
     request = m.ManageRequest(0, 0, 60_000, m.Management.REMOVE, ["n2:1"], 0, False)
@@ -104,6 +111,7 @@ def test_it_does_not_wait_for_a_member_that_was_removed():
     assert ring.in_doubt() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5])
 def test_the_others_serve_its_calls(count):
     ring = ForgetfulRing(count)
@@ -118,6 +126,7 @@ def test_the_others_serve_its_calls(count):
     assert ring.in_doubt() == []
 
 
+@pytest.mark.slow
 def test_a_clean_stop_keeps_the_refusal_of_lost_promises():
     ring = ForgetfulRing()
     ring.cluster.kill(ring["n1"])
@@ -128,6 +137,7 @@ def test_a_clean_stop_keeps_the_refusal_of_lost_promises():
     assert ring["n1"].state.terms.promised_in(0, state.topology.versions[0]) == refused_below != b""
 
 
+@pytest.mark.slow
 def test_an_owner_with_a_full_disk_does_not_prolong_the_doubt():
     """It refused the keys that it lacked, so no comparison with it counted."""
     ring = after_a_lost_log()

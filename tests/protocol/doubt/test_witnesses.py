@@ -30,6 +30,7 @@ def go_back(ring, copy):
     ring.start("n1", "n3", seconds=3.0)
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_stopped_member_is_noticed():
     ring = ForgetfulRing()
     ring.stop("n1")
@@ -44,6 +45,7 @@ def test_a_copy_of_a_stopped_member_is_noticed():
     assert (ring.in_doubt(), ring.incr("n1")) == ([], 4)
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_running_member_is_noticed():
     ring = ForgetfulRing()
     ring.cluster.run(2.0)
@@ -54,6 +56,7 @@ def test_a_copy_of_a_running_member_is_noticed():
     assert ring.in_doubt() == ["n1"]
 
 
+@pytest.mark.slow
 def test_restarts_without_witnesses_do_not_hide_a_copy():
     ring = ForgetfulRing()
     copy = ring.cluster.machines["n1"].snapshot()
@@ -68,6 +71,7 @@ def test_restarts_without_witnesses_do_not_hide_a_copy():
     assert ring.in_doubt() == ["n1"]
 
 
+@pytest.mark.slow
 def test_kills_and_power_cuts_raise_no_doubt():
     ring = ForgetfulRing()
     for number, end in enumerate((ring.cluster.kill, ring.cluster.power_cut) * 2):
@@ -78,6 +82,7 @@ def test_kills_and_power_cuts_raise_no_doubt():
         assert ring["n1"].state.counters["doubts"] == 0
 
 
+@pytest.mark.slow
 def test_marks_rest_while_nothing_is_written():
     ring = ForgetfulRing()
     ring.cluster.run(3.0)
@@ -164,6 +169,7 @@ def test_for_a_moment_requests_wait_for_all_witnesses():
     assert sent(m.Fetched, lone.after(GRACE_SECONDS))
 
 
+@pytest.mark.slow
 def test_a_read_at_one_does_not_overtake_the_news_of_an_older_copy():
     ring = ForgetfulRing()
     copy = ring.cluster.machines["n1"].snapshot()

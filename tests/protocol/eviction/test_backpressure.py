@@ -17,6 +17,7 @@ def lacks_room(reply):
     return type(reply) is m.Failed and reply.no_room
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @both_kinds
 @pytest.mark.parametrize("bounds", [(BYTES_MAX,) * 3, (None, BYTES_MAX, BYTES_MAX)])
@@ -31,6 +32,7 @@ def test_a_burst_of_writes_waits_and_stays_within_the_bound(is_atomic, bounds):
     assert max(shares) < 1.1
 
 
+@pytest.mark.slow
 @both_kinds
 def test_room_is_made_for_a_large_value_before_it_is_stored(is_atomic):
     cache = Cache(is_atomic=is_atomic)
@@ -46,6 +48,7 @@ def filled_with_sessions(**options):
     return cache
 
 
+@pytest.mark.slow
 @both_kinds
 def test_the_last_room_is_for_unmarked_values(is_atomic):
     cache = filled_with_sessions(is_atomic=is_atomic)
@@ -99,6 +102,7 @@ def test_a_member_that_stops_answers_the_waiting_writes():
     assert cache.first.replies[ticket].code == m.FailedCode.UNAVAILABLE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("via", [0, 1])
 def test_a_barrier_waits_behind_the_writes_that_came_before_it(via):
     cache = stuck(bounds=(BYTES_MAX, None, None))
@@ -113,6 +117,7 @@ def test_a_barrier_waits_behind_the_writes_that_came_before_it(via):
     assert cache.holds("large")
 
 
+@pytest.mark.slow
 def test_a_write_of_a_key_of_other_members_does_not_wait():
     cache = stuck(bounds=(BYTES_MAX, None), n=1)
     key = next(n for n in range(100) if not cache.first.state.owns(cache.name(n)))
@@ -133,6 +138,7 @@ def test_of_a_burst_for_which_no_room_can_be_made_one_write_passes_the_bound():
     assert [lacks_room(cache.first.replies[it]) for it in tickets] == [False, True, True, True]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @both_kinds
 def test_writes_that_are_queued_for_a_slow_disk_count(is_atomic):
@@ -148,6 +154,7 @@ def test_writes_that_are_queued_for_a_slow_disk_count(is_atomic):
     assert max(shares) < 1
 
 
+@pytest.mark.slow
 def test_a_write_that_waited_in_vain_is_passed_on_with_the_rest_of_its_time():
     cache = stuck(bounds=(BYTES_MAX, None, None))
     while cache.share() < MARKED_MAX:

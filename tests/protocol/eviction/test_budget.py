@@ -27,6 +27,7 @@ def passed_over(cache):
     return [it for it in cache.members if it.core.eviction.status()["passed_over"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_atomic", [False, True])
 def test_one_full_member_is_passed_over_and_recovers(is_atomic):
     """It evicted the whole ring's cache, to make room on its own disk."""
@@ -48,6 +49,7 @@ def test_one_full_member_is_passed_over_and_recovers(is_atomic):
     assert cache.holds("later")
 
 
+@pytest.mark.slow
 def test_a_log_that_grows_slowly_takes_only_a_part_of_the_cache():
     cache = filled()
     for limit_bytes in range(BYTES_MAX // 2, LITTLE // 2, -BYTES_MAX // 50):
@@ -68,12 +70,14 @@ def test_members_evict_if_no_majority_has_room(members, crowded):
     assert cache.get(109)
 
 
+@pytest.mark.slow
 def test_a_smaller_disk_that_nobody_else_uses_decides_for_all():
     cache = Cache(bounds=(LITTLE, BYTES_MAX, BYTES_MAX), other_bytes=0, partitions=8)
     cache.fill(range(FITTING // 2))
     assert cache.share() < 1
 
 
+@pytest.mark.slow
 def test_the_restart_of_a_second_member_evicts_nothing():
     cache = filled()
     leave_room(cache.first, LITTLE)

@@ -35,6 +35,7 @@ def test_a_cache_takes_more_than_fits_and_keeps_the_newest_and_all_that_is_unmar
     assert not cache.count("overloaded")
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @both_kinds
 @pytest.mark.parametrize("reader", ["the evictor", "another owner", "a client", "a table"])
@@ -70,6 +71,7 @@ def test_a_read_of_the_own_replica_counts_as_use():
     assert cache.kept(old[:2]) == old[:1]
 
 
+@pytest.mark.slow
 def test_a_value_that_is_read_or_written_after_the_sample_is_spared():
     cache = Cache(bounds=(BYTES_MAX,), n=1)
     old = cache.fill_to_start()
@@ -79,6 +81,7 @@ def test_a_value_that_is_read_or_written_after_the_sample_is_spared():
     assert cache.kept([read, written, next_one]) == [read, written]
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("evict", [False, True])
 def test_expired_values_go_first(is_atomic, evict):
@@ -92,6 +95,7 @@ def test_expired_values_go_first(is_atomic, evict):
     assert (cache.count("expired_freed") >= 8, cache.count("evicted")) == (True, 0)
 
 
+@pytest.mark.slow
 def test_reads_of_all_values_do_not_keep_a_store_full():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     for member in cache.members[1:]:
@@ -108,6 +112,7 @@ def _reading_all(peer, question):
     return [dispatch.Send(peer, Uses(question.id, [0] * len(question.keys)))]
 
 
+@pytest.mark.slow
 def test_an_owner_that_does_not_answer_delays_no_write_for_long():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     cache.fill_to_start()
@@ -119,6 +124,7 @@ def test_an_owner_that_does_not_answer_delays_no_write_for_long():
     assert cache.cluster.now_ns - began < evictor.ASK_SECONDS * 1e9
 
 
+@pytest.mark.slow
 def test_a_member_of_an_earlier_release_is_not_asked():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     earlier = cache.members[1]

@@ -11,6 +11,7 @@ from tests.protocol.eviction.caching import Cache
 GRACE = 15.0
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("is_atomic", [False, True])
 def test_expired_values_are_freed_after_the_grace_period(is_atomic):
@@ -31,6 +32,7 @@ def test_expired_values_are_freed_after_the_grace_period(is_atomic):
     assert [cache.record(key, returned) for key in range(12)] == [None] * 12
 
 
+@pytest.mark.slow
 def test_the_sweep_gives_way_to_other_work():
     cache = Cache(bounds=(None,) * 3, tombstone_grace=1.0)
     cache.cluster.kill(cache.members[2])
@@ -62,6 +64,7 @@ def test_values_that_the_index_has_no_room_for_are_freed_too(monkeypatch):
     assert cache.kept([*range(6), "lasting"]) == ["lasting"]
 
 
+@pytest.mark.slow
 def test_a_removal_that_fails_is_repeated_by_the_next_sweep(monkeypatch):
     cache = away(monkeypatch, room=10_000)
     with monkeypatch.context() as patch:
@@ -72,6 +75,7 @@ def test_a_removal_that_fails_is_repeated_by_the_next_sweep(monkeypatch):
     assert cache.kept(range(6)) == []
 
 
+@pytest.mark.slow
 def test_a_partition_that_cannot_be_read_is_left_to_repair(monkeypatch):
     def damaged(key):
         raise CorruptionError("block 7 is damaged")

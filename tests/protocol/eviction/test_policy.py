@@ -76,12 +76,14 @@ def busy_among_tombstones():
     return cache
 
 
+@pytest.mark.slow
 def test_busy_values_make_room_for_unmarked_ones():
     cache = busy_among_tombstones()
     cache.fill(range(4), evict=False)
     assert len(cache.kept(BUSY)) < len(BUSY)
 
 
+@pytest.mark.slow
 def test_a_value_is_busy_only_while_it_is_read():
     cache = busy_among_tombstones()
     cache.run(BUSY_MS / 1000 + 2)
@@ -97,6 +99,7 @@ def test_a_cache_of_busy_values_takes_new_ones():
     assert len(cache.kept(old)) > len(old) * 2 / 3
 
 
+@pytest.mark.slow
 def test_values_whose_reads_have_stopped_give_way_to_those_in_demand():
     cache, new = alone(), list(range(FITTING // 2))
     read(cache, cache.fill_to_start(), BUSY_USES)
@@ -108,6 +111,7 @@ def test_values_whose_reads_have_stopped_give_way_to_those_in_demand():
     assert cache.kept(new) == new
 
 
+@pytest.mark.slow
 def test_small_values_do_not_empty_the_cache_for_their_like():
     cache = alone(LITTLE, tombstone_grace=5.0)
     keys = crawl(cache, 20)
@@ -116,6 +120,7 @@ def test_small_values_do_not_empty_the_cache_for_their_like():
     cache.put("after the collection", 20)
 
 
+@pytest.mark.slow
 def test_a_cache_of_small_values_follows_when_larger_ones_come():
     cache = alone(LITTLE, tombstone_grace=5.0)
     crawl(cache, 200)

@@ -59,6 +59,7 @@ def test_a_value_that_is_written_after_it_was_judged_stays(is_atomic):
     assert not cache.count("evicted")
 
 
+@pytest.mark.slow
 @both_kinds
 def test_a_write_that_the_evicting_member_has_missed_stays(is_atomic):
     cache = unbounded(is_atomic=is_atomic)
@@ -72,6 +73,7 @@ def test_a_write_that_the_evicting_member_has_missed_stays(is_atomic):
     assert cache.get("key") == cache.value("key", 500, evict=False)
 
 
+@pytest.mark.slow
 def test_an_older_sibling_that_the_evicting_member_has_missed_does_not_return():
     cache = unbounded(is_atomic=False)
     cache.cut_off(cache.members[2])
@@ -86,6 +88,7 @@ def test_an_older_sibling_that_the_evicting_member_has_missed_does_not_return():
     assert not cache.holds("key")
 
 
+@pytest.mark.slow
 @both_kinds
 def test_an_owner_that_has_missed_an_eviction_does_not_bring_the_value_back(is_atomic):
     """The value is older than the horizon, so its tombstone looked collectable at once."""
@@ -104,6 +107,7 @@ def test_an_owner_that_has_missed_an_eviction_does_not_bring_the_value_back(is_a
     assert [cache.record("key", member) for member in cache.members] == [None] * 3
 
 
+@pytest.mark.slow
 def test_evictions_by_two_members_at_once_end_in_equal_records():
     cache = unbounded(is_atomic=False)
     cache.put("key")
@@ -116,6 +120,7 @@ def test_evictions_by_two_members_at_once_end_in_equal_records():
     assert cache.get("key") is None
 
 
+@pytest.mark.slow
 @both_kinds
 def test_a_touch_wins_against_the_freeing_of_an_expired_value(is_atomic):
     cache = unbounded(is_atomic=is_atomic)
@@ -226,6 +231,7 @@ def test_a_tombstone_wins_against_its_value_beside_a_concurrent_write():
         assert records.live_values(records.join_records(one, other), 0) == [b"v"]
 
 
+@pytest.mark.slow
 def test_an_atomic_key_is_read_while_only_its_coordinator_has_yet_to_collect_it():
     """It proposed the tombstone again, and the read failed because the others refused that."""
     cache = unbounded(tombstone_grace=1.0, partitions=1)

@@ -58,6 +58,7 @@ def test_a_held_gil_is_routed_around_and_forgotten_on_return(count: int) -> None
     assert len(net.seen(SLOW, start)) == count - 1, "once by each, and no other member"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 4])
 def test_a_process_with_a_link_is_never_declared_down(count: int) -> None:
     net = settled(count)
@@ -68,6 +69,7 @@ def test_a_process_with_a_link_is_never_declared_down(count: int) -> None:
     assert net.total("suspicions") > 0
 
 
+@pytest.mark.slow
 def test_who_doubts_a_member_knows_within_one_answer_time() -> None:
     net = settled(20)
     net.pause(7, 10.0)
@@ -175,6 +177,7 @@ def test_without_links_only_silence_tells_of_a_death() -> None:
     assert all(life.health.score == 0 for life in net.lives.values())
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("links", [True, False])
 @pytest.mark.parametrize("boot_ms", [BOOT.boot_ms + 60_000, BOOT.boot_ms, 5])
 def test_a_restart_outranks_every_obituary(boot_ms: int, links: bool) -> None:
@@ -207,6 +210,7 @@ def test_a_restart_with_a_clock_set_back_is_told_of_its_own_past() -> None:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("links", [True, False])
 @pytest.mark.parametrize("seed", range(5))
@@ -245,6 +249,7 @@ def test_message_loss_alone_declares_no_member_down(links: bool) -> None:
     assert net.total("objections") > 100, "there was enough to object to"
 
 
+@pytest.mark.slow
 def test_a_way_that_is_cut_is_this_members_own_problem() -> None:
     net = settled(5)
     net.cut(0, 1)
@@ -273,6 +278,7 @@ def test_without_links_a_cut_path_makes_a_member_slow_and_not_suspected() -> Non
     assert net.lives[0].member_table.peers[net.ids[1]].vouched_at > net.now - 12 * PERIOD
 
 
+@pytest.mark.slow
 def test_a_link_of_another_member_keeps_a_held_gil_from_being_declared_down() -> None:
     net = settled(5)
     net.cut(0, 1)
@@ -307,6 +313,7 @@ def test_two_members_alone_cannot_tell_who_is_deaf() -> None:
     assert net.lives[0].health.score > 0
 
 
+@pytest.mark.slow
 def test_everything_is_exchanged_now_and_then() -> None:
     """An update that was sent as often as it may be, and reached no member."""
     net = settled(6)
@@ -322,6 +329,7 @@ def test_everything_is_exchanged_now_and_then() -> None:
 # --- accusations ----------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("state", [ProbedState.SUSPECT, ProbedState.DOWN])
 @pytest.mark.parametrize("links", [True, False])
 def test_a_false_accusation_is_objected_to(state: ProbedState, links: bool) -> None:

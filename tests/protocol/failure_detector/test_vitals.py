@@ -1,5 +1,7 @@
 """A member whose writes were all refused for their timestamps reported that it was healthy."""
 
+import pytest
+
 from dynamokv.protocol.failure_detector.vitals import REPEAT_SECONDS
 from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.overload.admission import BEHIND
@@ -11,6 +13,7 @@ def ready(ring):
     return [judge(core_of(member).life).ready for member in ring.members]
 
 
+@pytest.mark.slow
 def test_a_fast_clock_and_its_repair_are_noticed_without_any_write():
     ring = ChangingRing()
     fast, other, _ = ring.members
@@ -25,6 +28,7 @@ def test_a_fast_clock_and_its_repair_are_noticed_without_any_write():
     assert ready(ring) == [True] * 3
 
 
+@pytest.mark.slow
 def test_one_slow_clock_makes_no_other_member_unready():
     ring = ChangingRing()
     ring.members[0].machine.clock.jump(-60_000)
@@ -33,6 +37,7 @@ def test_one_slow_clock_makes_no_other_member_unready():
     assert min(core_of(ring.members[0]).reach.vitals.ahead_ms.values()) > 59_000
 
 
+@pytest.mark.slow
 def test_others_know_of_a_full_member_while_it_is_up():
     ring = ChangingRing()
     full, other, _ = ring.members

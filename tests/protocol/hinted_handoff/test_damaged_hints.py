@@ -12,6 +12,8 @@ Three faults were seen when some hints could not be read while they were counted
 
 from __future__ import annotations
 
+import pytest
+
 from dynamokv.protocol.hinted_handoff.delivery import LOOK_AGAIN_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.keys import name_of, partition_of, row_key
@@ -29,6 +31,7 @@ def holder_with(count: int, damaged: int) -> Holder:
     return holder
 
 
+@pytest.mark.slow
 def test_hints_beside_a_damaged_one_are_delivered() -> None:
     holder = holder_with(5, damaged=2)
     delivered = holder.delivered()
@@ -43,6 +46,7 @@ def test_a_damaged_hint_blocks_collection_in_its_own_partition_only() -> None:
     assert held == {holder.partition}
 
 
+@pytest.mark.slow
 def test_hints_that_can_be_read_again_are_counted_again() -> None:
     holder = holder_with(3, damaged=0)
     hints = holder.state.hints
@@ -55,6 +59,7 @@ def test_hints_that_can_be_read_again_are_counted_again() -> None:
     assert sum(account.keys for account in hints.by_target.values()) == 3
 
 
+@pytest.mark.slow
 def test_hints_are_delivered_however_long_one_stays_damaged() -> None:
     """The count that looks for it again takes several ticks. Each of them began it anew."""
     holder = holder_with(3, damaged=0)
@@ -89,6 +94,7 @@ class ReadableAgain(Holder):
         damaged.clear()
 
 
+@pytest.mark.slow
 def test_a_partition_has_hints_until_all_are_delivered() -> None:
     holder = ReadableAgain(128)
     first, second = holder.both
@@ -103,6 +109,7 @@ def test_a_partition_has_hints_until_all_are_delivered() -> None:
     assert hints.holds(second)
 
 
+@pytest.mark.slow
 def test_hints_that_can_be_read_again_are_all_delivered() -> None:
     holder = ReadableAgain(128)
     assert len(holder.delivered()) == 256

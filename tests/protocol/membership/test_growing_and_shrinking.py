@@ -30,6 +30,7 @@ def test_a_ring_grows_from_one_to_six_and_shrinks_to_one(seed: int) -> None:
     assert [member.node_id for member in record_of(last).members] == [last.state.node_id]
 
 
+@pytest.mark.slow
 def test_two_newcomers_at_once() -> None:
     ring = ChangingRing(3)
     ring.join("n4", "n5")
@@ -59,6 +60,7 @@ def test_few_partitions_are_joint_at_once() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [4, 5])
 def test_two_members_leave_at_once(count: int) -> None:
     ring = ChangingRing(count)
@@ -93,6 +95,7 @@ def test_a_member_that_has_left_tells_an_outdated_client_to_refresh() -> None:
     assert type(receive(stays.state.node_id, request)[0].message) is Refused
 
 
+@pytest.mark.slow
 def test_a_member_that_has_left_says_so_and_needs_an_empty_directory() -> None:
     ring = ChangingRing(3)
     leaving = ring.members[1]

@@ -419,6 +419,7 @@ def test_an_earlier_record_is_ignored() -> None:
 # under another id, and the ring had a member that could never return.
 
 
+@pytest.mark.slow
 def test_a_process_joins_only_after_its_identity_is_durable() -> None:
     ring = ChangingRing(1)
     second = ring.start("n2")

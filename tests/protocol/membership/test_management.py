@@ -134,6 +134,7 @@ def test_a_request_that_arrives_twice_is_one_call() -> None:
     assert (first.id in lone.state.calls, second.id in lone.state.calls) == (False, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("returns", [False, True])
 def test_a_removal_that_found_too_few_voters_continues_unless_its_member_returns(returns) -> None:
     ring = ChangingRing(3)
@@ -209,6 +210,7 @@ def changes(bench: Bench) -> dict[str, dict[str, Any]]:
     return progress.changes(bench.node.life)
 
 
+@pytest.mark.slow
 def test_nothing_changes_in_a_settled_ring_or_without_one() -> None:
     assert changes(follower()) == {}
     assert changes(seeking()) == {}
@@ -285,6 +287,7 @@ def test_the_progress_of_a_copy() -> None:
 # --- Two members are removed at the same moment, by calls to different members.
 
 
+@pytest.mark.slow
 def test_only_one_of_two_that_share_partitions_is_removed() -> None:
     """Each call looked at the ring without the other one. Both members were given up, with the only
     copies of some writes, and both calls waited for ever."""
@@ -311,6 +314,7 @@ def test_only_one_of_two_that_share_partitions_is_removed() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wait", [True, False])
 def test_a_member_that_leaves_during_its_join_knows_that_it_has_left(wait: bool) -> None:
     """It owned nothing, so one record removed it. It then reported that it was replaced, or asked

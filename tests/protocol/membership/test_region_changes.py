@@ -72,6 +72,7 @@ class Site:
 # --- names ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 1])
 def test_a_restart_names_the_first_region_and_moves_nothing(first):
     site = Site("")
@@ -85,6 +86,7 @@ def test_a_restart_names_the_first_region_and_moves_nothing(first):
     assert (site.record.owners, site.record.versions) == (before.owners, before.versions)
 
 
+@pytest.mark.slow
 def test_no_name_is_recorded_while_a_member_may_run_an_earlier_release():
     site = Site("", n=3)
     site.cluster.stop(site.members[2])
@@ -95,6 +97,7 @@ def test_no_name_is_recorded_while_a_member_may_run_an_earlier_release():
     assert "upgrade or start n3:1" in newcomer.core.why_not_ready()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("zone", ["", "b"])
 def test_the_leader_records_no_name_if_only_it_knows_of_an_earlier_release(zone):
     site = Site("", n=3)
@@ -111,6 +114,7 @@ def test_the_leader_records_no_name_if_only_it_knows_of_an_earlier_release(zone)
     ] * len(zone)
 
 
+@pytest.mark.slow
 def test_a_newcomer_without_a_name_is_in_the_first_region_or_refused():
     site = Site("eu")
     assert site.region_of(site.add("")) == "eu"
@@ -118,6 +122,7 @@ def test_a_newcomer_without_a_name_is_in_the_first_region_or_refused():
     assert "set region to one of 'eu', 'us'" in site.refusals[site.add("").name]
 
 
+@pytest.mark.slow
 def test_an_owner_cannot_start_in_another_region_but_a_misspelt_name_can_be_corrected():
     site = Site("eu", "us")
     site.add("su")
@@ -126,6 +131,7 @@ def test_an_owner_cannot_start_in_another_region_but_a_misspelt_name_can_be_corr
     assert "holds copies for the region 'us'" in site.refusals["n4"]
 
 
+@pytest.mark.slow
 def test_a_region_beyond_nine_copies_is_refused():
     site = Site("eu", n=5)
     assert "at most 9 copies" in site.refusals[site.add("us").name]
@@ -151,6 +157,7 @@ def test_a_call_that_a_cut_refuses_names_the_level_that_works():
     assert type(site.cluster.ask(far, put_request(level=LOCAL_QUORUM))) is m.PutDone
 
 
+@pytest.mark.slow
 def test_local_quorum_says_why_a_new_region_does_not_serve_yet():
     """While the region copied, a get failed with "needed 1, got 1", and blamed the setting."""
     site = Site("eu")
@@ -169,6 +176,7 @@ def test_local_quorum_says_why_a_new_region_does_not_serve_yet():
     assert_refused("still copying")
 
 
+@pytest.mark.slow
 def test_a_member_hands_over_within_its_region_and_the_last_one_keeps_its_data():
     site = Site("eu", "us")
     answers = [
@@ -180,6 +188,7 @@ def test_a_member_hands_over_within_its_region_and_the_last_one_keeps_its_data()
     assert {*site.record.by_region(site.record.owners[0])["us"]} == {site.members[3].state.node_id}
 
 
+@pytest.mark.slow
 def test_remove_after_spares_a_region_that_is_cut_off():
     site = Site("eu", "us", "ap", remove_after=2.0)
     site.add("ap")
@@ -206,6 +215,7 @@ def test_a_cut_of_half_a_region_removes_no_member_and_moves_nothing(is_owner, du
     assert (after.members, after.owners, after.moves) == (before.members, before.owners, (None,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "caller"), [("us", 0), ("eu", 2)])
 def test_a_dropped_region_leaves_behind_the_writes_that_only_it_had(name, caller):
     site = Site("eu", "us", hint_bytes=1, hint_bytes_per_target=1)
@@ -221,6 +231,7 @@ def test_a_dropped_region_leaves_behind_the_writes_that_only_it_had(name, caller
     assert cluster.ask(site.members[caller], get_request(level=255)).records != [b""]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "caller"), [("us", 0), ("eu", 2)])
 def test_a_lost_region_is_given_up_if_the_loss_is_accepted(name, caller):
     site = Site("eu", "us")
@@ -234,6 +245,7 @@ def test_a_lost_region_is_given_up_if_the_loss_is_accepted(name, caller):
     assert type(site.cluster.ask(site.members[caller], put_request(level=255))) is m.PutDone
 
 
+@pytest.mark.slow
 def test_what_cannot_be_dropped_says_why():
     site = Site("eu")
     assert "the regions are 'eu'" in site.drop(site.members[0], "us")
@@ -250,6 +262,7 @@ def test_a_plan_counts_the_copies_of_a_new_region():
     assert plan["copies"] == {"newcomer 1": 2, "newcomer 2": 2}
 
 
+@pytest.mark.slow
 def test_a_drop_that_a_cut_interrupts_ends_after_it():
     site = Site("eu", "us")
     caller, cluster = site.members[0], site.cluster

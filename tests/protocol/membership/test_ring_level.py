@@ -39,6 +39,7 @@ def connect(lone, peer, level):
     return lone.receive(peer, m.Features(level))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asker", [0, 1])
 def test_the_level_rises_only_when_a_member_needs_that(asker):
     ring = ChangingRing(partitions=2)
@@ -52,6 +53,7 @@ def test_the_level_rises_only_when_a_member_needs_that(asker):
     ring.check()
 
 
+@pytest.mark.slow
 def test_one_member_with_rollback_to_keeps_the_level_down():
     ring = ChangingRing(partitions=2)
     leader, asker, keeper = in_order(ring)
@@ -73,6 +75,7 @@ def test_the_level_stays_down_while_a_member_is_away():
     assert levels_after_a_wish(ring, leader) == {0}
 
 
+@pytest.mark.slow
 def test_rollback_to_comes_too_late_for_a_member_and_keeps_a_newcomer_out():
     ring, refusals = ChangingRing(partitions=2), []
     levels_after_a_wish(ring, ring.members[0])

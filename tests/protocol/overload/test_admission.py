@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dynamokv import limits
 from dynamokv.limits import MiB
 from dynamokv.protocol import effects as e
@@ -148,6 +150,7 @@ def test_it_gives_way_when_bytes_are_short() -> None:
     assert lone.state.counters["repairs_shed"] == 1
 
 
+@pytest.mark.slow
 def test_there_are_only_so_many_of_it() -> None:
     lone = SingleNode()
     first, *_ = trailing(lone, limits.TRAILING_MAX + 1)

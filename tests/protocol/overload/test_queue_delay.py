@@ -64,6 +64,7 @@ def test_later_than_the_quickest_is_late() -> None:
     assert way.age() in (0, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_clock_that_runs_at_another_rate_is_followed() -> None:
     way = Way(QueueDelay())
@@ -96,6 +97,7 @@ def test_who_is_late_by_the_same_each_time_had_a_clock_that_stood_still() -> Non
     assert way.age() <= 10
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_queue_is_late_by_something_else_each_time() -> None:
     way = Way(QueueDelay())

@@ -26,6 +26,7 @@ def written_meanwhile(*, then=lambda _: None, **settings):
     return ring
 
 
+@pytest.mark.slow
 def test_writes_during_a_stream_arrive_without_a_listing_of_keys():
     ring = written_meanwhile()
     assert ring.seen["new", FetchChanges] > 3
@@ -34,11 +35,13 @@ def test_writes_during_a_stream_arrive_without_a_listing_of_keys():
         assert all(tree.written is None for tree in owner.state.trees.by_partition.values())
 
 
+@pytest.mark.slow
 def test_the_noted_keys_outlast_a_check_of_the_tree():
     ring = written_meanwhile(then=lambda ring: ring.cluster.run(0.5), tree_check_interval=0.05)
     assert not ring.seen["new", CompareKeys]
 
 
+@pytest.mark.slow
 def test_it_keeps_to_the_background_rate():
     ring = written_meanwhile(background_bytes_per_second=50_000)
     assert not ring.seen["new", CompareKeys]
@@ -48,6 +51,7 @@ def malformed(_, send):
     return changed(records=[b"no"] * len(send.message.keys))(_, send)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("harm", [lost, refused, malformed])
 def test_after_a_failure_the_exchange_finds_the_rows(harm):
@@ -55,6 +59,7 @@ def test_after_a_failure_the_exchange_finds_the_rows(harm):
     assert ring.seen["new", CompareKeys]
 
 
+@pytest.mark.slow
 def test_a_page_that_is_stored_after_it_was_given_up_changes_nothing():
     def late_page(process, _effect):
         assert process.core.streams.catch_up.on_stored(e.ChangesStored(0, b"")) == []
@@ -63,6 +68,7 @@ def test_a_page_that_is_stored_after_it_was_given_up_changes_nothing():
     assert not ring.seen["new", CompareKeys]
 
 
+@pytest.mark.slow
 def test_too_many_keys_are_not_noted(monkeypatch):
     monkeypatch.setattr(trees, "WRITTEN_MAX", 4)
     assert written_meanwhile().seen["new", CompareKeys]

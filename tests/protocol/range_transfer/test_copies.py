@@ -163,6 +163,7 @@ def start(cluster: Cluster, name: str, disk: QuarantineDisk) -> Process:
     return cluster.start(cluster.machine(name, disk=disk), seeds=("n1:1",), n=2)
 
 
+@pytest.mark.slow
 def test_a_write_of_the_damaged_row_lets_the_copy_continue() -> None:
     cluster = Cluster(0, memory=True)
     disk = QuarantineDisk()
@@ -235,6 +236,7 @@ def copied(steps: int, answer=lambda owner, message: owner.receive(NEW, message)
     raise AssertionError("the copy is not complete within a minute")
 
 
+@pytest.mark.slow
 def test_an_owner_is_not_skipped_while_the_copy_waits_for_the_background_rate() -> None:
     assert LONE_ROW in copied(round(1.5 * limits.SOURCE_SILENT_SECONDS)).store.rows
 
@@ -263,6 +265,7 @@ def test_questions_without_an_answer_are_no_progress() -> None:
 # --- A next owner whose clock is behind copies later what it had to leave out.
 
 
+@pytest.mark.slow
 def test_records_of_a_faster_clock_are_copied_later() -> None:
     """The newcomer left them out, did not compare its copy again, and so never became ready."""
     cluster = Cluster(memory=True)

@@ -29,6 +29,7 @@ def assert_copied(ring):
     assert [len(ring.rows(it)) for it in ring.at("us")] == [len(KEYS)] * 3
 
 
+@pytest.mark.slow
 def test_a_new_region_gets_each_value_once_and_small_partitions_as_streams():
     ring = first_region()
     ring.add("us", 3)
@@ -37,6 +38,7 @@ def test_a_new_region_gets_each_value_once_and_small_partitions_as_streams():
     assert not ring.count(Fetch, "us")
 
 
+@pytest.mark.slow
 def test_a_long_link_has_many_blocks_under_way():
     ring = first_region(partitions=32, stream_block_bytes=len(VALUE))
     ring.add("us", 3)
@@ -47,6 +49,7 @@ def test_a_long_link_has_many_blocks_under_way():
     )
 
 
+@pytest.mark.slow
 def test_each_importer_is_asked_for_several_blocks_at_a_time():
     ring, most = first_region(partitions=32), Counter()
 
@@ -61,6 +64,7 @@ def test_each_importer_is_asked_for_several_blocks_at_a_time():
     assert [*most.values()] == [IMPORTER_BLOCKS] * 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", [StreamsOffered, BlockFetched])
 def test_without_its_importer_a_member_copies_from_the_other_region(why):
     def is_lost(process, effect):
@@ -74,6 +78,7 @@ def test_without_its_importer_a_member_copies_from_the_other_region(why):
     assert 1.2 < ring.copies_sent("eu", "us", len(KEYS)) < 2.5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "memory"), [("region", False), ("region", True), ("zone", False)])
 def test_a_member_that_joins_copies_from_the_nearest_owner(kind, memory):
     ring = FarRing("eu", "us", kind=kind, memory=memory, stream_rows_min=1, partitions=64)

@@ -253,6 +253,7 @@ def test_a_member_without_moves_deletes_nothing() -> None:
 # --- The rows of a partition that a member does not own any more are deleted once.
 
 
+@pytest.mark.slow
 def test_a_step_deletes_each_row_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """One batch deleted the same rows again and again, up to its limit."""
     cluster, deleted = Cluster(memory=True), list[bytes]()

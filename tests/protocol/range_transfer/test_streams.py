@@ -41,6 +41,7 @@ def refused(_, send):
     return [e.Send(send.peer, m.Refused(send.message.id, m.RefusedReason.STORAGE, "no"))]
 
 
+@pytest.mark.slow
 def test_a_join_streams_all_rows_and_lists_no_key():
     ring = Streaming()
     ring.put(NAMES[:9], b"passing", ttl_ms=10**6)
@@ -51,6 +52,7 @@ def test_a_join_streams_all_rows_and_lists_no_key():
     assert not ring.counters["trees_built"]
 
 
+@pytest.mark.slow
 def test_writes_during_the_stream_arrive_by_the_comparison():
     ring = Streaming()
     ring.on(ChangesFetched, lost)
@@ -63,6 +65,7 @@ def test_writes_during_the_stream_arrive_by_the_comparison():
     assert {records.only_value(row) for row in ring.rows(ring.new).values()} == {b"later"}
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("end", ["kill", "power_cut", "stop"])
 @pytest.mark.parametrize("at", [e.BuildTable, e.InstallTable])
@@ -77,6 +80,7 @@ def test_a_restarted_receiver_continues_behind_its_last_row(end, at):
     assert ring.settle() == before + ring.counters["streamed_rows"]
 
 
+@pytest.mark.slow
 def test_a_shutdown_keeps_no_tree_that_a_table_may_still_change():
     ring = Streaming()
     ring.join()
@@ -85,6 +89,7 @@ def test_a_shutdown_keeps_no_tree_that_a_table_may_still_change():
     assert ring.new.state.trees.tree(partition_of(key)) is None
 
 
+@pytest.mark.slow
 def test_another_owner_continues_the_stream_of_one_that_is_killed():
     ring = Streaming(stream_block_bytes=50)
     asked = []
@@ -98,6 +103,7 @@ def test_another_owner_continues_the_stream_of_one_that_is_killed():
     assert ring.settle() == ring.counters["streamed_rows"]
 
 
+@pytest.mark.slow
 def test_a_stream_waits_while_all_owners_are_away():
     ring = Streaming(stream_block_bytes=50)
     ring.join()
@@ -110,6 +116,7 @@ def test_a_stream_waits_while_all_owners_are_away():
     assert ring.settle() == ring.counters["streamed_rows"]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     "harm", [lost, refused, flipped, changed(data=b""), changed(following=b"\xff\xff")]
@@ -123,6 +130,7 @@ def test_a_lost_or_damaged_block_is_fetched_again(harm):
     assert all(it.endswith(b"length") for it in ring.rows(ring.new).values())
 
 
+@pytest.mark.slow
 def test_after_some_failures_the_exchange_copies_the_partition():
     ring = Streaming()
     ring.on(BlockFetched, refused, times=FAILURES_MAX)
@@ -131,6 +139,7 @@ def test_after_some_failures_the_exchange_copies_the_partition():
     assert ring.counters["streams_given_up"] == 1
 
 
+@pytest.mark.slow
 def test_owners_of_an_earlier_release_get_no_message_of_streams():
     def as_earlier(process, send):
         reply = m.TopologyReply(ASKS_FEATURES, encode(process.state.topology))
@@ -143,6 +152,7 @@ def test_owners_of_an_earlier_release_get_no_message_of_streams():
     assert not ring.seen["new", AskStreams] + ring.seen["new", FetchBlock]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("why", ["small", "engine of owners", "own engine", "silent", "refusing"])
 def test_without_an_offer_rows_are_copied(why):
@@ -156,6 +166,7 @@ def test_without_an_offer_rows_are_copied(why):
     assert not ring.seen["new", FetchBlock]
 
 
+@pytest.mark.slow
 def test_a_stream_keeps_to_the_background_rate():
     ring = Streaming()
     ring.join(background_bytes_per_second=1024)
@@ -180,6 +191,7 @@ def write(process, key):
     return e.Write(process.committer.stage([(key, written)]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["before", "while"])
 def test_a_write_that_meets_a_table_is_merged_with_its_row(when):
     ring = Streaming()
@@ -198,6 +210,7 @@ def test_a_write_that_meets_a_table_is_merged_with_its_row(when):
     ]
 
 
+@pytest.mark.slow
 def test_a_staged_row_that_needs_no_merge_or_cannot_be_read_is_left_alone(monkeypatch):
     ring = Streaming()
     ring.join()
@@ -239,6 +252,7 @@ def test_an_aborted_move_leaves_no_row_and_no_file(at):
     ]
 
 
+@pytest.mark.slow
 def test_a_move_that_is_aborted_and_begun_again_leaves_the_other_streams_running():
     ring = Streaming(stream_block_bytes=10**4)
     ring.join()
@@ -259,6 +273,7 @@ def test_a_move_that_is_aborted_and_begun_again_leaves_the_other_streams_running
     assert not ring.counters["streams_retried"]
 
 
+@pytest.mark.slow
 def test_no_copy_begins_while_a_table_of_an_earlier_one_is_installed():
     ring = Streaming()
     ring.join()
@@ -267,6 +282,7 @@ def test_no_copy_begins_while_a_table_of_an_earlier_one_is_installed():
     assert ring.new.committer.is_changing(*partition_range(partition_of(key)))
 
 
+@pytest.mark.slow
 def test_a_stream_that_ends_in_a_joint_move_proves_nothing():
     ring = Streaming(stream_block_bytes=10**4)
     ring.join()
@@ -280,6 +296,7 @@ def test_a_stream_that_ends_in_a_joint_move_proves_nothing():
     assert not any(copy.equal for copy in ring.new.core.life.transfers.moving.values())
 
 
+@pytest.mark.slow
 def test_markers_of_an_earlier_copy_hide_no_streamed_row():
     ring = Streaming()
     ring.join()
@@ -294,6 +311,7 @@ def test_markers_of_an_earlier_copy_hide_no_streamed_row():
     assert [len([*it.engine.scan(b"", b"\x80")]) for it in again] == [len(NAMES)] * 3
 
 
+@pytest.mark.slow
 def test_a_store_that_is_behind_installs_the_table_later(monkeypatch):
     ring = Streaming()
     streams = ring.join().engine.streams
@@ -304,6 +322,7 @@ def test_a_store_that_is_behind_installs_the_table_later(monkeypatch):
     assert not ring.counters["streams_retried"]
 
 
+@pytest.mark.slow
 def test_a_timestamp_far_ahead_is_not_taken_in():
     ring = Streaming()
     ring.join(ring.cluster.machine("new", offset_ms=-(10**7)))
@@ -312,6 +331,7 @@ def test_a_timestamp_far_ahead_is_not_taken_in():
     assert not ring.rows(ring.new)
 
 
+@pytest.mark.slow
 def test_a_streamed_write_of_the_own_actor_is_amnesia():
     ring = Streaming()
     ring.join()
@@ -320,6 +340,7 @@ def test_a_streamed_write_of_the_own_actor_is_amnesia():
     assert ring.new.state.actor != actor
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("event", ["build", "old build", "new seed", "unknown"])
 def test_the_tree_is_right_whatever_happens_to_it_during_an_installation(event):
@@ -343,6 +364,7 @@ def test_the_tree_is_right_whatever_happens_to_it_during_an_installation(event):
     ring.settle()
 
 
+@pytest.mark.slow
 def test_a_partition_that_cannot_be_read_after_a_restart_is_left_to_the_exchange(monkeypatch):
     def unreadable(*_):
         raise CorruptionError("damaged")
@@ -356,6 +378,7 @@ def test_a_partition_that_cannot_be_read_after_a_restart_is_left_to_the_exchange
     assert ring.counters["damaged_reads"]
 
 
+@pytest.mark.slow
 def test_only_the_owner_that_was_asked_is_heard():
     ring = Streaming()
     asked = []
@@ -369,6 +392,7 @@ def test_only_the_owner_that_was_asked_is_heard():
     assert not ring.counters["streams_retried"]
 
 
+@pytest.mark.slow
 def test_an_owner_reads_one_window_at_a_time_and_only_for_members(monkeypatch):
     ring = Streaming()
     source, peer = ring.owners[0], ring.owners[1].state.node_id
@@ -387,6 +411,7 @@ def test_an_owner_reads_one_window_at_a_time_and_only_for_members(monkeypatch):
     assert answer(peer) is e.ReadBlock
 
 
+@pytest.mark.slow
 def test_a_stream_keeps_a_higher_floor_than_other_copies():
     ring = Streaming()
     rate = ring.join().state.load.background_rate

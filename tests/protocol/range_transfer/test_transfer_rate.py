@@ -44,6 +44,7 @@ def test_at_the_lowest_rate_one_exchange_at_a_time_fetches_small_pages() -> None
     assert max(pages) < limits.EXCHANGE_KEYS
 
 
+@pytest.mark.slow
 def test_rows_that_are_only_compared_count_against_the_rate() -> None:
     rows = {row(number, 0): held() for number in range(4 * limits.TREE_STEP_ROWS)}
     a_step = limits.TREE_STEP_ROWS * COMPARED_ROW_BYTES

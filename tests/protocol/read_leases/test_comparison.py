@@ -204,6 +204,7 @@ def test_a_grantor_of_an_earlier_release_is_not_asked():
     assert not lone.questions(4)
 
 
+@pytest.mark.slow
 def test_unanswered_passes_are_repeated_after_a_term_and_then_ever_more_seldom():
     lone = holding()
     times = [renewal / 4 for renewal in range(210) if lone.questions()]

@@ -148,6 +148,7 @@ def drawn_call(random, names, versions):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(10))
 def test_both_paths_give_the_same_records_and_answers(seed):
@@ -221,6 +222,7 @@ def test_calls_of_one_key_in_a_batch_build_on_each_other():
     assert trio.delivered[Proposal] == 2
 
 
+@pytest.mark.slow
 def test_an_abandoned_lock_is_taken_in_a_batch_with_one_that_is_held():
     """Deciding the batch before its claim would reset the abandoned lock's expiry timer."""
     trio = Trio()

@@ -8,6 +8,7 @@ DEAD, HOT = names(4, b"dead"), names(4, b"hot")
 SETTINGS = {"partitions": 1, "tombstone_grace": 2.0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("regions", "round_trip"), [(("eu", "us", "ap"), 0.15), (("eu", "us"), 0.6)]
 )
@@ -23,6 +24,7 @@ def test_tombstones_are_collected_beside_constant_writes_of_all_regions(regions,
     pytest.fail("the tombstones stay")
 
 
+@pytest.mark.slow
 def test_a_cut_stops_collection_and_no_deleted_value_returns():
     ring = FarRing("eu", "us", **SETTINGS, hint_bytes=1)
     ring.put(ring["eu1"], DEAD)

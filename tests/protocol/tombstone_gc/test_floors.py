@@ -107,6 +107,7 @@ def test_a_record_that_lacks_a_write_of_this_member_gets_no_floor():
     assert FLOOR in records.context_of(with_floor(lone.state, lone.row, made))
 
 
+@pytest.mark.slow
 def test_a_record_over_an_unreadable_one_gets_no_floor(monkeypatch):
     def fail(_key):
         raise StorageError("damaged")
@@ -165,6 +166,7 @@ def test_a_long_context_brings_one_round(former):
         assert not seat.state.horizons.wanted
 
 
+@pytest.mark.slow
 def test_an_atomic_key_gets_a_floor_and_counts_on():
     ring, contexts = ChangingRing(3, tombstone_grace=0.2, partitions=1), []
     ring.members[0].state.may_use(Feature.FLOORS)

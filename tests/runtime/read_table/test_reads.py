@@ -213,6 +213,7 @@ def test_rate_limits_hold(tmp_path):
         warm(worker, worker.bucket("limited"), "key")
 
 
+@pytest.mark.slow
 @needs.proc
 def test_closed_handles_raise_and_keep_nothing(tmp_path):
     gc.collect()

@@ -90,6 +90,7 @@ def test_no_damaged_byte_gives_a_wrong_copy():
     assert misses > layout._GATE_BYTES + len(b"keynew")
 
 
+@pytest.mark.slow
 def test_a_full_table_never_gives_an_outdated_copy():
     (table, reader), rng, model = opened(layout._SPARE_BYTES), random.Random(1), {}
     for number in range(20_000):

@@ -366,6 +366,7 @@ def test_the_lag_of_a_frozen_owner_is_how_late_it_took_a_write():
         assert lag_of([ring[2]]) == pytest.approx(0.4, abs=0.05)
 
 
+@pytest.mark.slow
 def test_a_later_expiry_is_no_late_write():
     """``extend`` showed the age of the value as replication lag."""
     with Ring(3) as ring:

@@ -39,6 +39,7 @@ def samples_of(handle):
     return {" ".join([it.name, *it.labels.values()]): it.value for it in samples}
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("read_loans", [False, True])
 def test_each_read_of_a_member_counts_once(read_loans):

@@ -132,6 +132,7 @@ def test_large_values_arrive_whole(kv):
         assert not passes_the_core(kv, lambda: kv.get("large"))
 
 
+@pytest.mark.slow
 def test_many_threads_share_a_few_connections_and_get_their_own_replies(worker, monkeypatch):
     monkeypatch.setattr(pool, "CONNECTIONS_MAX", 3)
 

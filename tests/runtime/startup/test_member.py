@@ -54,6 +54,7 @@ def test_an_address_in_another_spelling_is_no_other_place(tmp_path: Path) -> Non
         assert kv.get("k") == 1
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["dynamokv", "dynamokv\n", '"dynamokv"'])
 def test_a_name_with_a_line_end_is_the_same(tmp_path: Path, name: str) -> None:
     address = founded(tmp_path, lambda topology: replace(topology, cluster="dynamokv\n"))

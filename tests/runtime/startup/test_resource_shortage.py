@@ -86,6 +86,7 @@ def opened(opening: Opening, seed: str, folder: Path) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("opening", OPENINGS)
 def test_it_opens_with_what_it_says_that_it_needs(
     opening: Opening, seed: str, tmp_path: Path

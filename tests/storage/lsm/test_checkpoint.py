@@ -27,6 +27,7 @@ from tests.storage.lsm.workload import Rows
 COPY = Path("/copy")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [TINY, TIERED], ids=["tiny", "tiered"])
 def test_a_checkpoint_is_the_store_as_of_its_call(options: LSMOptions) -> None:
     disk = SimulatedDisk()

@@ -91,6 +91,7 @@ def test_flush_syncs_once() -> None:
     assert rows_of(open_store(disk.survivor(NOTHING))) == {b"a": b"3"}
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("options", [TINY, TIERED], ids=["tiny", "tiered"])
 def test_rows_move_through_the_files_unseen(options: LSMOptions) -> None:
@@ -177,6 +178,7 @@ def test_a_failed_flush_on_close_is_told_and_lets_go(released: Callable[[], int]
     assert released() == 1
 
 
+@pytest.mark.slow
 def test_an_opening_that_fails_lets_go(released: Callable[[], int]) -> None:
     disk, engine = one_row()
     engine.close()

@@ -51,6 +51,7 @@ def interrupted(disk: SimulatedDisk) -> Iterator[SimulatedDisk]:
     raise AssertionError("an opening has more syncs than these")
 
 
+@pytest.mark.slow
 def test_a_record_that_was_never_on_the_disk_is_not_missing() -> None:
     found = list(interrupted(after_a_failed_sync()))
     assert len(found) > 20

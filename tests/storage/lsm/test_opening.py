@@ -100,6 +100,7 @@ def test_no_number_is_used_twice() -> None:
 # Damaged and missing tables.
 
 
+@pytest.mark.slow
 def test_a_missing_table_is_a_lost_range() -> None:
     for meta in tree_on(story().disk).tables():
         disk = story().closed()
@@ -165,6 +166,7 @@ def test_a_table_of_which_nothing_is_left_is_a_lost_range() -> None:
             engine.close()
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("operation", [Operation.READ, Operation.OPEN_READ, Operation.READ_AT])
 def test_a_file_that_the_disk_cannot_read_does_not_keep_it_from_opening(

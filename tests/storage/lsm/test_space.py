@@ -79,6 +79,7 @@ def test_space_returns_in_a_pause_and_then_nothing_is_read_or_written(options, r
     assert rows_of(engine) == {}
 
 
+@pytest.mark.slow
 def test_a_few_large_rows_among_many_small_ones_give_their_space_back():
     engine = opened(SimulatedDisk(tracing=False))
     large = [b"%04d+" % n for n in range(0, 3000, 1000)]
@@ -90,6 +91,7 @@ def test_a_few_large_rows_among_many_small_ones_give_their_space_back():
     assert engine.storage_bytes < 100 * KiB
 
 
+@pytest.mark.slow
 def test_nothing_is_purged_under_load_or_for_little_garbage():
     engine = filled(SimulatedDisk(tracing=False))
     asked = []
@@ -153,6 +155,7 @@ def test_a_purge_keeps_rows_that_were_written_after_a_drop_while_it_was_picked()
     assert (rows_of(engine), engine.stats()["merges"]) == ({b"live": b"1"}, 1)
 
 
+@pytest.mark.slow
 def test_a_table_that_is_dropped_under_a_purge_is_not_reported_as_damaged(caplog):
     engine = filled(SimulatedDisk(tracing=False))
     jobs, perform = engine.background_jobs, engine.background_jobs._perform_merge
@@ -164,6 +167,7 @@ def test_a_table_that_is_dropped_under_a_purge_is_not_reported_as_damaged(caplog
     assert (rows_of(engine), jobs.is_purging, caplog.messages) == ({}, False, [])
 
 
+@pytest.mark.slow
 def test_a_large_store_with_a_delete_every_second_is_seldom_sampled(monkeypatch):
     engine, estimates = filled(SimulatedDisk(tracing=False)), []
     monkeypatch.setattr(space, "ESTIMATED_BYTES_PER_SECOND", 1)
@@ -174,6 +178,7 @@ def test_a_large_store_with_a_delete_every_second_is_seldom_sampled(monkeypatch)
     assert len(estimates) == 2
 
 
+@pytest.mark.slow
 def test_a_purge_reaches_a_worker_process_unchanged():
     tree = filled(SimulatedDisk(tracing=False)).store.view.tree
     job = purge_of(tree, tree.tables()[0])
@@ -198,6 +203,7 @@ def purging(options, seed, batches):
     return Script(f"seed {seed}", steps, lambda disk, at: opened(disk, options, Purging, at))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("options", [TINY, TIERED], ids=["leveled", "tiered"])
 def test_purges_change_no_result(options):
@@ -236,6 +242,7 @@ def test_a_volume_is_full_only_if_this_store_lacks_room_for_compactions(
         assert reports[-1] is None
 
 
+@pytest.mark.slow
 def test_a_measurement_for_the_evictor_shows_deletions_also_far_from_the_limit():
     """Garbage counted as data there, so the evictor went on until the cache was empty."""
     engine = filled(SimulatedDisk(tracing=False))

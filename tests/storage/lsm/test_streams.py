@@ -161,6 +161,7 @@ def test_a_table_waits_for_the_flush_of_markers_and_for_compactions():
     assert done == [False, True, True, True, True, False]
 
 
+@pytest.mark.slow
 def test_real_workers_export_and_build_and_report_damage(tmp_path, monkeypatch):
     monkeypatch.setattr(engine_module, "CHILD_BYTES_MIN", 0)
     engine = LSMEngine(tmp_path, LSMOptions(block_bytes=128))

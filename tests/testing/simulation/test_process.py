@@ -284,6 +284,7 @@ def test_a_disk_can_be_rolled_back_more_than_once() -> None:
         assert (held(member, "key"), held(member, "other")) == (["old"], [])
 
 
+@pytest.mark.slow
 def test_a_clone_has_the_same_identity_and_a_disk_of_its_own() -> None:
     cluster = Cluster()
     first, *_ = cluster.ring(3)

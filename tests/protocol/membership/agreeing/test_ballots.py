@@ -174,6 +174,7 @@ def test_no_votes_are_no_damage() -> None:
 # proposer once.
 
 
+@pytest.mark.slow
 def test_moves_are_proposed_again_after_a_lost_ballot() -> None:
     """They were planned once for each topology. Without another change, a member that had returned
     waited for its partitions for ever."""

@@ -124,6 +124,7 @@ def test_two_members_leave_while_the_third_is_down() -> None:
 # --- A change that the topology does not allow: nothing of it happens.
 
 
+@pytest.mark.slow
 def test_a_refused_change_leaves_nothing_in_the_record() -> None:
     """A process asked for the place of a member that was down, at the address of another one. It
     was refused, but the partitions of the former moved away."""
@@ -161,6 +162,7 @@ def test_a_repeated_removal_is_done_and_not_refused() -> None:
 # --- A recovery in the same record as the next phases of moves.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("phase", list(MovePhase))
 def test_members_are_given_up_while_partitions_move_to_one_of_them(phase: MovePhase) -> None:
     """The moves ended twice in one record. That error stopped every change, again and again."""

@@ -19,6 +19,7 @@ from tests.protocol.membership.changing_ring import (
 from tests.testing.simulation.clusters import put_of
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("number", range(3))
 def test_a_newcomer_joins_through_a_voter_with_a_full_disk(number: int) -> None:
@@ -44,6 +45,7 @@ def test_a_member_with_a_full_disk_leaves(count: int, number: int) -> None:
     ring.check()
 
 
+@pytest.mark.slow
 def test_a_member_with_a_full_disk_does_not_become_the_only_voter() -> None:
     ring = ChangingRing(3)
     full, other, leaving = in_order(ring)
@@ -53,6 +55,7 @@ def test_a_member_with_a_full_disk_does_not_become_the_only_voter() -> None:
     assert record_of(other).voters == (other.state.node_id,)
 
 
+@pytest.mark.slow
 def test_the_voter_leads_again_when_its_disk_has_space() -> None:
     ring = ChangingRing(3)
     full, second, _ = in_order(ring)
@@ -66,6 +69,7 @@ def test_the_voter_leads_again_when_its_disk_has_space() -> None:
     assert {member.state.leader() for member in everyone} == {full.state.node_id}
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("count", "filled"), [(1, 1), (2, 1), (3, 2)])
 def test_a_newcomer_is_told_of_the_disks_if_most_voters_are_full(count: int, filled: int) -> None:
@@ -82,6 +86,7 @@ def test_a_newcomer_is_told_of_the_disks_if_most_voters_are_full(count: int, fil
     ring.cluster.run_until(lambda: newcomer.ready, 30.0)
 
 
+@pytest.mark.slow
 def test_a_move_to_a_full_disk_says_so_and_goes_on_when_there_is_space() -> None:
     ring = ChangingRing(4)
     first, leaving, _, full = in_order(ring)
@@ -106,6 +111,7 @@ def test_a_move_from_the_only_owner_names_its_full_disk() -> None:
     assert f"{full.address}, whose disk refuses writes" in blocked
 
 
+@pytest.mark.slow
 def test_a_newcomer_that_waits_for_its_sources_names_their_disks() -> None:
     ring = ChangingRing(3)
     newcomer = ring.start("n4")

@@ -60,6 +60,7 @@ def test_a_newcomer_that_never_returns_blocks_no_other_change(phase: MovePhase) 
     ring.check()
 
 
+@pytest.mark.slow
 def test_a_move_settles_without_a_next_owner_that_is_lost() -> None:
     """With two copies, the ring waited for ever until both next owners were complete."""
     ring = ChangingRing(3, n=2)
@@ -93,6 +94,7 @@ def test_a_newcomer_that_starts_again_without_its_data_takes_the_place() -> None
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("phase", PHASES)
@@ -112,6 +114,7 @@ def test_a_leader_that_is_killed_between_two_phases(phase: MovePhase, returns: b
     ring.check()
 
 
+@pytest.mark.slow
 def test_a_member_that_dies_while_it_leaves_has_left() -> None:
     ring = ChangingRing(4)
     leaving, caller = ring.members[0], ring.members[1]

@@ -36,6 +36,7 @@ def bereft(count: int = 5, lost: int = 2, **settings: object) -> tuple[ChangingR
     return ring, [process.address for process in gone]
 
 
+@pytest.mark.slow
 def test_two_of_three_are_lost_and_the_third_has_all_that_is_left() -> None:
     ring, lost = bereft(3)
     (last,) = ring.members
@@ -62,6 +63,7 @@ def test_without_losses_the_others_go_on_and_copy() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 def test_partitions_without_any_owner_begin_empty() -> None:
     ring, lost = bereft(5, lost=3, n=2)
     caller = ring.members[0]
@@ -93,6 +95,7 @@ def test_every_other_member_has_to_answer() -> None:
     assert record_of(again) == record_of(caller)
 
 
+@pytest.mark.slow
 def test_the_newest_record_counts_whoever_has_it() -> None:
     ring = ChangingRing(4)
     ring.cluster.run_until(ring.settled)
@@ -155,6 +158,7 @@ def test_a_second_recovery_ends_the_first() -> None:
     assert ring.result(caller, second) == {}
 
 
+@pytest.mark.slow
 def test_owners_that_were_lost_earlier_count_as_lost() -> None:
     """Two of three owners were gone, one of them removed and not replaced yet. A recovery of the
     other one found enough owners, and acknowledged writes were gone without a word."""

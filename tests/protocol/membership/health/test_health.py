@@ -45,6 +45,7 @@ def test_hosts_stay_ready_for_the_partitions_that_have_a_majority():
     assert health(first).ready
 
 
+@pytest.mark.slow
 def test_recycled_members_do_not_wait_for_those_that_the_ring_has_lost():
     ring = ChangingRing(5)
     ring.kill(*ring.members[3:])
@@ -68,6 +69,7 @@ def test_a_newcomer_to_a_ring_that_lacks_copies_is_ready_when_it_owns_all():
     assert record_of(newcomer).replicas == 3
 
 
+@pytest.mark.slow
 def test_members_that_take_over_partitions_stay_ready():
     ring = ChangingRing(4)
     *staying, leaver = ring.members
@@ -95,6 +97,7 @@ def test_of_two_rings_at_the_seeds_one_is_ready_and_neither_is_healthy():
     assert [health(host).ready for host in hosts] == [True, False]
 
 
+@pytest.mark.slow
 def test_a_member_that_has_stepped_aside_is_ready_when_it_owns_all_again():
     ring = ChangingRing(2)
     first, second = ring.members

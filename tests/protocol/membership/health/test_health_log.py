@@ -27,6 +27,7 @@ def warnings(ring, seconds=WARN_SECONDS + 3):
     return found
 
 
+@pytest.mark.slow
 def test_a_dead_member_is_one_warning_and_a_restart_is_none():
     ring = ChangingRing()
     ring.kill(third := ring.members[2])
@@ -44,6 +45,7 @@ def test_a_lost_majority_is_logged_with_its_cure():
     assert RECOVER_ADVICE in judge(core_of(ring.members[0]).life).reason
 
 
+@pytest.mark.slow
 def test_a_ring_of_two_is_degraded_only_if_it_should_have_three():
     assert warnings(ChangingRing(2)) == []
     ring = ChangingRing()
@@ -87,6 +89,7 @@ def test_a_full_store_is_logged_once():
     assert "n1:1 is full" in text
 
 
+@pytest.mark.slow
 def test_a_replacement_is_logged_only_when_the_voters_have_agreed():
     ring = ChangingRing()
     _, away, lost = in_order(ring)

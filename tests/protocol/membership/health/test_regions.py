@@ -74,6 +74,7 @@ def test_in_a_cut_each_side_is_ready_for_the_levels_that_it_serves():
             assert [(it["up"], it["lag"], it["notice"]) for it in regions] == [(3, 0, "")] * 2
 
 
+@pytest.mark.slow
 def test_a_level_that_fails_in_a_cut_names_the_region():
     with Ring(2, n=1, regions=["eu", "us"], consistency="each_quorum") as ring:
         ring.cut_off("us")
@@ -84,6 +85,7 @@ def test_a_level_that_fails_in_a_cut_names_the_region():
             assert status["not_ready_because"].count(f"region '{other}' is cut off") == 1
 
 
+@pytest.mark.slow
 def test_the_lag_includes_a_write_that_was_sent_before_the_cut_was_noticed():
     """Such a write leaves no hint, and the lag stayed 0 for the whole cut."""
     with Ring(2, n=1, regions=["eu", "us"], consistency="local_quorum") as ring:
@@ -98,6 +100,7 @@ def test_the_lag_includes_a_write_that_was_sent_before_the_cut_was_noticed():
         assert ring[1].get("key") == 1
 
 
+@pytest.mark.slow
 def test_an_error_in_a_cut_says_why_the_owners_that_answer_do_not_suffice():
     """It said "needed 2" and "3 of 6 owners can answer", or advised the caller's own level."""
     with Ring(2, n=1, regions=["eu", "us"], consistency="local_quorum") as ring:
@@ -119,6 +122,7 @@ def test_a_first_region_without_a_name_is_given_up_by_its_members():
         assert RECOVER_ADVICE in us.status()["majority_lost"]
 
 
+@pytest.mark.slow
 def test_a_misspelt_region_is_reported_and_only_its_member_is_not_ready():
     with Ring(3, regions=["eu"] * 3) as ring:
         stray = ring.add(region="ue")
@@ -146,6 +150,7 @@ def test_a_region_for_which_there_is_no_room_is_told_so():
         assert "at most 9 copies" in ring.add(region="us").status()["not_ready_because"]
 
 
+@pytest.mark.slow
 def test_a_member_is_ready_only_while_its_region_serves():
     seen = set()
 

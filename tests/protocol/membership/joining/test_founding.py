@@ -140,6 +140,7 @@ def test_hearsay_of_a_ring_is_not_passed_on(founder: bool) -> None:
         assert answered(seeker.receive(ROUTE, question))[0] == JoinReason.NO_RING
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_hearsay_delays_a_founder_until_it_expires() -> None:
     founder = seeking()
@@ -165,6 +166,7 @@ def assert_one_ring(members, size):
     assert len(topology.members) == size
 
 
+@pytest.mark.slow
 def test_the_others_found_the_ring_if_the_least_seed_does_not_come():
     cluster = plain_cluster()
     members = [cluster.member(name, **MOST) for name in ("n2", "n3")]
@@ -178,6 +180,7 @@ def test_the_others_found_the_ring_if_the_least_seed_does_not_come():
     assert_one_ring(members, 3)
 
 
+@pytest.mark.slow
 def test_a_minority_founds_nothing_and_says_what_is_missing():
     cluster = plain_cluster()
     alone = cluster.member("n2", **MOST)
@@ -186,6 +189,7 @@ def test_a_minority_founds_nothing_and_says_what_is_missing():
     assert "2 processes are running, and it has found 1" in alone.core.why_not_ready()
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     "settings",
@@ -204,6 +208,7 @@ def test_no_other_process_stands_in_for_the_least_seed(settings):
     assert not any(member.state.topology for member in members)
 
 
+@pytest.mark.slow
 def test_seeds_that_cannot_hear_each_other_found_one_ring():
     """The third seed tells both of the others that it knows no ring."""
     cluster = plain_cluster()
@@ -242,6 +247,7 @@ def test_a_vote_outlives_a_restart_so_that_no_second_ring_is_founded():
     assert_one_ring([first, *members], 3)
 
 
+@pytest.mark.slow
 def test_a_winner_that_has_restarted_is_told_that_it_has_won():
     """The least seed answers now, so the winner would not stand again."""
     cluster = plain_cluster()
@@ -282,6 +288,7 @@ def test_a_seed_stands_once_while_the_votes_are_under_way():
     assert decided(bench.receive(LINK, Accepted(0, ballot)))
 
 
+@pytest.mark.slow
 def test_a_seed_votes_about_nothing_but_the_founder():
     bench = seeking(founder=False)
     assert bench.receive(ROUTE, Prepare(1, b"ballot")) == []
@@ -352,6 +359,7 @@ def first_copies(seeds: tuple[str, ...], running: int, **settings: Any) -> int:
     return len(cluster.ask(founder, put_request()).replicas)
 
 
+@pytest.mark.slow
 def test_the_first_write_has_two_copies_if_the_seeds_name_other_processes() -> None:
     """Directly after two of three seeds had started, a put at ``QUORUM`` had a single copy."""
     assert first_copies(("n1:1", "n2:1", "n3:1"), running=2) == 2

@@ -1,5 +1,7 @@
 """Members that return at new addresses to a ring that has lost most of its voters."""
 
+import pytest
+
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.client import LINK_SECONDS
 from dynamokv.wire import messages as m
@@ -8,6 +10,7 @@ from tests.protocol.single_client import MEMBERS, OTHER_SEED, RING, SEED, Asking
 from tests.protocol.single_node import of
 
 
+@pytest.mark.slow
 def test_a_client_recovers_the_ring_through_the_only_one():
     ring = ChangingRing()
     left, *lost = ring.members
@@ -21,6 +24,7 @@ def test_a_client_recovers_the_ring_through_the_only_one():
     ring.check()
 
 
+@pytest.mark.slow
 def test_no_survivor_takes_one_that_has_moved_for_lost():
     ring = ChangingRing(6)
     *lost, _, other, moved = in_order(ring)

@@ -38,6 +38,7 @@ def assert_all_join(cluster, hosts):
     assert values(cluster, hosts[0], "session") == ["ada"]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("empty", ["n1", "n2"])
 @pytest.mark.parametrize(("settings", "address"), [(LISTED, "n3:1"), (SAME, "n9:1")])

@@ -34,6 +34,7 @@ def at_addresses(ring: ChangingRing, addresses: tuple[str, ...], pause: float = 
     ring.cluster.run_until(ring.settled)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("pause", [0.0, 0.3, 1.5])
@@ -51,6 +52,7 @@ def test_all_members_restart_at_swapped_addresses(addresses: tuple[str, ...], pa
     ring.write(10)
 
 
+@pytest.mark.slow
 def test_all_members_restart_elsewhere_and_find_each_other_by_the_seeds() -> None:
     ring = ChangingRing(3, seeds=("n1:1", "n2:1", "n3:1"))
     for member in ring.members:
@@ -59,6 +61,7 @@ def test_all_members_restart_elsewhere_and_find_each_other_by_the_seeds() -> Non
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(3))
 def test_a_copied_data_directory_is_refused_and_the_original_serves_on(number: int) -> None:
     ring = ChangingRing(3)
@@ -116,6 +119,7 @@ def test_all_members_can_lose_their_data_one_after_the_other() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_a_write_known_to_the_lost_member_and_one_other_is_read() -> None:
     """The successor must not make a quorum with the one member that missed the write."""
@@ -140,6 +144,7 @@ def test_a_write_known_to_the_lost_member_and_one_other_is_read() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 def test_a_member_that_returns_in_time_keeps_its_place() -> None:
     """Another process has had its address meanwhile."""
     ring = ChangingRing(3)
@@ -157,6 +162,7 @@ def test_a_member_that_returns_in_time_keeps_its_place() -> None:
     assert len(record_of(again).members) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("named_by", ["address", "id"])
 def test_a_newcomer_elsewhere_replaces_the_member_that_it_names(named_by: str) -> None:
     ring = ChangingRing(3)
@@ -170,6 +176,7 @@ def test_a_newcomer_elsewhere_replaces_the_member_that_it_names(named_by: str) -
     ring.check()
 
 
+@pytest.mark.slow
 def test_a_live_member_is_never_replaced() -> None:
     ring = ChangingRing(3)
     newcomers = [ring.start(f"m{n}", replace=f"n{n}:1") for n in (1, 2, 3)]
@@ -217,6 +224,7 @@ def test_one_member_is_replaced_at_a_time() -> None:
     assert lost not in record_of(caller).members
 
 
+@pytest.mark.slow
 def test_a_process_that_starts_twice_without_a_quorum_of_voters_gets_one_place() -> None:
     """Its second id was refused for good, because the first one had asked for the same address."""
     ring = ChangingRing(3)

@@ -60,6 +60,7 @@ def rejoined(cluster, host):
 # --- two rings ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_users", [False, True])
 def test_new_hosts_that_started_first_join_the_old_one(has_users):
     cluster, machine, new = two_rings(**CATTLE if has_users else {})
@@ -95,6 +96,7 @@ def test_a_member_that_has_given_way_knows_it_after_a_power_cut():
     assert cluster.start(cluster.power_cut(new[0])).refused == [GAVE_WAY]
 
 
+@pytest.mark.slow
 def test_a_ring_with_writes_that_may_not_rejoin_serves_nothing_while_its_rival_is_there():
     cluster, machine, new = two_rings()
     put(cluster, new[0], "session", "bob")
@@ -112,6 +114,7 @@ def test_a_ring_with_writes_that_may_not_rejoin_serves_nothing_while_its_rival_i
     assert values(cluster, new[1], "session") == ["bob"]
 
 
+@pytest.mark.slow
 def test_a_ring_that_is_outranked_admits_nobody():
     """It took back a host that had given way, and that host's place in the other ring was lost."""
     cluster, machine, new = two_rings()
@@ -123,6 +126,7 @@ def test_a_ring_that_is_outranked_admits_nobody():
     assert newcomer.state.topology is None
 
 
+@pytest.mark.slow
 def test_a_forgotten_disk_is_refused_by_a_site_that_is_no_longer_provisional(monkeypatch):
     monkeypatch.setattr(ring_id, "PROVISIONAL_MS", 1000)
     cluster, machine, new = two_rings(**CATTLE)
@@ -135,6 +139,7 @@ def test_a_forgotten_disk_is_refused_by_a_site_that_is_no_longer_provisional(mon
     assert not any(gave_way(old, *new))
 
 
+@pytest.mark.slow
 def test_a_write_on_a_single_member_keeps_its_whole_ring():
     cluster, machine, new = two_rings(is_written=False)
     cluster.network.cut("n3:1", "n2:1")
@@ -157,6 +162,7 @@ def test_a_write_at_any_moment_is_refused_or_keeps_the_whole_ring():
         assert gave_way(old, *new) == [is_done, not is_done, not is_done]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_same_site", [True, False])
 def test_a_ring_at_the_address_of_a_member_is_a_rival_only_of_equal_hosts(is_same_site):
     cluster = plain_cluster()
@@ -174,6 +180,7 @@ def test_a_ring_at_the_address_of_a_member_is_a_rival_only_of_equal_hosts(is_sam
 # --- copies ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [{}, CATTLE])
 def test_clones_of_one_host_do_not_serve_beside_it(settings):
     cluster, machine = one_host(**settings)
@@ -188,6 +195,7 @@ def test_clones_of_one_host_do_not_serve_beside_it(settings):
     assert all((GAVE_WAY if settings else "run twice") in it.refused[0] for it in clones)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seeds", "is_early"), [(SEEDS, False), (("n1:1",), True)])
 def test_an_outdated_clone_gives_way_to_the_original_that_was_restarting(seeds, is_early):
     cluster, machine = one_host(**CATTLE)
@@ -237,6 +245,7 @@ def test_a_snapshot_that_starts_first_waits_for_the_original_that_has_crashed():
     assert values(cluster, original, "session") == ["bob"]
 
 
+@pytest.mark.slow
 def test_an_image_from_before_the_ring_grew_gives_way_though_it_serves():
     """The original gave way to it, because it was starting and had no majority yet."""
     cluster, machine = one_host(**CATTLE)
@@ -257,6 +266,7 @@ def test_an_image_from_before_the_ring_grew_gives_way_though_it_serves():
     assert values(cluster, original, "session") == ["bob"]
 
 
+@pytest.mark.slow
 def test_a_clone_of_the_only_voter_admits_no_newcomer():
     """It chose a record while it was outranked, and then displaced the original."""
     cluster = plain_cluster()
@@ -288,6 +298,7 @@ def test_a_clone_that_is_stopped_does_not_hand_over_for_the_original(action):
     assert "run twice" in clone.replies[ticket].detail
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [{}, CATTLE])
 def test_a_clone_that_has_served_alone_does_not_take_the_place_of_the_original(settings):
     cluster, machine = one_host(**settings)
@@ -307,6 +318,7 @@ def test_a_clone_that_has_served_alone_does_not_take_the_place_of_the_original(s
 # --- recovered away -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [{}, CATTLE])
 def test_hosts_that_a_recovery_has_removed_never_serve_again(settings):
     cluster = plain_cluster()
@@ -329,6 +341,7 @@ def test_hosts_that_a_recovery_has_removed_never_serve_again(settings):
 # --- strangers ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stranger", [{}, {"seeds": ("n1:1", "elsewhere:1")}])
 def test_another_site_at_a_seed_keeps_nobody_out_and_is_left_alone(stranger):
     cluster = plain_cluster()

@@ -141,6 +141,7 @@ def test_a_founder_waits_longer_for_a_listed_process_that_is_silent() -> None:
     assert decided(bench.after(2.0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", ["n1:1", SERVICE])
 def test_an_empty_host_in_place_of_the_only_seed_joins_the_ring(seed: str) -> None:
     """It knows nobody to ask, so the members call it."""
@@ -157,6 +158,7 @@ def test_an_empty_host_in_place_of_the_only_seed_joins_the_ring(seed: str) -> No
     assert {member.state.topology.cluster_id for member in members} == {ring}
 
 
+@pytest.mark.slow
 def test_empty_hosts_in_place_of_all_seeds_join_the_ring_of_the_other_hosts() -> None:
     cluster, settings = plain_cluster(), SAME | {"seeds": ("n1:1", "n2:1")}
     *seeds, other = members = [cluster.member(name, **settings) for name in ("n1", "n2", "n3")]
@@ -171,6 +173,7 @@ def test_empty_hosts_in_place_of_all_seeds_join_the_ring_of_the_other_hosts() ->
         assert topology is None or topology.cluster_id == other.state.topology.cluster_id
 
 
+@pytest.mark.slow
 def test_without_expect_members_a_process_joins_the_ring_that_is_there() -> None:
     cluster = plain_cluster()
     members = founded(cluster)
@@ -198,6 +201,7 @@ def test_a_few_that_reach_no_others_do_not_take_the_place_of_the_first() -> None
     assert decided(bench.after(60.0))
 
 
+@pytest.mark.slow
 def test_a_name_with_one_address_is_one_process() -> None:
     """Whether it says so by itself, or the runtime does."""
     for told in (False, True):
@@ -223,6 +227,7 @@ def test_its_own_address_is_one_process_however_many_ip_addresses_its_host_has()
 # --- restarts -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_all_return_at_new_addresses_with_their_disks() -> None:
     cluster = plain_cluster()
     before = founded(cluster)
@@ -244,6 +249,7 @@ def test_all_return_at_new_addresses_with_their_disks() -> None:
     assert b"value" in repr(found).encode()
 
 
+@pytest.mark.slow
 def test_they_return_at_each_others_addresses() -> None:
     cluster = plain_cluster()
     machines = [cluster.power_cut(member) for member in founded(cluster)]
@@ -257,6 +263,7 @@ def test_they_return_at_each_others_addresses() -> None:
     assert works(cluster, *members)
 
 
+@pytest.mark.slow
 @pytest.mark.unmeasured
 def test_one_returns_without_its_disk_at_the_address_that_another_had() -> None:
     """The other one has moved, with its disk."""
@@ -273,6 +280,7 @@ def test_one_returns_without_its_disk_at_the_address_that_another_had() -> None:
 # --- clients --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_client_asks_all_processes_behind_the_name() -> None:
     """A seed may be no member, and a client that reached only such a seed waited for ever."""
     cluster = plain_cluster()
@@ -288,6 +296,7 @@ def test_a_client_asks_all_processes_behind_the_name() -> None:
     assert works(cluster, client)
 
 
+@pytest.mark.slow
 def test_a_client_finds_the_ring_after_all_have_moved() -> None:
     cluster = plain_cluster()
     before = founded(cluster)

@@ -83,6 +83,7 @@ def test_the_ring_serves_again_when_members_that_ended_together_are_back(
     assert decides(ring, again[0])
 
 
+@pytest.mark.slow
 def test_the_ring_serves_again_when_silent_hosts_return_with_new_processes() -> None:
     ring = ring_in_memory(3)
     last, *ended = ring.members
@@ -96,6 +97,7 @@ def test_the_ring_serves_again_when_silent_hosts_return_with_new_processes() -> 
     ring.check()
 
 
+@pytest.mark.slow
 def test_the_ring_serves_again_when_no_voter_is_left() -> None:
     ring = ring_in_memory(4)
     voters = record_of(ring.members[0]).voters
@@ -107,6 +109,7 @@ def test_the_ring_serves_again_when_no_voter_is_left() -> None:
     assert serves(ring, again[0])
 
 
+@pytest.mark.slow
 def test_a_member_that_is_cut_off_does_not_go_on_with_newcomers() -> None:
     ring = ring_in_memory(3)
     lonely = ring.members[0]
@@ -119,6 +122,7 @@ def test_a_member_that_is_cut_off_does_not_go_on_with_newcomers() -> None:
     assert not serves(ring, lonely)
 
 
+@pytest.mark.slow
 def test_a_firewall_that_rejects_does_not_split_a_ring_of_three() -> None:
     ring = ring_in_memory(3)
     ring.rejects_cuts = True
@@ -130,6 +134,7 @@ def test_a_firewall_that_rejects_does_not_split_a_ring_of_three() -> None:
     assert not serves(ring, lonely)
 
 
+@pytest.mark.slow
 def test_one_voter_that_ended_and_one_that_is_silent_are_waited_for() -> None:
     ring = ring_in_memory(3)
     last, ended, silent = ring.members
@@ -140,6 +145,7 @@ def test_one_voter_that_ended_and_one_that_is_silent_are_waited_for() -> None:
     assert record_of(last).recoveries == 0
 
 
+@pytest.mark.slow
 def test_only_the_voter_goes_on_in_a_cut_ring_of_two() -> None:
     ring = ring_in_memory(2)
     voter, other = ring.members
@@ -166,6 +172,7 @@ def test_a_recovery_without_the_silent_voter_is_logged() -> None:
     assert decides(ring, other)
 
 
+@pytest.mark.slow
 def test_a_member_that_wakes_after_the_ring_moved_on_waits() -> None:
     ring = ring_in_memory(2)
     voter, sleeper = ring.members
@@ -179,6 +186,7 @@ def test_a_member_that_wakes_after_the_ring_moved_on_waits() -> None:
     assert record_of(sleeper).recoveries == 0
 
 
+@pytest.mark.slow
 def test_a_newer_topology_ends_an_automatic_recovery() -> None:
     ring = ring_in_memory(5)
     first, second, *ended = ring.members
@@ -222,6 +230,7 @@ def test_members_of_a_newer_topology_at_the_addresses_are_no_reason_to_recover()
 # --- Members in memory behind a network cut: they may hold the only copies of a write.
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("side", [slice(0, 2), slice(3, 5)])

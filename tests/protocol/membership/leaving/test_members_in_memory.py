@@ -18,6 +18,7 @@ def in_order(ring: ChangingRing) -> list[Process]:
     return sorted(ring.members, key=lambda member: member is not leader)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(3))
 def test_a_member_that_closes_is_replaced_within_seconds(number: int) -> None:
     """When it was the leader, no member noted that for twelve seconds."""
@@ -63,6 +64,7 @@ def test_the_other_one_of_two_goes_on_alone(number: int, crashes: bool) -> None:
     ring.check()
 
 
+@pytest.mark.slow
 def test_visitors_come_and_go_beside_members_with_directories() -> None:
     ring = ChangingRing(3)
     visitor = ring.join("n4", durable=False)[0]
@@ -91,6 +93,7 @@ def test_a_member_that_was_cut_off_for_long_is_out() -> None:
     ring.check()
 
 
+@pytest.mark.slow
 def test_a_member_with_a_directory_stays_a_member_while_it_is_down() -> None:
     ring = ChangingRing(3)
     away = ring.members[2]

@@ -375,6 +375,7 @@ SCALED = LSMOptions(memtable_bytes=3200, table_bytes=3200, level_bytes=25_600)
 """The defaults, one in 10,000."""
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("compaction", "written_most", "held_most"),

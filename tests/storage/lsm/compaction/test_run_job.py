@@ -226,6 +226,7 @@ def test_a_merge_begins_another_table_at_its_size(disk: SimulatedDisk) -> None:
     assert all(t.size_bytes >= 20_000 for t in built(outcome).tables[:-1])
 
 
+@pytest.mark.slow
 @given(
     contents=st.lists(some_rows, min_size=1, max_size=4),
     keep_deletions=st.booleans(),

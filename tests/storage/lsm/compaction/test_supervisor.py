@@ -87,6 +87,7 @@ def begin_slowly(worker: CompactionWorker, directory: Path) -> Callable[[], Outc
     return outcome
 
 
+@pytest.mark.slow
 def test_a_child_does_the_work(worker: CompactionWorker, tmp_path: Path) -> None:
     assert worker.pid is None
     job = merge(tmp_path)

@@ -150,6 +150,7 @@ class Child:
         assert receive_message(self.channel, 20.0) == greeting()
 
 
+@pytest.mark.slow
 def test_it_ends_with_its_channel(tmp_path: Path) -> None:
     with child_of_this_process(tmp_path) as child:
         child.channel.close()
@@ -239,6 +240,7 @@ def test_it_gives_way_and_ignores_ctrl_c(tmp_path: Path) -> None:
         assert isinstance(outcome, Built)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("relative", [True, False])
 def test_it_finds_this_library_wherever_it_is_started(

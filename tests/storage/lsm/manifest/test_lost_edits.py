@@ -45,6 +45,7 @@ def quiet() -> Iterator[None]:
 # The story itself.
 
 
+@pytest.mark.slow
 def test_the_story_is_what_the_tests_need() -> None:
     tree = tree_on(story().disk)
     assert sum(bool(level) for level in tree.levels) > 1

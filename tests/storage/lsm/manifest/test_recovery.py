@@ -80,6 +80,7 @@ def test_a_directory_without_one() -> None:
     assert recover(disk) == FoundManifest()
 
 
+@pytest.mark.slow
 def test_a_cut_at_every_byte_is_an_edit_that_was_not_made() -> None:
     ends = [item.end for item in records(DATA)]
     for size in range(len(DATA)):

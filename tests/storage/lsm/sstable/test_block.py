@@ -46,6 +46,7 @@ def test_one_tag_for_all_keys() -> None:
     check(ROWS, ABSENT, tag=7)
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(st.binary(max_size=40), st.none() | st.binary(max_size=40), min_size=1),
     st.lists(st.binary(max_size=3)),

@@ -51,6 +51,7 @@ def test_the_meta_says_what_is_in_the_file(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("step", [1, 2, 3, 40, 999, 3000])
 def test_calls_do_not_show(tmp_path: Path, step: int) -> None:
     rows = numbered(3000)
@@ -196,6 +197,7 @@ class Watched(RealFiles):
         return call
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("operation", "good"), [("append", 0), ("append", 1), ("sync", 0), ("open_read", 0)]

@@ -52,6 +52,7 @@ def replayed(data: bytes, size_bytes: int) -> tuple[int, dict[bytes, bytes | Non
     return replay(disk.open_read(LOG), size_bytes, 5, rows), rows
 
 
+@pytest.mark.slow
 def test_any_piece_gives_the_same_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     for count in range(len(BATCHES) + 1):
         data = log_of(BATCHES[:count])

@@ -47,6 +47,7 @@ def test_other_bytes_are_no_mark():
     assert {decode_mark(data) for data in (*flipped, *noise, mark[:-1], b"")} == {(0, False)}
 
 
+@pytest.mark.slow
 def test_a_log_that_is_cut_anywhere_is_damaged():
     whole = closed()
     data = listing(whole)[WAL]
