@@ -21,9 +21,10 @@ IN_PROCESSES: Final = "app.py: in three processes"
 """The mark of the one block that is a program of its own: ``tests/test_readme.py`` runs it."""
 
 OUR_WARNINGS: Final = (
-    "ignore,error::ResourceWarning,error::RuntimeWarning,error:::__main__,error:::/dynamokv.*/"
+    "error::ResourceWarning,error::RuntimeWarning,error:::__main__,error:::/dynamokv.*/,"
+    "ignore:This process:DeprecationWarning"
 )
-"""As in pyproject.toml, only our own warnings are errors. Python knows the last form from 3.15."""
+"""The filters of pyproject.toml. Here Python takes a pattern of modules only from 3.15 on."""
 
 SECONDS: Final = 150.0
 _PRINTED = re.compile(r"\s*print\(.*\)(?:  # (?P<output>.*))?$")

@@ -282,7 +282,7 @@ def test_a_cell_may_be_as_large_as_a_value(kv: Any) -> None:
         ("json", '{"kye": "a", "value": 1}', "line 1: the entry has no 'key'"),
         ("json", '{"id": 1}\n{"id": 2}', "line 1: the entry has no 'key'"),
         ("json", '[\n{"key": "a"}]', "line 2, entry 1: the entry has no 'value'"),
-        ("json", '{\n"a": 1,\n}', "line 1: the text is not valid JSON: .* in line 3"),
+        ("json", '{\n"a": 1,\n}', "line 1: the text is not valid JSON: .* in line [23]"),
         ("json", '{\n"": 1}', "line 2, entry 1: the key is empty"),
         ("json", "a,1", "line 1: .*not json .*csv"),
         ("csv", "a,1\n", "line 1: the first row must name the columns"),

@@ -160,7 +160,6 @@ def reason(kv: dynamokv.Node) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_wsgi_worker_that_is_forked_during_the_join_serves_after_it(
     seed: str, tmp_path: Path
 ) -> None:

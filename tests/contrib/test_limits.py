@@ -362,7 +362,6 @@ def test_flask_limiter(url, options, strategy):
 
 @pytest.mark.sampled
 @each_strategy
-@pytest.mark.filterwarnings("ignore::DeprecationWarning:slowapi")
 def test_slowapi(url, options, strategy):
     """It calls the blocking storage on the event loop, for ``async def`` handlers too."""
     import slowapi

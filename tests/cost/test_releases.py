@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dynamokv import gil
+from dynamokv.runtime.threads.event_loop import KEEPS_GIL
 from tests.waiting import SECONDS
 
 GET = {
@@ -34,8 +34,8 @@ WITHOUT_WRITE_THROUGH = {"RealAppendFile.append": 2, "RealAppendFile.sync": 2}
 
 
 @pytest.mark.skipif(
-    not (gil.HAS_GIL and platform.libc_ver()[0] == "glibc" and shutil.which("cc")),
-    reason="the counter needs a GIL, glibc and a C compiler",
+    not (KEEPS_GIL and platform.libc_ver()[0] == "glibc" and shutil.which("cc")),
+    reason="the counter needs our event loop, glibc and a C compiler",
 )
 def test_a_call_releases_the_gil_only_to_wait(tmp_path):
     counter, source = tmp_path / "releases.so", Path(__file__).with_name("releases.c")

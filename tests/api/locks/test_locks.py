@@ -23,8 +23,6 @@ from dynamokv.wire.keys import LEASE_BUCKET
 from tests import waiting
 from tests.support.ports import free_addresses
 
-forks = pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-
 
 def on_a_loop(test):
     return functools.wraps(test)(lambda **fixtures: asyncio.run(test(**fixtures)))
@@ -202,7 +200,6 @@ def test_a_program_that_ends_with_a_lock_gets_no_on_lost():
     assert subprocess.run([sys.executable, "-c", code], timeout=60, check=False).returncode == 0
 
 
-@forks
 def test_a_forked_child_holds_nothing_and_releases_nothing(kv, key):
     def check():
         held = lock.held or election.held or lock.token
@@ -222,7 +219,6 @@ def test_a_forked_child_holds_nothing_and_releases_nothing(kv, key):
 
 
 @pytest.mark.slow
-@forks
 def test_a_forked_worker_of_a_shared_member_competes_with_its_parent(tmp_path):
     def check():
         lock.release()

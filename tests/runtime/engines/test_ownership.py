@@ -133,7 +133,7 @@ def test_the_search_leaves_the_application_its_file_locks(tmp_path):
         db.execute("CREATE TABLE t (x)")
         db.execute("BEGIN EXCLUSIVE")
         assert not is_found(tmp_path, None)
-        script = "import sqlite3; sqlite3.connect('app.db', 0).execute('BEGIN EXCLUSIVE')"
+        script = "import sqlite3; sqlite3.connect('app.db', timeout=0).execute('BEGIN EXCLUSIVE')"
         run = subprocess.run([sys.executable, "-c", script], cwd=tmp_path, capture_output=True)
     assert b"locked" in run.stderr
 

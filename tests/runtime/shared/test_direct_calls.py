@@ -294,7 +294,6 @@ def test_no_increment_is_lost_or_doubled_when_the_member_is_killed(tmp_path):
         warm_up(kv)
 
 
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_holds_no_connection_and_the_parent_goes_on(worker):
     [descriptor] = [it.descriptor for it in runtime_of(worker)._pool._idle]
     child = os.fork()

@@ -105,7 +105,6 @@ def is_caught():
 
 
 @needs_sigaction
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_the_default_is_caught_neither_in_a_child_nor_after_the_close(listener):
     signals.listen(listener)
     if not (child := os.fork()):
