@@ -30,6 +30,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
 from tests.protocol.atomic.requests import delete, read, write
 from tests.support.handles import session_of
+from tests.support.soak import SOAK
 
 
 @pytest.fixture
@@ -391,7 +392,7 @@ def interrupt(progress: backup.Progress) -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("small_files")
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(2 * SOAK))
 def test_a_restored_ring_is_the_same(seed: int, tmp_path: Path) -> None:
     model, cycles = Model(seed), 0
     for _ in range(CYCLES):

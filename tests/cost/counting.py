@@ -58,6 +58,7 @@ def _bytecodes(work: Callable[[], object]) -> int:
         if event == "call":
             if not _is_ours(frame):
                 return None
+            frame.f_trace = trace  # or Python 3.13 and later miss the first call of each function
             frame.f_trace_opcodes, frame.f_trace_lines = True, False
         count += event == "opcode"
         return trace

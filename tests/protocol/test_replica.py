@@ -34,6 +34,7 @@ from tests.protocol.single_node import (
     record,
     sent,
 )
+from tests.support.soak import SOAK
 
 OLD = record((ELSE, NOW - 9, b"old"))
 NEW = record((ELSE, NOW - 5, b"new"))
@@ -383,7 +384,7 @@ def outcome(serve: Callable[..., list[e.Effect]], case: dict[str, Any]) -> tuple
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(3 * SOAK))
 @pytest.mark.unmeasured
 def test_a_usual_write_is_taken_in_as_any_other(seed: int) -> None:
     random = Random(seed)

@@ -15,6 +15,7 @@ from dynamokv.ring.record_plan import (
 )
 from dynamokv.ring.replanning import Presence, replan
 from tests.ring.records import ids, newcomer, owned_by, settled_record
+from tests.support.soak import SOAK
 
 NUMBERS = {node_id: number for number, node_id in enumerate(ids(*range(12)))}
 
@@ -118,7 +119,7 @@ def test_other_rings_let_a_member_restart_as_they_are(count, n):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(20 * SOAK))
 def test_plans_are_stable_and_end_with_all_copies_on_members_that_stay(seed):
     random = Random(seed)
     count = random.randint(3, 12)

@@ -39,7 +39,9 @@ def _interrupt(call, moment, error):
     def handler(*_):
         raise error
 
-    def count(frame, event, _argument):
+    def count(frame, event, argument):
+        if event == "c_return" and argument.__name__ == "__enter__":
+            return  # only Python 3.14 runs a handler here, a bug by which any `with` leaks its lock
         if event in ("call", "c_return") and next(moments) == moment and frame is not ours:
             stack = traceback.StackSummary.extract(traceback.walk_stack(frame), lookup_lines=False)
             places.append(" < ".join(f"{it.name}:{it.lineno}" for it in stack[:5]))

@@ -1,4 +1,4 @@
-"""The length of the tests that repeat a fault: ``make chaos SOAK=20`` is a night's run."""
+"""The length of the tests that repeat a fault: ``make chaos SOAK=20`` takes hours."""
 
 import os
 

@@ -27,9 +27,7 @@ def run_pytest(*arguments: str, cwd: Path) -> subprocess.CompletedProcess[str]:
     """Run tests. The entry point is what pyproject.toml says, also where it is not installed."""
     (cwd / "pytest.ini").write_text(f"[pytest]\naddopts = {OPTIONS}\n")
     site = str(installed(cwd))
-    # Compiling the package takes most of a run, so all runs of a session share their bytecode.
-    cache = {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": str(cwd.parent / "bytecode")}
-    return run_python("-m", "pytest", *arguments, cwd=cwd, PYTHONPATH=f"{ROOT}:{site}", **cache)
+    return run_python("-m", "pytest", *arguments, cwd=cwd, PYTHONPATH=f"{ROOT}:{site}")
 
 
 def installed(folder: Path) -> Path:

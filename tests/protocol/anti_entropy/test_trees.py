@@ -27,6 +27,7 @@ from tests.protocol.fakes import Store
 from tests.protocol.single_node import ELSE, NOW, record
 from tests.ring.records import ring_record
 from tests.simulation.campaign.trees import rebuilt, wrong_trees
+from tests.support.soak import SOAK
 from tests.testing.simulation.clusters import back, held, put, put_of
 
 ME = Actor(b"actor me")
@@ -89,7 +90,7 @@ def write(store: Store, *rows: tuple[bytes, bytes | None]) -> None:
 
 
 @pytest.mark.unmeasured
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(10 * SOAK))
 @pytest.mark.slow
 def test_a_tree_is_the_one_that_is_built_from_the_store(seed: int) -> None:
     """Puts, deletions, batches with a key twice, refused batches; trees that are built and built

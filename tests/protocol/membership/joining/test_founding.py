@@ -39,6 +39,7 @@ from tests.protocol.joining import (
 )
 from tests.protocol.single_node import put_request, sent
 from tests.support.data_loss import restart_without_data
+from tests.support.soak import SOAK
 from tests.testing.simulation.clusters import put
 
 
@@ -305,7 +306,7 @@ def test_only_votes_about_the_founder_travel_without_a_ring_tag(epoch):
 
 @pytest.mark.slow
 @pytest.mark.unmeasured
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(8 * SOAK))
 def test_one_ring_is_founded_whatever_is_cut_or_restarted(seed):
     random, cluster = Random(seed), plain_cluster(seed)
     names = [f"n{number}" for number in range(1, random.choice((3, 3, 5)) + 1)]

@@ -10,6 +10,7 @@ from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import ChangingRing
 from tests.protocol.membership.joining.test_shared_seeds import SAME, tell
 from tests.support.data_loss import kill_and_wipe
+from tests.support.soak import SOAK
 
 
 def run(ring, seconds):
@@ -28,9 +29,7 @@ def run(ring, seconds):
 
 @pytest.mark.slow
 @pytest.mark.unmeasured
-@pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(it, marks=pytest.mark.chaos) for it in range(4, 100))]
-)
+@pytest.mark.parametrize("seed", range(8 * SOAK))
 def test_they_are_one_ring_with_all_data(seed):
     count, leaves = 2 + seed // 2 % 4, bool(seed % 2)
     ring = ChangingRing(count, seed=seed, leave_on_exit=leaves, remove_after=60.0)
