@@ -25,8 +25,11 @@ PYTEST = $(PY) -m pytest -q --benchmark-disable
 PARALLEL := -n auto --dist=worksteal
 PLAIN := not chaos and not program and not site
 QUICK_TESTS = $(PYTEST) $(PARALLEL) -m 'not slow and $(PLAIN)' -rfEs tests
+# The longer targets take folders of tests/: make test-slow ONLY='api cli', or EXCEPT=storage.
+FOLDERS = $(or $(ONLY:%=tests/%),tests)
+LONG_TESTS = $(PYTEST) $(PARALLEL) $(EXCEPT:%=--deselect=tests/%/)
 # Each process of pytest collects all that it is given, so it gets only the files with a mark.
-marked = -m '$(1)' $$(grep -rl --include='test_*.py' 'mark\.$(firstword $(1))' tests | sort)
+marked = -m $(1) $$(grep -rl --include='test_*.py' 'mark\.$(1)' $(FOLDERS) | sort)
 
 # The packages whose own tests have to reach every branch (the source list in pyproject.toml).
 COVERED := $(addprefix tests/,causality merkle protocol ring wire)
@@ -80,10 +83,12 @@ test-changed: BASE ?= HEAD
 test-changed: install ## all tests of the folders that differ from BASE=HEAD, also the slow ones
 	@$(PY) -m tests.changed '$(BASE)' -q --benchmark-disable $(PARALLEL) -m 'not chaos and not site'
 
+# One test plays a seed on two Pythons, once `make python3.15` has made the second environment.
+test-slow: export OTHER_PYTHON ?= $(wildcard .venv-python$(NEWEST)/bin/python)
 test-slow: install ## the tests that neither `make test` nor `make coverage` runs
-	$(PYTEST) $(PARALLEL) -m 'slow and not measured and $(PLAIN)' tests
+	$(LONG_TESTS) -m 'slow and not measured and $(PLAIN)' $(FOLDERS)
 
-coverage: install ## the tests of the pure packages, which must reach every branch
+coverage: $(HAS)-bytecode ## the tests of the pure packages, which must reach every branch
 	$(PY) -m coverage erase
 	$(PY) -m coverage run -m pytest -q --benchmark-disable $(PARALLEL) -m 'measured and $(PLAIN)' \
 	    --timeout=1800 $(COVERED)
@@ -92,11 +97,11 @@ coverage: install ## the tests of the pure packages, which must reach every bran
 
 test-all: test test-slow coverage ## the quick tests, the slow tests and the coverage
 
-programs: $(HAS)-servers ## the tests that run whole programs: benchmarks, examples, servers, upgrades
-	$(PYTEST) $(PARALLEL) $(call marked,program)
+programs: $(HAS)-dev $(if $(filter tests tests/servers,$(FOLDERS)),$(HAS)-servers) ## the tests that run whole programs: benchmarks, examples, servers, upgrades
+	$(LONG_TESTS) $(call marked,program)
 
 chaos: $(HAS)-dev ## the long tests, in which members are killed for minutes; SOAK=20 for hours
-	$(PYTEST) $(PARALLEL) $(call marked,chaos)
+	$(LONG_TESTS) $(call marked,chaos)
 
 # SUITES names some of tests/conformance/suites/.
 conformance: $(HAS)-dev ## other libraries' own tests, against our adapters on a real ring
@@ -122,8 +127,8 @@ docs: $(HAS)-dev ## build the documentation as a site with search, in build/site
 # $(call on,3.12) runs make with that Python, in an environment that is named after the target.
 on = @python=$$(.ci/python $(1)) && $(MAKE) --no-print-directory PYTHON="$$python" VENV=.venv-$@
 
-python%: ## the demo and the quick tests on another Python, as in `make python3.15`
-	$(call on,$*) demo test
+python%: ## the demo and the quick tests, or TARGETS, on another Python: `make python3.15`
+	$(call on,$*) $(or $(TARGETS),demo test)
 
 mac: $(HAS)-bytecode ## the demo and the quick tests without what only Linux has
 	.ci/like-a-mac $(PY) -m dynamokv demo

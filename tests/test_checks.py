@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+import sys
 import warnings
 from pathlib import Path
 
@@ -49,6 +50,7 @@ def ci_run(folder: Path, *arguments: str, failing: str = "") -> tuple[int, str]:
         (folder / name).write_text(FAKE_MAKE)
         (folder / name).chmod(0o755)
     environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}", "FAILING": failing}
+    environment["PYTHON"] = sys.executable
     command = ["bash", ROOT / ".ci" / "run", *arguments]
     run = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     return run.returncode, run.stdout.partition("==> summary")[2]
@@ -60,7 +62,7 @@ def test_a_run_goes_on_after_a_failure_and_names_it(tmp_path, failing):
     code, summary = ci_run(tmp_path, failing=failing)
     assert code == 1
     assert re.findall(r"FAILED +\d+ s  make (.*)", summary) == [failing]
-    assert {"python3.15", "coverage"} <= set(re.findall(r"passed +\d+ s  make (.*)", summary))
+    assert {"python3.15", "docs"} <= set(re.findall(r"passed +\d+ s  make (.*)", summary))
 
 
 @needs.program("bash")
@@ -70,9 +72,10 @@ def test_the_two_parts_of_everything_have_each_check(tmp_path):
     targets = set(re.findall(r"(?m)^([a-z%-]+):[^#\n]*## ", (ROOT / "Makefile").read_text()))
     no_checks = {"help", "install", "format", "lock", "clean", "bench", "scale"}
     made_of_others = {"test-all", "test-changed", "everything", "python%"}
-    assert (
-        set(re.findall(r" s  make ([a-z-]+)", usual + long)) >= targets - no_checks - made_of_others
-    )
+    searches = {"fuzz", "model", "nemesis", "newest"}
+    steps = set(re.findall(r"(?: s  make |TARGETS=)([a-z-]+)", usual + long))
+    assert targets - steps == no_checks | made_of_others | searches
+    assert re.findall(r"(\S+) ONLY=(.*)", usual) == re.findall(r"(\S+) EXCEPT=(.*)", long)
 
 
 def git(folder: Path, *arguments: str) -> None:
