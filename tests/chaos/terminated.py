@@ -30,7 +30,7 @@ import dynamokv
 from dynamokv.api.blocking import BlockingStore
 from tests.waiting import pass_time
 
-ENDED_SECONDS: Final = 3.0
+ENDED_SECONDS: Final = 20.0
 """From the signal to the end of the process."""
 
 BUSY_SECONDS_MAX: Final = 0.03

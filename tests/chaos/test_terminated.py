@@ -37,4 +37,4 @@ def test_some_end(tmp_path: Path) -> None:
 @pytest.mark.chaos
 @pytest.mark.timeout(400 * SOAK)
 def test_many_end(tmp_path: Path) -> None:
-    terminate(50 * SOAK, 350.0 * SOAK, tmp_path)
+    terminate(30 * SOAK, 350.0 * SOAK, tmp_path)

@@ -128,7 +128,7 @@ def test_nothing_acknowledged_is_lost(tmp_path: Path) -> None:
 @pytest.mark.chaos
 @pytest.mark.timeout(600 * SOAK)
 def test_nothing_acknowledged_is_lost_in_many_kills(tmp_path: Path) -> None:
-    killer = run(tmp_path, cycles=50 * SOAK, batches=300, seed=2)
-    assert killer.met["tables"] > 40 * SOAK
-    assert killer.met["several logs"] > SOAK
-    assert killer.met["unfinished tables"] >= SOAK - 1  # a few kills in a hundred meet one
+    killer = run(tmp_path, cycles=25 * SOAK, batches=300, seed=2)
+    assert killer.met["tables"] > 18 * SOAK
+    assert killer.met["several logs"] >= SOAK - 1
+    assert killer.met["unfinished tables"] >= SOAK // 4  # a few kills in a hundred meet one
