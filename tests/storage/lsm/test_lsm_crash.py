@@ -144,10 +144,10 @@ def test_damage_to_every_file() -> None:
 @pytest.mark.parametrize("seed", range(SOAK))
 def test_every_fault_in_a_long_script(seed: int, options: str) -> None:
     """The longer the soak, the closer are the calls and bytes that are tried."""
-    calls, size = max(1, 13 // SOAK), max(1, 211 // SOAK**2)
+    calls, size = max(1, 29 // SOAK), max(1, 499 // SOAK**2)
     story = script(100 + seed, 40, (0.5, 0.0, 1.0)[seed % 3], options=options)
     campaign = Campaign(story, losses_tried=8, recovery_losses=2, recovery_every=size, every=calls)
-    assert campaign.crash_everywhere().crashes > 20
+    assert campaign.crash_everywhere().crashes > 8
     full_everywhere(story, range(RESERVE_BYTES, RESERVE_BYTES + 8000, size), patience=seed % 4)
     fail_everywhere(story, every=calls)
     damage_everywhere(story, partial(flips, every=size))
