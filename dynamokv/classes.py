@@ -15,7 +15,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, TypeAlias
 
-from dynamokv.system import IS_KNOWN_PYTHON
+from dynamokv.version import IS_KNOWN_PYTHON
 
 if TYPE_CHECKING or not IS_KNOWN_PYTHON:
     from typing import NamedTuple as NamedTuple

@@ -8,16 +8,10 @@ functions.
 from __future__ import annotations
 
 import os
-import sys
-from typing import Final
 
 from dynamokv.errors import ConfigError
 
-__all__ = ["IS_KNOWN_PYTHON", "IS_POSIX", "fcntl", "pwd", "require_posix", "resource"]
-
-IS_KNOWN_PYTHON: Final = sys.implementation.name == "cpython" and sys.hexversion < 0x03_10_0000
-"""CPython up to 3.15, on which the tests run. Any other Python gets the standard library's named
-tuples and event loop, because our faster ones depend on its private parts."""
+__all__ = ["IS_POSIX", "fcntl", "pwd", "require_posix", "resource"]
 
 try:
     import fcntl

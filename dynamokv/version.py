@@ -1,6 +1,12 @@
-"""The version of this release."""
+"""The version of this release, and those of Python that it knows."""
+
+import sys
 
 VERSION = "0.4.0"
 
 PREVIOUS_RELEASE = "0.3.0"
 """The release to which a ring can go back. ``wire/features.py`` has its feature level."""
+
+IS_KNOWN_PYTHON = sys.implementation.name == "cpython" and sys.hexversion < 0x03_10_0000
+"""CPython up to 3.15, on which the tests run. Any other Python gets the standard library's named
+tuples and event loop, because our faster ones depend on its private parts."""

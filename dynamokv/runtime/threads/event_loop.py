@@ -37,7 +37,7 @@ from typing import Any, Final, Protocol, runtime_checkable
 
 from dynamokv.gil import c_function
 from dynamokv.interrupts import ignoring
-from dynamokv.system import IS_KNOWN_PYTHON
+from dynamokv.version import IS_KNOWN_PYTHON
 
 EVENTS_MAX: Final = 64
 """The most events that one ``epoll_wait`` returns. The next call reports the rest first."""
