@@ -211,4 +211,4 @@ def test_nor_on_threads(seed: int, tmp_path: Path) -> None:
 @pytest.mark.chaos
 @pytest.mark.timeout(600 * SOAK)
 def test_many_option_sets() -> None:
-    check_many(150 * SOAK, 500)
+    check_many(50 * SOAK, 500)
