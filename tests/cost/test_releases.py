@@ -14,6 +14,7 @@ import pytest
 from dynamokv.runtime.threads.event_loop import KEEPS_GIL
 from tests.waiting import SECONDS
 
+WRITE_THROUGH = "write_through" if hasattr(os, "RWF_DSYNC") else "_call"  # both in libc.py
 GET = {
     "ThreadFuture.wait": 1,  # the caller, for its reply
     "Selector.poll": 3,  # its loop for the answer, and both loops for their next work
@@ -27,7 +28,7 @@ BOUNDS = {
         "ThreadFuture.wait": 1,
         "Selector.poll": 5,  # both loops wait for their commit threads as well
         "InlineCommits.next_job": 2,  # each commit thread, unless the loop syncs
-        "RealAppendFile.append_synced": 2,
+        WRITE_THROUGH: 2,
     },
 }
 WITHOUT_WRITE_THROUGH = {"RealAppendFile.append": 2, "RealAppendFile.sync": 2}
@@ -47,6 +48,6 @@ def test_a_call_releases_the_gil_only_to_wait(tmp_path):
     for request, releases in found.items():
         assert releases.get("ThreadFuture.wait") == 1, "the counter notices no release"
         bounds = BOUNDS[request]
-        if request == "synced put" and "RealAppendFile.append_synced" not in releases:
+        if request == "synced put" and WRITE_THROUGH not in releases:
             bounds = bounds | WITHOUT_WRITE_THROUGH
         assert {name: n for name, n in releases.items() if n > bounds.get(name, 0)} == {}, request
