@@ -98,6 +98,7 @@ def test_a_loan_begins_when_reads_would_pay_for_its_renewals(pause, pays):
     assert bool(one.ask(NAME)) is pays
 
 
+@pytest.mark.slow
 def test_a_member_of_an_earlier_release_gets_no_message_of_loans():
     one = Borrowing(level=Feature.LOANS - 1)
     assert not one.ask(NAME)

@@ -170,6 +170,7 @@ def stopped(cluster: Cluster) -> tuple[Machine, Actor]:
     return machine, third.state.actor
 
 
+@pytest.mark.slow
 def test_a_loss_is_reported_until_it_is_acknowledged() -> None:
     cluster = Cluster()
     machine, actor = stopped(cluster)

@@ -310,6 +310,7 @@ def test_what_is_not_durable_is_not_shown() -> None:
 # and later reads at QUORUM missed it.
 
 
+@pytest.mark.slow
 def test_a_duplicate_is_refused_with_the_write_it_waits_for() -> None:
     cluster = Cluster()
     asked, full, _ = cluster.ring(3)

@@ -79,6 +79,7 @@ def test_a_join_into_too_small_a_bound_fails_and_a_full_ring_can_grow():
                 dynamokv.join(seeds=[first.address], memory_bytes_max="1MiB")
 
 
+@pytest.mark.slow
 def test_a_join_fails_also_if_the_whole_share_is_stored_at_once(monkeypatch):
     """The engine takes a batch whole, and one batch may hold all rows."""
     monkeypatch.setattr(BoundedMemoryEngine, "_admit", lambda *_: None)

@@ -323,6 +323,7 @@ def test_an_opening_that_fails_lets_go(tmp_path: Path) -> None:
     assert (tmp_path / LOCK_NAME).exists()
 
 
+@pytest.mark.slow
 def test_no_descriptor_is_left_open(tmp_path: Path) -> None:
     before = len(list(Path("/dev/fd").iterdir()))
     for _ in range(5):

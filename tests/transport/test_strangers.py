@@ -131,6 +131,7 @@ async def test_other_kinds_of_sockets_are_no_peers(kind: int) -> None:
         await still_works(end)
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_frame_beyond_the_limit_costs_its_sender_the_connection() -> None:
     with ends(1) as (end,), raw_socket(zmq.DEALER, end.transport.bind(LOOPBACK)) as raw:
@@ -208,6 +209,7 @@ async def test_two_with_one_name_do_not_take_each_others_frames() -> None:
                 assert not second.poll(0)
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_stranger_beside_a_friend_is_counted_while_the_friend_stays() -> None:
     """Whatever the order in which libzmq tells of the two."""

@@ -138,6 +138,7 @@ async def test_a_send_to_nobody_is_refused_at_once() -> None:
         assert not end.links
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_full_queue_is_an_unreachable_peer() -> None:
     """Bytes beyond the queue are refused, not piled up."""

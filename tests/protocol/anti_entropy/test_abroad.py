@@ -141,6 +141,7 @@ def test_an_owner_that_returns_is_repaired_by_its_neighbours():
     assert ring.copies_sent("eu", "us", len(KEYS)) < 0.2
 
 
+@pytest.mark.slow
 def test_read_repair_at_local_quorum_stays_in_its_region():
     ring = FarRing("eu", "us")
     lose_messages(ring, lambda *_: True)

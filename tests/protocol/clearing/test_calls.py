@@ -58,6 +58,7 @@ def test_a_write_that_is_repeated_across_a_clear_is_applied_once() -> None:
     assert ring.value(ring.coordinator) == b""
 
 
+@pytest.mark.slow
 def test_another_coordinator_cannot_tell_whether_a_cleared_write_came_in_time() -> None:
     ring, request = CacheRing(), write()
     ring.ask(ring.coordinator, request)

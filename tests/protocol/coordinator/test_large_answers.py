@@ -51,6 +51,7 @@ def test_as_many_as_fit_and_at_least_one(sizes: list[int], count: int) -> None:
     assert records.fitting(found) == found[:count]
 
 
+@pytest.mark.slow
 def test_an_owner_shows_another_coordinator_the_first_ones() -> None:
     lone = SingleNode()
     names = names_of_one_group(lone, 3)
@@ -77,6 +78,7 @@ def test_a_client_gets_the_first_ones() -> None:
     assert only(m.GetDone, lone.receive(CLIENT, rest)).records == [large(BIG)]
 
 
+@pytest.mark.slow
 def test_the_application_in_the_same_process_gets_all() -> None:
     lone = SingleNode()
     names = names_of_one_group(lone, 3)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from dynamokv.causality.hlc import time_at
 from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
 from dynamokv.protocol import effects as e
@@ -207,6 +209,7 @@ def test_a_value_that_lasts_has_not_ended() -> None:
     assert has_ended(lone.state.horizons, lone.row, lasting) is None
 
 
+@pytest.mark.slow
 def test_a_touch_is_answered_when_the_lease_of_a_dead_holder_ends() -> None:
     """The held answer went to nobody, and the touch ended as Indeterminate at its timeout."""
     ring = LeasedRing()

@@ -84,6 +84,7 @@ def test_no_timeout_makes_a_read_pass_for_repair():
     assert ticket not in ring["n3"].replies
 
 
+@pytest.mark.slow
 def test_only_owners_compare_with_it():
     lone = in_doubt(4)
     partition = partition_of(lone.state.locate(lone.name(mine=True))[0])

@@ -58,6 +58,7 @@ def away(monkeypatch, room):
     return cache
 
 
+@pytest.mark.slow
 def test_values_that_the_index_has_no_room_for_are_freed_too(monkeypatch):
     cache = away(monkeypatch, room=0)
     cache.run(limits.COLLECT_SECONDS + 2)

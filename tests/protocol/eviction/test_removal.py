@@ -244,6 +244,7 @@ def test_an_atomic_key_is_read_while_only_its_coordinator_has_yet_to_collect_it(
     assert cache.ask(cache.reading("key")._replace(again=True))[1:] == (False, 0, b"", 0)
 
 
+@pytest.mark.slow
 def test_atomic_victims_go_in_one_batch_for_each_coordinator(monkeypatch):
     cache, keys, requests = unbounded(), range(12), []
     cache.fill(keys)

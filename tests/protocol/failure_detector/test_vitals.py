@@ -51,6 +51,7 @@ def test_others_know_of_a_full_member_while_it_is_up():
     assert full.state.node_id not in core_of(other).reach.vitals.full
 
 
+@pytest.mark.slow
 def test_an_earlier_release_is_told_nothing():
     ring = ChangingRing()
     new, old, other = ring.members

@@ -39,6 +39,7 @@ def test_hints_beside_a_damaged_one_are_delivered() -> None:
     assert holder.state.hints.holds(holder.partition)
 
 
+@pytest.mark.slow
 def test_a_damaged_hint_blocks_collection_in_its_own_partition_only() -> None:
     holder = holder_with(3, damaged=1)
     hints = holder.state.hints

@@ -45,6 +45,7 @@ def test_values_under_way_are_bounded_in_bytes_before_any_work() -> None:
     assert no_reply(lone.put(LARGE, ticket=4))
 
 
+@pytest.mark.slow
 def test_requests_that_wait_for_other_owners_leave_room_for_those_at_one() -> None:
     lone = SingleNode(in_flight_max=8)
     for ticket in range(1, 9):

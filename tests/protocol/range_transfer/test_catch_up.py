@@ -74,6 +74,7 @@ def test_too_many_keys_are_not_noted(monkeypatch):
     assert written_meanwhile().seen["new", CompareKeys]
 
 
+@pytest.mark.slow
 def test_rows_that_are_unreadable_or_gone_are_left_out(monkeypatch):
     def visible(key):
         if key.endswith(b"1"):

@@ -241,6 +241,7 @@ def test_an_owner_is_not_skipped_while_the_copy_waits_for_the_background_rate() 
     assert LONE_ROW in copied(round(1.5 * limits.SOURCE_SILENT_SECONDS)).store.rows
 
 
+@pytest.mark.slow
 def test_an_owner_is_skipped_if_it_can_list_a_row_but_never_read_it() -> None:
     def answer(owner: Copying, message) -> list[e.Effect]:
         if type(message) is m.Fetch:

@@ -235,6 +235,7 @@ def aborted(ring):
     ring.new.feed(e.Received(ring.owners[0].state.node_id, m.Announce(encode(without))))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("at", [FetchBlock, e.BuildTable, e.InstallTable])
 def test_an_aborted_move_leaves_no_row_and_no_file(at):

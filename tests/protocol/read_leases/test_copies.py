@@ -154,6 +154,7 @@ def test_a_watch_that_is_ahead_of_the_holder_drops_its_copy():
     assert not lone.has_copy()
 
 
+@pytest.mark.slow
 def test_reads_make_few_copies_until_hits_have_earned_more():
     lone = holding()
     names = [name_of(b"", b"%d" % number) for number in range(400)]

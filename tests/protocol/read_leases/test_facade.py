@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 import dynamokv
 
 PACKAGE = Path(dynamokv.__file__).parent
@@ -10,6 +12,7 @@ PART = re.compile(r"\bleases\.(grants|copies|loans|answers)\b")
 OWN_FOLDERS = {"lease_state", "read_leases"}
 
 
+@pytest.mark.slow
 def test_only_the_status_reads_the_parts_from_outside():
     users = {it for it in PACKAGE.rglob("*.py") if PART.search(it.read_text(encoding="utf-8"))}
     outside = {it for it in users if it.parent.name not in OWN_FOLDERS}

@@ -534,6 +534,7 @@ def test_a_lock_waits_for_no_holder(is_late):
     assert trio.reply.applied
 
 
+@pytest.mark.slow
 def test_the_coordinator_waits_for_a_holder_that_goes_without_the_callers_member():
     trio = Trio(read_lease=0.5)
     grant(trio.coordinator, trio.third, PartialLeaseRequest, [trio.caller.me])

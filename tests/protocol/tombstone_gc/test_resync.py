@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+import pytest
+
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import CorruptionError
@@ -315,6 +317,7 @@ def test_a_whole_ring_forgets_what_a_restored_member_brought_back() -> None:
     assert council.reached == HORIZON
 
 
+@pytest.mark.slow
 def test_a_node_hands_it_answers_refusals_and_the_end_of_a_link() -> None:
     for way in ("answer", "refusal", "link"):
         lone = SingleNode(3)

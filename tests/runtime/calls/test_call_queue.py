@@ -539,6 +539,7 @@ def test_a_busy_key_gets_its_turns_in_a_spike() -> None:
     assert [ticket for ticket in process.begun if ticket in busy][:14] == busy[:14]
 
 
+@pytest.mark.slow
 def test_calls_that_time_out_under_lasting_overload_leave_nothing() -> None:
     process = Served()
     for _ in range(round(2 * PEAK * 10)):

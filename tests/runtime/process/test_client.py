@@ -149,6 +149,7 @@ def test_close_wakes_a_waiting_caller_and_leaves_no_descriptor(member, monkeypat
     until(lambda: descriptors() <= before, "all descriptors are closed")
 
 
+@pytest.mark.slow
 def test_a_signal_handler_may_call_during_a_direct_call(client):
     client.put("other", "of the handler")
 
@@ -255,6 +256,7 @@ def test_a_lowered_limit_of_requests_in_flight_counts_every_call(member):
         assert not lines_of(client)
 
 
+@pytest.mark.slow
 def test_lines_are_encrypted_and_follow_a_new_secret(tmp_path, monkeypatch):
     monkeypatch.setattr("dynamokv.runtime.process.key_files.POLL_SECONDS", 0.01)
     old, new = dynamokv.new_secret(), dynamokv.new_secret()

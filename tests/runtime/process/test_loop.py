@@ -122,6 +122,7 @@ async def test_a_call_that_waits_is_refused_in_time_though_nothing_else_happens(
     await runtime.close()
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_nobody_to_join_is_said_with_the_seeds() -> None:
     config = NodeConfig(seeds=(UNUSED, "127.0.0.1:2"))
@@ -133,6 +134,7 @@ async def test_nobody_to_join_is_said_with_the_seeds() -> None:
     assert f"lowest address, {UNUSED}, founds the ring" in str(caught.value)
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_member_binds_a_name_and_is_found_by_it(monkeypatch: pytest.MonkeyPatch) -> None:
     def here(host: str, *_: object, **__: object) -> list[tuple[object, ...]]:
@@ -180,6 +182,7 @@ async def test_no_member_to_connect_to_is_said_with_the_nodes() -> None:
         await open_client(ClientConfig(nodes=(UNUSED,)), 0.3)
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_ring_of_another_name_refuses() -> None:
     runtime = await open_node(NodeConfig(cluster="ours"), 20.0)

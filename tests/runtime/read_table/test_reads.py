@@ -200,6 +200,7 @@ def test_a_loop_of_hits_lets_other_tasks_run(tmp_path, shared):
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_rate_limits_hold(tmp_path):
     with start(tmp_path) as host, attach(tmp_path) as worker:
         for kv in (leased(host), worker):

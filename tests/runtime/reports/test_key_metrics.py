@@ -50,6 +50,7 @@ def scraped(store, name):
 # --- latencies ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["put", "batch", "atomic"])
 @pytest.mark.parametrize("caller", ["member", "client"])
@@ -70,6 +71,7 @@ def test_latencies_are_what_the_caller_has_waited(caller, kind):
         assert not any(it.session.process.latencies.unanswered for it in ring)
 
 
+@pytest.mark.slow
 def test_a_member_counts_the_wait_for_a_lease_in_the_write_of_a_client():
     with Ring(3, read_lease=0.5) as ring:
         client = ring.client()
@@ -231,6 +233,7 @@ def test_the_hit_rate_is_the_share_of_reads_without_a_file(tmp_path, monkeypatch
         assert kv.metrics()["cache_hit_rate"] == pytest.approx(expected, abs=0.03)
 
 
+@pytest.mark.slow
 def test_an_engine_that_counts_no_hits_has_a_hit_rate_of_zero(tmp_path):
     """Custom engines reported 100 %, whatever they read."""
 
@@ -356,6 +359,7 @@ def test_a_removed_owner_lags_no_more():
         assert lag_of([a, b]) == 0
 
 
+@pytest.mark.slow
 def test_the_lag_of_a_frozen_owner_is_how_late_it_took_a_write():
     with Ring(3) as ring:
         ring.pause(2)

@@ -55,6 +55,7 @@ def test_each_read_of_a_member_counts_once(read_loans):
         assert ("read_loans=False" in reads["why_not"]) != read_loans
 
 
+@pytest.mark.slow
 def test_a_client_counts_its_own_reads_and_its_lenders_do_not(monkeypatch, capsys):
     with Ring(1, read_lease=0.5) as ring:
         [node], client = ring.nodes, ring.client()
@@ -74,6 +75,7 @@ def test_a_client_counts_its_own_reads_and_its_lenders_do_not(monkeypatch, capsy
         assert "- 100% 0 1 0 12 0 -" in " ".join(capsys.readouterr().out.split())
 
 
+@pytest.mark.slow
 def test_a_frozen_borrower_is_reported_at_both_ends():
     with Ring(1, read_lease=0.5) as ring:
         [node], client = ring.nodes, ring.client()
@@ -88,6 +90,7 @@ def test_a_frozen_borrower_is_reported_at_both_ends():
         assert "waited for this process" in reads_of(client)["why_not"]
 
 
+@pytest.mark.slow
 def test_a_holder_reports_its_store_and_the_owner_that_it_goes_without():
     with Ring(3, read_lease=0.5) as ring:
         node, writer, third = ring.nodes

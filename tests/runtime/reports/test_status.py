@@ -67,6 +67,7 @@ def test_a_holder_and_its_grantors_report_their_leases() -> None:
         assert "not being read" in leases["why_not"]
 
 
+@pytest.mark.slow
 def test_a_write_that_outwaits_a_lease_is_reported() -> None:
     with Ring(3, read_lease=0.5) as ring:
         holder, writer, _ = ring.nodes

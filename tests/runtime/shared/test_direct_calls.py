@@ -188,6 +188,7 @@ def test_an_os_error_of_a_signal_handler_reaches_the_caller(host, worker):
         worker.get("one", timeout=60)
 
 
+@pytest.mark.slow
 def test_a_signal_handler_may_call_in_the_middle_of_a_call(host, worker):
     worker.put("one", 1), worker.put("other", 2)
     go, seen = threading.Event(), []
@@ -221,6 +222,7 @@ def test_no_call_overtakes_a_change_of_a_rate_limit(kv):
     kv.limit_rate(None, bucket="limited")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closes", ["host", "worker"])
 def test_close_makes_a_write_in_flight_indeterminate(tmp_path, closes):
     with start(tmp_path) as host, attach(tmp_path) as worker, ThreadPoolExecutor(1) as threads:
@@ -271,6 +273,7 @@ def grow(kv):
     session_of(kv).view(lambda runtime: runtime._pool.grow())
 
 
+@pytest.mark.slow
 def test_a_write_to_the_member_of_this_process_goes_on_with_the_next_one(tmp_path):
     with start(tmp_path) as kv, ThreadPoolExecutor(1) as threads:
         warm_up(kv)
@@ -327,6 +330,7 @@ def test_the_socket_is_private_and_is_created_again(host, folder):
     assert path.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 def test_calls_work_with_a_member_that_offers_no_direct_calls(tmp_path):
     with start(tmp_path) as host:
         session_of(host).view(lambda runtime: runtime.host.workers.direct._stop_listening())

@@ -23,6 +23,7 @@ from tests.runtime.fake_executor import PEER, TOPOLOGY, Core, FakeExecutor
 from tests.storage.lsm.stores import open_store
 
 
+@pytest.mark.slow
 def test_a_start_without_a_readable_disk_changes_nothing() -> None:
     cluster = Cluster(seed=1)
     members = cluster.ring(3)

@@ -44,6 +44,7 @@ def swapped(directory):
     shutil.copytree(moved(directory), directory)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @needs.proc
 @pytest.mark.parametrize("lose", [deleted, emptied, moved, swapped])

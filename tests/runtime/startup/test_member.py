@@ -46,6 +46,7 @@ def in_capitals(topology: RingRecord) -> RingRecord:
     return replace(topology, members=(replace(member, address=f"LocalHost.:{port}"),))
 
 
+@pytest.mark.slow
 def test_an_address_in_another_spelling_is_no_other_place(tmp_path: Path) -> None:
     """It took itself for a second process with the same identity, and stopped."""
     address = founded(tmp_path, in_capitals)
@@ -54,6 +55,7 @@ def test_an_address_in_another_spelling_is_no_other_place(tmp_path: Path) -> Non
         assert kv.get("k") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", ["dynamokv", "dynamokv\n", '"dynamokv"'])
 def test_a_name_with_a_line_end_is_the_same(tmp_path: Path, name: str) -> None:
@@ -93,6 +95,7 @@ async def test_a_result_that_a_cancelled_task_did_not_take_is_disposed_of() -> N
     assert disposed == ["store"]
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_join_that_copies_no_rows_makes_progress_too() -> None:
     first = await open_node(NodeConfig(partitions=8), 20.0)

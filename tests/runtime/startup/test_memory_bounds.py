@@ -68,6 +68,7 @@ def test_only_data_in_memory_gets_half_of_the_limit(contain, tmp_path):
     assert buffer_sizes(NodeConfig(memtable_bytes=MiB, cache_bytes=20 * MiB)) == (MiB, 20 * MiB)
 
 
+@pytest.mark.slow
 def test_a_member_without_a_setting_evicts_within_the_limit(contain):
     """It grew until the kernel killed its process."""
     contain("0::/", "/", V2, {"memory.max": 16 * MiB})

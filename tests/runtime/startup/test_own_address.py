@@ -110,6 +110,7 @@ def test_a_host_whose_name_is_a_loopback_address_advertises_the_name(monkeypatch
         assert choose(resolved, 7401) == OwnAddress("0.0.0.0:7401", "web1.test:7401")
 
 
+@pytest.mark.slow
 def test_a_process_beside_a_seed_with_a_port_takes_a_free_port():
     @on_host("10.9.0.1/24")
     def _():

@@ -51,6 +51,7 @@ def test_an_asyncio_member_lowers_it_until_it_is_closed():
     assert interval() == 0.005
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_a_handle_that_is_dropped_without_closing_restores_it():
     async def main(address):

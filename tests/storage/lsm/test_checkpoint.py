@@ -60,6 +60,7 @@ def test_a_checkpoint_is_the_store_as_of_its_call(options: LSMOptions) -> None:
     assert rows_of(open_store(found, options)) == rows
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     "operation",

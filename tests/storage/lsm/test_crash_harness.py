@@ -219,6 +219,7 @@ def test_a_failed_write_that_is_not_cut_off_is_caught(monkeypatch: pytest.Monkey
         full_everywhere(script(1, extras=False), FULL)
 
 
+@pytest.mark.slow
 def test_a_full_disk_that_is_for_ever_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     def cut_back(writer: RecordWriter, file: SimulatedAppendFile, error: OSError) -> None:
         file.truncate(writer.size_bytes)

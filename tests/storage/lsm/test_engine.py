@@ -50,6 +50,7 @@ def test_with_sync_a_row_is_on_the_disk_before_it_is_visible() -> None:
     assert rows_of(open_store(disk.survivor(NOTHING))) == {b"a": b"2"}
 
 
+@pytest.mark.slow
 def test_a_log_is_removed_only_after_the_manifest_names_its_table() -> None:
     """A kill right after any removal leaves every row that was synced."""
     disk = SimulatedDisk()
@@ -211,6 +212,7 @@ def test_the_lock_is_taken_before_anything_is_read(tmp_path: Path) -> None:
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_store_stays_in_the_directory_where_it_was_opened(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

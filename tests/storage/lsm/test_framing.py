@@ -108,6 +108,7 @@ def test_records_are_read_as_they_were_written() -> None:
     ] == [(RecordType.BATCH, n, payload) for n, payload in enumerate(PAYLOADS, 1)]
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=100)), st.integers(0, (1 << 64) - 20))
 def test_any_payloads_at_any_sequence(payloads: list[bytes], first: int) -> None:
     assert payloads_in(file_of(payloads, first), first) == payloads
@@ -182,6 +183,7 @@ def test_any_bytes_are_scanned_to_their_end(junk: bytes, lowest: int) -> None:
     found_in(encode_header(FileKind.WAL, SALT, 1) + junk, lowest)
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_good_records_survive_junk_between_them(data: st.DataObject) -> None:
     made = file_of([])

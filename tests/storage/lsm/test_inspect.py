@@ -115,6 +115,7 @@ def test_flipped_bits_are_said(name: str, tmp_path: Path) -> None:
         assert damage_in(written(tmp_path, name, flipped(data, bit))), bit
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", ["wal-00000001", "manifest-00000004", "table-00000007"])
 def test_every_cut_is_said_or_ends_a_record(name: str, tmp_path: Path) -> None:

@@ -206,6 +206,7 @@ def test_nothing_is_written_behind_a_tail_that_cannot_be_cut_off() -> None:
     assert open_store(copy_of(disk)).forgot
 
 
+@pytest.mark.slow
 def test_of_two_logs_the_first_one_is_torn() -> None:
     """The opening that found it ended when it had begun its own log."""
     disk = store()

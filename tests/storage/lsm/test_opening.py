@@ -341,6 +341,7 @@ def test_a_member_opens_without_a_lost_table(tmp_path: Path) -> None:
     assert lost.with_name(lost.name + DAMAGED).read_bytes() == content
 
 
+@pytest.mark.slow
 def test_a_member_that_lost_its_identity_does_not_start(tmp_path: Path) -> None:
     with join(tmp_path) as node:
         address = node.address

@@ -28,6 +28,7 @@ def moving(ring: ChangingRing, phase: MovePhase, name: str = "n4") -> Process:
     return newcomer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("phase", PHASES)
 def test_a_newcomer_that_is_killed_continues_when_it_is_back(phase: MovePhase) -> None:
     ring = ChangingRing(3)

@@ -79,6 +79,7 @@ def test_partitions_without_any_owner_begin_empty() -> None:
         assert values(ring.cluster, ring.members[1], key) == ["new"]
 
 
+@pytest.mark.slow
 def test_every_other_member_has_to_answer() -> None:
     ring, lost = bereft(5, lost=3)
     caller, silent = ring.members
@@ -147,6 +148,7 @@ def test_members_that_cannot_vote_cannot_recover() -> None:
     assert "no remaining member can vote" in ring.result(visitor, ticket)
 
 
+@pytest.mark.slow
 def test_a_second_recovery_ends_the_first() -> None:
     ring, lost = bereft(5, lost=3)
     caller, silent = ring.members

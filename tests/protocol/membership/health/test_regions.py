@@ -113,6 +113,7 @@ def test_an_error_in_a_cut_says_why_the_owners_that_answer_do_not_suffice():
         assert "each region" not in str(raised.value)
 
 
+@pytest.mark.slow
 def test_a_first_region_without_a_name_is_given_up_by_its_members():
     with Ring(1, n=1) as ring:
         us = ring.add(region="us")

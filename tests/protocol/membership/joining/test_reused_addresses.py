@@ -189,6 +189,7 @@ def test_a_live_member_is_never_replaced() -> None:
     assert len(record_of(ring.members[0]).members) == 3
 
 
+@pytest.mark.slow
 def test_a_live_member_is_never_removed() -> None:
     """A member that was cut off from it had it removed."""
     ring = ChangingRing(3)

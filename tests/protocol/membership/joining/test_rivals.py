@@ -88,6 +88,7 @@ def test_one_side_that_knows_is_enough_and_tells_its_fellows():
     assert gave_way(old, *new) == [False, True, True]
 
 
+@pytest.mark.slow
 def test_a_member_that_has_given_way_knows_it_after_a_power_cut():
     cluster, machine, new = two_rings()
     cluster.start(machine, seeds=SEEDS)
@@ -282,6 +283,7 @@ def test_a_clone_of_the_only_voter_admits_no_newcomer():
     assert gave_way(voter, clone) == [False, True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", [m.Management.HAND_OVER, m.Management.STEP_ASIDE])
 def test_a_clone_that_is_stopped_does_not_hand_over_for_the_original(action):
     """The original left the ring, and refused all requests."""

@@ -206,6 +206,7 @@ def test_a_newer_topology_ends_an_automatic_recovery() -> None:
     assert record_of(first) == newer
 
 
+@pytest.mark.slow
 def test_a_member_that_leaves_in_good_order_is_not_logged_as_lost() -> None:
     ring = ring_in_memory(3)
     before = record_of(ring.members[0])
@@ -214,6 +215,7 @@ def test_a_member_that_leaves_in_good_order_is_not_logged_as_lost() -> None:
     assert not losses(before, record_of(ring.members[0]))
 
 
+@pytest.mark.slow
 def test_members_of_a_newer_topology_at_the_addresses_are_no_reason_to_recover() -> None:
     ring = ring_in_memory(3)
     lonely = ring.members[0]

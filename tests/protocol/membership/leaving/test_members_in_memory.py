@@ -42,6 +42,7 @@ def test_a_member_that_crashes_is_replaced_when_it_was_silent_for_a_while(number
     ring.check()
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("crashes", [False, True])
 @pytest.mark.parametrize("number", range(2))

@@ -19,6 +19,8 @@ import time
 from dataclasses import replace
 from threading import Event
 
+import pytest
+
 from dynamokv.storage.lsm.compaction.background_jobs import RETRY_SECONDS, JobThreads
 from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Outcome
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -83,6 +85,7 @@ OPTIONS = LSMOptions(memtable_bytes=1000, merge_tables=50, slow_tables=60, stop_
 START, END = b"a", b"b"
 
 
+@pytest.mark.slow
 def test_a_range_dropped_during_a_compaction_stays_deleted() -> None:
     engine = LSMEngine(
         STORE, OPTIONS, files=SimulatedDisk(), salt=salts(), lock=NoLock, background=False

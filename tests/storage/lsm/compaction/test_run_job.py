@@ -256,6 +256,7 @@ def one_table(disk: SimulatedDisk) -> tuple[TableMeta, dict[bytes, bytes | None]
     return write_table(disk, HERE, 7, rows.items()), rows
 
 
+@pytest.mark.slow
 def test_a_scrub_finds_every_flipped_bit(disk: SimulatedDisk) -> None:
     table, _ = one_table(disk)
     path = HERE / file_name(FileType.TABLE, 7)
@@ -271,6 +272,7 @@ def test_a_scrub_finds_every_flipped_bit(disk: SimulatedDisk) -> None:
         disk.flip(path, bit)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("dropped", [(), ((b"020", b"040"),)])
 def test_a_salvage_is_all_rows_but_those_lost(

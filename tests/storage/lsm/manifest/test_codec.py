@@ -106,6 +106,7 @@ def test_a_field_of_another_kind_is_an_error(field: int, value: Any) -> None:
     check_refused(cbor2.dumps({**FIELDS, field: value}, canonical=True))
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10), ANYTHING)
 def test_a_table_with_a_field_of_another_kind_is_an_error(place: int, value: Any) -> None:
     table = list(FIELDS[2][0])

@@ -73,6 +73,7 @@ def test_the_last_edit_is_lost_and_the_files_are_deleted(kind: str) -> None:
         check_repaired(disk, rows)
 
 
+@pytest.mark.slow
 def test_the_last_edit_is_damaged_by_one_bit() -> None:
     moment, rows = moments("merge")[-1]
     data = listing(moment)[manifest_of(moment)]
@@ -192,6 +193,7 @@ def test_what_is_written_after_a_repair_is_newer_than_all_tables() -> None:
 # Files that are left over.
 
 
+@pytest.mark.slow
 def test_leftover_tables_never_come_back() -> None:
     """Not even where something is damaged, so that tables without a manifest are looked at: rows
     that were merged away would hide newer ones."""

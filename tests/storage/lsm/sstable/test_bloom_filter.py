@@ -31,12 +31,14 @@ def filter_of(keys: list[bytes], bits: int) -> array[int]:
     return bloom_filter.build(map(bloom_filter.key_hash, keys), len(keys), bits)
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=20)), st.integers(0, 64))
 def test_no_false_negatives(keys: list[bytes], bits: int) -> None:
     words = filter_of(keys, bits)
     assert all(lets_through(words, bloom_filter.key_hash(key)) for key in keys)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("bits", "percent"), [(8, 4.0), (10, 2.2), (12, 1.5), (16, 0.7), (24, 0.25)]
@@ -66,6 +68,7 @@ def test_a_filter_is_fixed_for_ever() -> None:
     assert xxh3_64_hexdigest(payload) == FILTER_DIGEST
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, (1 << 64) - 1), min_size=1))
 def test_words_come_back(words: list[int]) -> None:
     payload = bloom_filter.encode(array("Q", words))

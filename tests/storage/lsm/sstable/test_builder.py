@@ -75,6 +75,7 @@ def test_the_size_is_known_while_building(tmp_path: Path) -> None:
     assert last < size < last * 1.1
 
 
+@pytest.mark.slow
 def test_blocks_are_about_as_large_as_they_should_be(tmp_path: Path) -> None:
     for size in (64, 4096, 32 * 1024):
         path = tmp_path / str(size)

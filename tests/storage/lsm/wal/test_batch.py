@@ -14,11 +14,13 @@ from dynamokv.storage.lsm.wal.batch import KEY_BYTES_MAX, decode_batch, encode_b
 ROWS = st.lists(st.tuples(st.binary(max_size=20), st.none() | st.binary(max_size=40)), max_size=5)
 
 
+@pytest.mark.slow
 @given(ROWS)
 def test_rows_are_read_as_they_were_written(rows: list[Row]) -> None:
     assert decode_batch(encode_batch(rows)) == rows
 
 
+@pytest.mark.slow
 @given(ROWS, st.integers(0, 400), st.binary(max_size=3))
 def test_a_batch_that_ends_elsewhere_is_none(rows: list[Row], cut: int, more: bytes) -> None:
     """A sound checksum over it: its writer has a bug."""
