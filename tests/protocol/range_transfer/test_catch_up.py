@@ -60,6 +60,21 @@ def test_after_a_failure_the_exchange_finds_the_rows(harm):
 
 
 @pytest.mark.slow
+def test_rows_that_bring_nothing_new_are_not_stored_again():
+    def send_its_own_rows(ring):
+        def own_rows(process, send):
+            own = [ring.new.committer.visible(key) for key in send.message.keys]
+            return changed(records=own)(process, send)
+
+        ring.on(ChangesFetched, own_rows)
+
+    usual, repeated = written_meanwhile(), written_meanwhile(then=send_its_own_rows)
+    fetched = "repaired_by_exchange_fetched"
+    assert repeated.seen["new", FetchChanges] > 3
+    assert repeated.counters[fetched] == usual.counters[fetched] > 0
+
+
+@pytest.mark.slow
 def test_a_page_that_is_stored_after_it_was_given_up_changes_nothing():
     def late_page(process, _effect):
         assert process.core.streams.catch_up.on_stored(e.ChangesStored(0, b"")) == []
