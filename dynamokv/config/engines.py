@@ -58,10 +58,7 @@ def imported_engine(value: Any) -> Any:
     word = engine(value)
     if not isinstance(word, str) or word in BUILT_IN:
         return word
-    is_path = "." in word or ":" in word
-    if is_path and not word.replace(":", "_", 1).replace(".", "_").isidentifier():
-        raise ValueError(f"{_FORMS}, not {value!r}")
-    load = partial(_import, word) if is_path else _entry_point(word)
+    load = _loader(word)
     try:
         found = load()
     except Exception as error:  # the module's own code may raise anything
@@ -80,16 +77,19 @@ def _import(path: str) -> Any:
     return reduce(getattr, name.split("."), import_module(module))
 
 
-def _entry_point(name: str) -> Callable[[], Any]:
+def _loader(name: str) -> Callable[[], Any]:
+    """An entry point comes first, because its name may have dots too."""
     from importlib.metadata import entry_points  # few members need it
 
     installed = entry_points(group=ENTRY_POINTS)
     found = {point.value: point for point in installed.select(name=name)}
     if len(found) > 1:
         raise ValueError(f"{name!r} is registered twice: use one of the paths {sorted(found)}")
-    if not found:
-        raise ValueError(f"{_FORMS}, not {name!r} (installed: {sorted(installed.names) or 'none'})")
-    return found.popitem()[1].load
+    if found:
+        return found.popitem()[1].load
+    if ("." in name or ":" in name) and name.replace(":", "_", 1).replace(".", "_").isidentifier():
+        return partial(_import, name)
+    raise ValueError(f"{_FORMS}, not {name!r} (installed: {sorted(installed.names) or 'none'})")
 
 
 def name_of(setting: EngineSetting) -> str | None:

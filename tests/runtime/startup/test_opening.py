@@ -35,10 +35,13 @@ def install(folder, package, **engines):
         (PATH, FileEngine),
         (PATH.replace(".File", ":File"), FileEngine),
         ("in-a-file", FileEngine),
+        ("acme.file", FileEngine),
+        ("acme.file-2", FileEngine),
     ],
 )
 def test_each_form_from_each_source(tmp_path, monkeypatch, text, meant):
-    install(tmp_path, "plugin", **{"in-a-file": PATH.replace(".File", ":File")})
+    names = ("in-a-file", "acme.file", "acme.file-2")
+    install(tmp_path, "plugin", **dict.fromkeys(names, PATH.replace(".File", ":File")))
     monkeypatch.syspath_prepend(tmp_path)
     (file := tmp_path / "settings.toml").write_text(f'engine = "{text}"')
     command.add_arguments(parser := argparse.ArgumentParser())
