@@ -7,6 +7,7 @@ import random
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from redis.exceptions import LockNotOwnedError
 
 from dynamokv.contrib.django import DjangoRedisCache
 from tests.support.redis_server import redis_server
@@ -275,3 +276,25 @@ def test_locks_fail_with_the_same_errors(both):
     for expected, found in zip(*outcomes, strict=True):
         assert found == expected or (isinstance(expected, Exception) and found.args)
         assert isinstance(found, type(expected))
+
+
+@pytest.mark.parametrize("token", ["job-17", b"job-17"])
+def test_a_task_frees_the_lock_of_a_view_by_its_token(both, token):
+    for cache in both():
+        view, task = (cache.lock("report", timeout=3600, blocking=False) for _ in range(2))
+        assert view.acquire(token="job-17")
+        with pytest.raises(LockNotOwnedError):
+            task.do_release("job-18")
+        task.do_release(token)
+        assert view.acquire(token="job-17")
+        task.local.token = token
+        assert task.extend(5)
+        task.release()
+        assert (task.locked(), task.local.token) == (False, None)
+
+
+@pytest.mark.parametrize("delta", ["5", b"-5", "five"])
+def test_incr_takes_the_text_of_an_integer(both, delta):
+    calls = [call("set", "number", 1), call("set", "text", "a")]
+    calls += [call("incr", key, delta) for key in ("number", "text", "missing")]
+    assert "incr" in compare(both(), calls)

@@ -56,7 +56,8 @@ class CacheLock:
 
     @property
     def _token(self) -> bytes | None:
-        return getattr(self.local, "token", None)
+        token = getattr(self.local, "token", None)  # the application may have set it
+        return None if token is None else _encoded(token)
 
     def acquire(
         self,
@@ -71,8 +72,7 @@ class CacheLock:
         blocking = self.blocking if blocking is None else blocking
         seconds = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         deadline = math.inf if seconds is None else time.monotonic() + seconds
-        token = uuid4().hex if token is None else token
-        data = token.encode() if isinstance(token, str) else token
+        data = _encoded(uuid4().hex if token is None else token)
         if self._take(data):
             return True
         if blocking and time.monotonic() + sleep <= deadline:
@@ -89,14 +89,23 @@ class CacheLock:
         Raises:
             LockError: it was not acquired. ``LockNotOwnedError``: it has expired.
         """
-        token = self._token
+        token = self._acquired("release")
         try:
-            while not self._bucket().delete(self.name, version=self._own("release").version):
-                pass  # It has just expired, or another thread has extended it.
+            self.do_release(token)
         except LockNotOwnedError:
             self._forget(token)
             raise
         self._forget(token)
+
+    def do_release(self, expected_token: str | bytes) -> None:
+        """Free the lock that was acquired with this token, also by another process.
+
+        Raises:
+            LockNotOwnedError: it has expired, or has another token.
+        """
+        token = _encoded(expected_token)
+        while not self._bucket().delete(self.name, version=self._own("release", token).version):
+            pass  # It has just expired, or another thread has extended it.
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
         """Add seconds to the time that the lock has left or, with ``replace_ttl``, replace that
@@ -109,7 +118,7 @@ class CacheLock:
         if not self.timeout:
             raise LockError("cannot extend the lock: it has no timeout")
         while True:
-            entry = self._own("extend")
+            entry = self._own("extend", self._acquired("extend"))
             ttl = additional_time + (0 if replace_ttl else entry.ttl or 0)
             if self._bucket().compare_and_set(self.name, entry.value, entry.version, ttl=ttl):
                 return True
@@ -141,18 +150,26 @@ class CacheLock:
             self.local.token = token
         return taken
 
-    def _own(self, verb: str) -> AtomicEntry[Any]:
-        """The key of the lock, which must hold this object's token."""
-        if self._token is None:
+    def _acquired(self, verb: str) -> bytes:
+        """This object's token, which it must have."""
+        if (token := self._token) is None:
             raise LockError(f"cannot {verb} the lock: it was not acquired")
+        return token
+
+    def _own(self, verb: str, token: bytes) -> AtomicEntry[Any]:
+        """The key of the lock, which must hold this token."""
         entry = self._bucket().read(self.name)
-        if entry.value != self._token:
+        if entry.value != token:
             raise LockNotOwnedError(
                 f"cannot {verb} the lock: it has expired; give it a longer timeout"
             )
         return entry
 
-    def _forget(self, token: bytes | None) -> None:
+    def _forget(self, token: bytes) -> None:
         """Another thread that shares the object may have acquired the lock meanwhile."""
         if self._token == token:
             self.local.token = None
+
+
+def _encoded(token: str | bytes) -> bytes:
+    return token.encode() if isinstance(token, str) else token

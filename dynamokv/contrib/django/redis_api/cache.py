@@ -31,6 +31,7 @@ from dynamokv.contrib.django.redis_api.hashes import HashMethods
 from dynamokv.contrib.django.redis_api.locks import RedisLock
 from dynamokv.contrib.django.redis_api.sets import SetMethods
 from dynamokv.contrib.django.redis_api.sorted_sets import SortedSetMethods
+from dynamokv.contrib.django.redis_api.stored import whole_number
 from dynamokv.errors import DynamoKVError, UsageError, one_line
 
 
@@ -257,9 +258,10 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
         with self._ignoring():
             bucket = self._bucket
             try:
+                step = whole_number("delta", delta) if isinstance(delta, (str, bytes)) else delta
                 if ignore_key_check:
-                    return bucket.incr(name, delta)
-                total = bucket._run(atomic_calls.increment_existing(bucket._scope, name, delta))
+                    return bucket.incr(name, step)
+                total = bucket._run(atomic_calls.increment_existing(bucket._scope, name, step))
             except UsageError:
                 pass  # Nothing was applied. Python can add what the ring cannot, such as floats.
             else:

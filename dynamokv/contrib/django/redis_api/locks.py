@@ -22,6 +22,10 @@ class RedisLock(CacheLock):
         super().release()
 
     @command
+    def do_release(self, expected_token: str | bytes) -> None:
+        super().do_release(expected_token)
+
+    @command
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
         return super().extend(additional_time, replace_ttl)
 
