@@ -209,3 +209,25 @@ def test_a_leave_does_not_wait_for_a_replaced_member_that_runs_again() -> None:
             ),
         )
     )
+
+
+@pytest.mark.slow
+def test_a_removed_member_is_started_once_when_the_ring_settles() -> None:
+    """The operator restarted it, and then again as a machine that had been down."""
+    replay(
+        Plan(
+            seed=72525605,
+            members=5,
+            newcomers=1,
+            partitions=4,
+            latency_us=(100, 20000),
+            notice_us=200000,
+            hot_keys=2,
+            cold_keys=10,
+            remove_after=3.0,
+            operations_per_second=6.0,
+            seconds=13.0,
+            families=(("long outage", 1.0), ("duplication", 0.3)),
+            aftermath=False,
+        )
+    )

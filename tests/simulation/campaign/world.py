@@ -184,11 +184,11 @@ class World(RingChanges):
         if self.lost:
             self.cluster.run(LATE_SECONDS)
         ends_ns = self.now_ns + round(SETTLE_SECONDS * 1e9)
-        while (down := self._down()) or not (self.nobody_goes() and self.all_whole()):
+        while self._down() or not (self.nobody_goes() and self.all_whole()):
             if self.now_ns >= ends_ns:
                 return False
             self.tend()
-            for machine in down:
+            for machine in self._down():
                 # The ring has refused it: it was to replace a member that is out by now.
                 self.start(machine)
             self.cluster.run(TEND_SECONDS)
