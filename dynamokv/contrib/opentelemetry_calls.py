@@ -171,7 +171,7 @@ TRACED: Final = (
     TracedClass(
         "contrib.django.locks.CacheLock",
         "locked owned",
-        "acquire release extend reacquire",
+        "acquire release do_release extend reacquire",
         store=lambda _: None,
     ),
     TracedClass(
