@@ -1,0 +1,79 @@
+"""Availability: what a group of members can serve, for each consistency level and region.
+
+Readiness, alerts, recovery and the choice between rival rings all ask ``GroupService``. It counts
+by the rule of requests (``regions.groups_at``), so none of them can disagree with a call.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Set
+from typing import TypeAlias
+
+from dynamokv.ring.record import MovePhase, RingRecord
+from dynamokv.ring.regions import Owners, groups_at, have_all_writes
+from dynamokv.types import REGIONAL, Consistency, NodeId
+
+Quantifier: TypeAlias = Callable[[Iterable[bool]], bool]
+"""``all`` or ``any``, of the partitions."""
+
+
+class GroupService:
+    """What these members can do without the other members of the record.
+
+    Args:
+        members: those that count in a quorum.
+        up: those that can be reached, if they are others. They decide whether the casting vote
+            applies.
+    """
+
+    def __init__(
+        self, record: RingRecord, members: Set[NodeId], up: Container[NodeId] | None = None
+    ) -> None:
+        self._record, self._members = record, members
+        self._up = members if up is None else up
+        # Many partitions have the same owners, and are counted once.
+        self._partitions: dict[tuple[Owners, ...], list[int]] = {}
+        for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
+            following = (move.next_owners,) if move and move.phase is MovePhase.JOINT else ()
+            self._partitions.setdefault((owners, *following), []).append(partition)
+
+    def serves(self, level: int, region: str = "", quantifier: Quantifier = all) -> bool:
+        """Whether a caller in this region reaches the level for ``all`` partitions, or ``any``."""
+        return quantifier(self._reaches(level, region, stages) for stages in self._partitions)
+
+    def levels(self, region: str = "", quantifier: Quantifier = all) -> list[int]:
+        """The levels that ``serves`` holds for."""
+        regional = sorted(REGIONAL) if self._record.regions else ()
+        numbers = range(1, self._record.copies + 1)
+        levels = (Consistency.QUORUM, *numbers, *regional, Consistency.ALL)
+        return [int(level) for level in levels if self.serves(level, region, quantifier)]
+
+    def regions(self, quantifier: Quantifier = all) -> list[str]:
+        """The regions that serve at ``LOCAL_QUORUM``. A ring without regions is the region ""."""
+        names = self._record.regions or ("",)
+        return [it for it in names if self.serves(Consistency.LOCAL_QUORUM, it, quantifier)]
+
+    def unserved(self, level: int, region: str = "") -> list[int]:
+        """The partitions for which a caller in this region does not reach the level."""
+        return self._failing(lambda stages: self._reaches(level, region, stages))
+
+    def incomplete(self) -> list[int]:
+        """The partitions of which the group may lack an acknowledged write: it has fewer than
+        N - W + 1 of their owners in some region."""
+        return self._failing(lambda it: have_all_writes(self._record, it[0], self._members))
+
+    def can_decide(self) -> bool:
+        """Whether the group has a majority of the voters, and so can change the record."""
+        voters = self._record.voters
+        return 2 * sum([voter in self._members for voter in voters]) > len(voters)
+
+    def _reaches(self, level: int, region: str, stages: tuple[Owners, ...]) -> bool:
+        return all(
+            sum([owner in self._members for owner in group]) >= needed
+            for owners in stages
+            for group, needed in groups_at(level, self._record, owners, region, self._up)
+        )
+
+    def _failing(self, holds: Callable[[tuple[Owners, ...]], bool]) -> list[int]:
+        failing = (found for stages, found in self._partitions.items() if not holds(stages))
+        return sorted([partition for found in failing for partition in found])
