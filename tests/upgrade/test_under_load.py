@@ -36,10 +36,11 @@ def _short_backoff(monkeypatch):
 
 class Ring(ExitStack):
     """Begins with old members, or with ``members_of`` another release. ``members`` has those that
-    run, by the numbers of their hosts."""
+    run, by the numbers of their hosts. ``regions`` has the region of each host."""
 
-    def __init__(self, old_release, folder, size, members_of=None, **settings):
+    def __init__(self, old_release, folder, size, members_of=None, regions=(), **settings):
         super().__init__()
+        self._regions = regions
         self._addresses, self._folder, self._settings = free_addresses(2 * size), folder, settings
         self.members, self._workload = {}, Workload()
         for number in range(size):
@@ -52,6 +53,8 @@ class Ring(ExitStack):
     def start(self, number, release=dynamokv, **settings):
         seeds = [self._addresses[other] for other in self.members or [number]]
         folder = str(self._folder / str(number))
+        if self._regions:
+            settings["region"] = self._regions[number]
         self.members[number] = member = release.join(
             self._addresses[number], seeds=seeds, data_dir=folder, **self._settings, **settings
         )
