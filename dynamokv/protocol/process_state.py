@@ -6,7 +6,7 @@ The store is not part of it, so that a client never imports what only a member n
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from enum import Enum
 from math import inf
 from typing import Any
@@ -95,6 +95,7 @@ class ProcessState(Ownership):
 
     Attributes:
         seeds: the addresses that each seed stands for (``membership/joining/seeds.py``).
+        link_has_failed: asks the transport whether a link is neither up nor being connected.
         linked: members with a working connection.
         connecting: members that a client begins to connect to, and until when it waits for that.
         up: linked members that requests are sent to.
@@ -134,6 +135,7 @@ class ProcessState(Ownership):
         self.clock = clock
         self.rng = rng
         self.seeds: dict[str, tuple[str, ...]] = {seed: (seed,) for seed in settings.seeds}
+        self.link_has_failed: Callable[[bytes], bool] = lambda _: True
         self.linked: set[NodeId] = {node_id} if node_id else set()
         self.connecting: dict[NodeId, float] = {}
         self.up: set[NodeId] = set(self.linked)

@@ -16,7 +16,7 @@ from dynamokv.logs import get_logger
 from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.host_names import HostNames, literal
-from dynamokv.transport.monitor import LINK_EVENTS, LinkChange, LinkMonitor
+from dynamokv.transport.monitor import ATTEMPT_EVENTS, LINK_EVENTS, LinkChange, LinkMonitor
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import Watched, encrypt
 
@@ -42,6 +42,10 @@ REFUSED_SECONDS_MAX = 5.0
 
 REFUSALS_MIN = 3
 """After this many refused handshakes in a row, the keys count as wrong."""
+
+STALLED_SECONDS = 2.0
+"""A handshake that fails after this long has timed out: a process listens there, and is busy or far
+away. The next attempt begins within the same time."""
 
 SEEKING_SECONDS = 2.0
 SETTLED_SECONDS = 30.0
@@ -154,15 +158,17 @@ class Connection(Watched):
     Attributes:
         door: the keys of this connection, if it is encrypted.
         failed: the last attempt to connect failed, as far as the monitor has reported.
+        accepted_at: when the handshake in progress began; infinite if there is none.
     """
 
     def __init__(self, link: Link, to: str, door: Door | None = None) -> None:
         self.link = link
         self.door = door
         self.failed = False
+        self.accepted_at = inf
         transport = link.transport
         self.born = transport.loop.time()
-        socket, monitor = open_monitored(transport, zmq.DEALER, LINK_EVENTS)
+        socket, monitor = open_monitored(transport, zmq.DEALER, LINK_EVENTS | ATTEMPT_EVENTS)
         socket.setsockopt(zmq.IMMEDIATE, 1)
         if door is not None:
             encrypt(socket, door)
@@ -191,7 +197,14 @@ class Connection(Watched):
         """The monitor reports that the connection was made or lost, or that an attempt failed."""
         if self.closed:
             return
+        now = self.link.transport.loop.time()
+        if change is LinkChange.ACCEPTED:
+            self.failed, self.accepted_at = False, now
+            return
         self.failed = change is not LinkChange.UP
+        if self.failed and now - self.accepted_at >= STALLED_SECONDS:
+            self.link.stalled_at = now
+        self.accepted_at = inf
         if change is LinkChange.REFUSED:
             self.link.on_refusal()
         else:
@@ -227,6 +240,7 @@ class Link:
         working: the connection, while it works.
         reached: the IP address and port at which a connection worked last.
         postponed: the IP address to connect to as soon as descriptors are free; empty for none.
+        stalled_at: when a handshake last timed out.
     """
 
     def __init__(self, transport: Owner, peer: bytes, address: str) -> None:
@@ -237,6 +251,8 @@ class Link:
         self.working: Connection | None = None
         self.reached: tuple[str, int] | None = None
         self.postponed = ""
+        self.stalled_at = -inf
+        self._all_failed = False
         self._numbers: tuple[str, ...] = ()
         self._number = ""
         self._tried = 0
@@ -266,7 +282,7 @@ class Link:
         was_up, self.working = self.working is not None, self.connection if up else None
         if up:
             self.reached = self.leads_to
-            self._tried, self._move_due = 0, inf
+            self._tried, self._move_due, self._all_failed = 0, inf, False
             self._doors_tried = self._refusals = 0
             if self.postponed == self._number:
                 self.postponed = ""
@@ -281,6 +297,7 @@ class Link:
         self._doors_tried += 1
         if self._doors_tried < len(self.transport.doors):
             self._door += 1
+            self._all_failed = False
             self._connect(self._number)
             return
         self._doors_tried = 0
@@ -295,6 +312,16 @@ class Link:
         """Whether the peer refuses the handshake with each key. A single refusal may come from a
         process that was just stopping, or that has not read its new keys yet."""
         return self._refusals >= REFUSALS_MIN
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the host has no IP address, or each one has failed. It is false while the name is
+        looked up, and while a first attempt or any handshake is in progress."""
+        if self.postponed or self.transport.loop.time() < self.stalled_at + STALLED_SECONDS:
+            return False
+        if self.connection is None:
+            return not self._is_name or self._host in self.transport.names.known
+        return self._all_failed and self.connection.accepted_at == inf
 
     def on_new_keys(self) -> None:
         """Reconnect if the peer's key, or the own one, is not valid any more."""
@@ -319,7 +346,9 @@ class Link:
         """Start the connects and look-ups that are due."""
         if self.postponed:
             self._connect(self.postponed)
-        if now >= self._move_due:
+        # A handshake with a distant peer outlasts the pause after a failure, and has a timeout.
+        is_shaking_hands = self.connection is not None and self.connection.accepted_at < inf
+        if now >= self._move_due and not is_shaking_hands:
             self._move()
         if now >= self._look_up_due:
             self._look_up()
@@ -362,6 +391,7 @@ class Link:
             self.transport.report_link(name, up)
 
     def _on_failure(self) -> None:
+        self._all_failed |= self._tried >= len(self._numbers) or len(self._numbers) == 1
         if len(self._numbers) == 1:
             return  # libzmq retries the only address by itself
         if self._tried < len(self._numbers):
@@ -403,4 +433,5 @@ class Link:
             return
         self._missing += 1
         if self.working is None or self._missing > 1:
+            self._all_failed = False
             self._connect(numbers[0])

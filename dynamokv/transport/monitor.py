@@ -23,6 +23,7 @@ REFUSALS: Final = (
     | zmq.EVENT_HANDSHAKE_FAILED_AUTH
 )
 LINK_EVENTS = zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | zmq.EVENT_CLOSED | REFUSALS
+ATTEMPT_EVENTS = zmq.EVENT_CONNECTED | zmq.EVENT_CONNECT_RETRIED
 CONNECTION_EVENTS = (
     zmq.EVENT_LISTENING
     | zmq.EVENT_ACCEPTED
@@ -40,6 +41,8 @@ class LinkChange(Enum):
     """It broke, or could not be made."""
     REFUSED = 3
     """The peer ended the handshake."""
+    ACCEPTED = 4
+    """TCP has connected, and the handshake begins. Only reported with ``ATTEMPT_EVENTS``."""
 
 
 def receive_event(socket: zmq.Socket[bytes]) -> tuple[int, int]:
@@ -60,14 +63,21 @@ class LinkMonitor(Watched):
         changed: Callable[[LinkChange], None],
     ) -> None:
         self._changed = changed
+        self._is_new = True
         super().__init__(loop, socket)
 
     def take(self) -> None:
         """Take one event."""
         event, value = receive_event(self.socket)
         self.readable()
+        is_first, self._is_new = self._is_new, False
+        if event == zmq.EVENT_CONNECT_RETRIED and not is_first:
+            # The failure has been reported, unless no socket could be opened, as without IPv6.
+            return
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             self._changed(LinkChange.UP)
+        elif event == zmq.EVENT_CONNECTED:
+            self._changed(LinkChange.ACCEPTED)
         elif event & REFUSALS and value != errno.ETIMEDOUT:
             self._changed(LinkChange.REFUSED)
         else:

@@ -52,6 +52,9 @@ class Peers:
         self.loop = loop
         self.listener: Any = None
 
+    def has_failed(self, peer: bytes) -> bool:
+        return True
+
     def has_frames(self) -> bool:
         return False
 

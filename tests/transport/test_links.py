@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
+import threading
 
 import pytest
 
+from dynamokv.transport import links
 from dynamokv.transport.zeromq import ZeroMQTransport
 from tests.transport.ends import ends
 from tests.waiting import until_async
@@ -103,3 +106,46 @@ async def test_a_link_to_an_invalid_address_sends_nothing(
     transport.close()
     transport.connect(b"late", "127.0.0.1:1")
     assert not transport.send(b"late", b"frame")
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+async def test_a_refused_link_has_failed_until_a_handshake_begins(host: str) -> None:
+    with ends(1) as (end,):
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = free.getsockname()[1]
+        end.transport.connect(b"seed", f"{host}:{port}")
+        assert not end.transport.has_failed(b"seed")
+        await until_async(lambda: end.transport.has_failed(b"seed"), "the refusal")
+        with socket.create_server(("127.0.0.1", port)):
+            await until_async(lambda: not end.transport.has_failed(b"seed"), "the handshake")
+        await until_async(lambda: end.transport.has_failed(b"seed"), "the next refusal")
+
+
+@pytest.mark.asyncio
+async def test_a_handshake_that_times_out_is_no_failure() -> None:
+    with ends(1) as (end,), socket.create_server(("127.0.0.1", 0)) as busy:
+        end.transport.connect(b"seed", f"127.0.0.1:{busy.getsockname()[1]}")
+        connection = end.transport._links[b"seed"].connection
+        assert connection is not None
+        connection.changed(links.LinkChange.ACCEPTED)
+        connection.accepted_at -= links.STALLED_SECONDS
+        connection.changed(links.LinkChange.DOWN)
+        assert not end.transport.has_failed(b"seed")
+
+
+@pytest.mark.asyncio
+async def test_a_link_has_not_failed_while_its_name_is_looked_up() -> None:
+    asked, answer = threading.Event(), threading.Event()
+
+    def look_up(host: str) -> list[str]:
+        asked.set()
+        answer.wait(10)
+        return []
+
+    with ends(1, look_up) as (end,):
+        end.transport.connect(b"seed", "seed.invalid:1")
+        await until_async(asked.is_set, "the look-up")
+        assert not end.transport.has_failed(b"seed")
+        answer.set()
+        await until_async(lambda: end.transport.has_failed(b"seed"), "the empty answer")

@@ -110,6 +110,7 @@ class Runtime:
         self.state.load.queue_delay.more_waits = transport.has_frames
         if committer is not None:
             self.member = cast("MemberNode", core)
+            self.state.link_has_failed = transport.has_failed
             committer.release = self.executor.release
             committer.on_job_done, committer.answers_first = self.flush, True
             committer.change_listener = self.member.state.trees

@@ -126,6 +126,11 @@ class Endpoint:
         """Frames of this peer arrive by this route, so answers take it."""
         self._remembered[peer] = route
 
+    def has_failed(self, peer: bytes) -> bool:
+        """Whether this link has tried to connect, and makes no progress."""
+        link = self.links.get(peer)
+        return link is not None and link.to is None and not self.network.accepts(link)
+
 
 class Network:
     """All connections, and the frames in flight.
@@ -417,14 +422,18 @@ class Network:
         reached.routes[link.route] = link
         self._tell(link, up=True)
 
+    def accepts(self, link: SimulatedLink) -> bool:
+        """Whether TCP connects at the address of a link, as it also does to a frozen process."""
+        here, there = link.owner.address, link.address
+        is_cut = (here, there) in self.cuts or (there, here) in self.cuts
+        return there in self._at and not is_cut
+
     def _reached(self, link: SimulatedLink) -> Endpoint | None:
         """The process that a link reaches at its address, or None."""
         here, there = link.owner.address, link.address
         if self._at.get(here) is not link.owner or here in self.silent or there in self.silent:
             return None
-        if (here, there) in self.cuts or (there, here) in self.cuts:
-            return None
-        return self._at.get(there)
+        return self._at[there] if self.accepts(link) else None
 
     def _tell(self, link: SimulatedLink, *, up: bool) -> None:
         owner = link.owner

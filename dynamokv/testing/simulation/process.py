@@ -162,6 +162,7 @@ class Process:
         if self.bounded is not None:
             self.bounded.watch_bound(self._on_full)
         self.endpoint = endpoint
+        self.state.link_has_failed = endpoint.has_failed
         listener = _ProcessListener(self)
         self.watched = _WatchedCore(self, core)
         self.executor = Executor(self.watched, endpoint, self.committer, listener, on_bug=raised)

@@ -102,6 +102,11 @@ def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
             "ring: check that it is running and reachable from this host, and that all processes "
             f"have the same seeds.{_which_seed(state, seeker)}"
         )
+    if slow := b", ".join(seeker.slow_seeds(now)).decode():
+        return (
+            f"Before it founds a ring, this process waits up to {seeds.SLOW_SECONDS:.0f} s for the "
+            f"answer of {slow}, which may know one: check that seed, or raise the timeout"
+        )
     if not seeker.asked_enough(now):
         return (
             "This seed has the lowest address, so it founds the ring. Because it may have lost "

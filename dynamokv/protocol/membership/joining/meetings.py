@@ -5,8 +5,8 @@ It asks at its seeds, at the address of a member where another process answers, 
 address. The process that is asked reads the table too, so it is enough if one side knows the other.
 
 Rules:
-    - A member that restarts asks before it serves. Silent addresses delay it only for a moment,
-      and are asked whenever a process appears there.
+    - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
+      Absent ones delay it for a moment, and are asked whenever a process appears there.
     - A member that is outranked stops serving at once, and tells its fellows of the rival. They may
       not reach that themselves.
     - It gives way only a moment later, because a fellow may object: a write may be on a single
@@ -114,6 +114,9 @@ class Meetings:
             seconds = limits.OLD_PLACE_SECONDS
         elif len(state.member_ids) == 1 and not state.seeds:
             seconds = ALONE_SECONDS
+        if seeds.in_progress(state, links):
+            # A restart needs neither DNS nor seeds, so this wait must not use up a short timeout.
+            seconds = max(seconds, min(seeds.SLOW_SECONDS, state.settings.join_timeout / 2))
         return bool(links) and state.clock.monotonic() < self._began + seconds
 
     def why_gone(self) -> str:

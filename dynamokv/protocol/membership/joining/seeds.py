@@ -10,10 +10,14 @@ Rules:
     - How many processes a shared name will have is unknown. Started at the same time, each may see
       only itself, and a name server may list some of them late. Without ``expect_members``, the
       founder therefore waits until the list has settled.
+    - A slow seed is not an absent one. A connection to another continent takes over a second, so a
+      process waits while a name is looked up, a connection is being made, or an answer is due. A
+      seed is absent once its connection has failed, or after ``SLOW_SECONDS``.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from dynamokv.protocol.process_state import ProcessState
@@ -30,6 +34,15 @@ Meanwhile, name servers list the processes that have started, and members call."
 
 SILENT_SECONDS: Final = 20.0
 """The same while some of the listed processes are silent: they may be a ring that restarts."""
+
+SLOW_SECONDS: Final = 10.0
+"""The longest wait for a seed whose connection makes progress. It covers a DNS query that is
+repeated after five seconds, and then the handshakes over any terrestrial link."""
+
+
+def in_progress(state: ProcessState, links: Iterable[bytes]) -> list[bytes]:
+    """Those of these links on which an answer may still come: they are up, or being connected."""
+    return sorted(link for link in links if not state.link_has_failed(link))
 
 
 def addresses(state: ProcessState) -> dict[bytes, str]:

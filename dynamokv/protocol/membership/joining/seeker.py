@@ -6,7 +6,7 @@ It asks the seeds, and the members that they name, until a topology has this pro
 Rules:
     - The seed with the smallest address founds, whatever the order of the list (``seeds.py``),
       unless the seeds elect another one (``founding.py``). It founds only if no other seed
-      knows a ring: each has said so, or was silent for a grace period. The first members are those
+      knows a ring: each has said so, or was absent for a grace period. The first members are those
       that still ask for a place then. If the lists name one seed differently, two seeds may want to
       found.
     - If the seeds name other processes, a ring begins with two members, unless ``expect_members``
@@ -100,7 +100,7 @@ class Seeker:
         said: by seed, its last answer.
         refusing: seeds whose last answer was that the settings differ.
         decider: the address of the member that decides about this process's place, if known.
-        grace_ends: from then on it need not wait for silent seeds.
+        grace_ends: from then on it need not wait for absent seeds.
         changed_at: when it last learned something new of who the seeds are, or met a rival.
         candidates: processes that ask the founder for a place, and when they last did.
         founding: the first topology record is being written.
@@ -122,7 +122,7 @@ class Seeker:
         self.refusing: set[bytes] = set()
         self.decider = ""
         self.grace_ends = now + limits.FOUND_GRACE_SECONDS
-        self.changed_at = now
+        self.changed_at = self._connected_at = now
         self.candidates: dict[NodeId, tuple[RingMember, float]] = {}
         self.founding = False
         self.is_member = is_member
@@ -180,10 +180,16 @@ class Seeker:
 
     def asked_enough(self, now: float) -> bool:
         """Whether enough seeds know of no ring, so that this one may found it."""
-        if now < self.hearsay_ends:
+        if now < self.hearsay_ends or self.slow_seeds(now):
             return False
         is_enough = self._state.settings.expect_members is not None or self._most_answer()
         return not self.silent or (is_enough and now >= self.grace_ends)
+
+    def slow_seeds(self, now: float) -> list[bytes]:
+        """The seeds whose first answer is still expected."""
+        if now >= self._connected_at + seeds.SLOW_SECONDS:
+            return []
+        return seeds.in_progress(self._state, self.silent - self.said.keys())
 
     def _ring_is_gone(self, state: NodeState, now: float) -> bool:
         """Whether the hosts of the ring that this process was told of have all been thrown away."""
@@ -202,7 +208,7 @@ class Seeker:
         if now < self.grace_ends or not seeds.shared_seed(state) or not self._most_answer():
             return False
         answering = (a for a in seeds.founding_addresses(state) if a.encode() not in self.silent)
-        return next(answering, "") in self.own
+        return next(answering, "") in self.own and not self.slow_seeds(now)
 
     def on_seeds(self, state: NodeState, before: dict[bytes, str]) -> list[Effect]:
         """The seeds stand for other addresses than before: connect to those that are new."""
@@ -211,11 +217,13 @@ class Seeker:
         for link in gone:
             del self.seeds[link]
             self.silent.discard(link)
+            self.said.pop(link, None)
         new = [link for link, at in found.items() if link not in self.seeds and at not in self.own]
         self.seeds.update(dict.fromkeys(new))
         self.silent.update(new)
         self.changed_at = state.clock.monotonic()
         if new:
+            self._connected_at = self.changed_at
             self.grace_ends = self.changed_at + limits.FOUND_GRACE_SECONDS
         self.founder = seeds.founding_addresses(state)[0] in self.own
         return [*map(Disconnect, gone), *(Connect(link, found[link]) for link in new)]
