@@ -13,7 +13,14 @@ from typing import Any, Final
 from dynamokv import limits, resources
 from dynamokv.addresses import is_auto, spelled
 from dynamokv.config import CLUSTER_WIDE, NodeConfig, has_files
-from dynamokv.errors import ClusterMismatch, DataDirLocked, JoinRefused, JoinTimeout
+from dynamokv.errors import (
+    AddressInUse,
+    ClusterMismatch,
+    ConfigError,
+    DataDirLocked,
+    JoinRefused,
+    JoinTimeout,
+)
 from dynamokv.logs import get_logger
 from dynamokv.ports import Bound, Bounded
 from dynamokv.protocol.membership.joining.verdicts import same_name
@@ -29,7 +36,14 @@ from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.reports import metrics
 from dynamokv.runtime.reports.status import why_alone
 from dynamokv.runtime.shutdown.leaving import watch_stop
-from dynamokv.runtime.startup import access, boot, lost_directory, other_site, own_address
+from dynamokv.runtime.startup import (
+    access,
+    boot,
+    former_port,
+    lost_directory,
+    other_site,
+    own_address,
+)
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.forwarding import forward_after_leaving
 from dynamokv.runtime.startup.memory_bounds import store_bound
@@ -93,6 +107,8 @@ async def open_node(
             if not (is_durable and member.has_lost_place):
                 break
             await _make_room(member, config, timeout)
+    if is_durable and config.data_dir and not member.member.life.move.correction:
+        former_port.stamp(config.data_dir)
     access.tell_if_open(config, member.transport)
     if notice := why_alone(member.member.state):
         tell_alone(config, notice)
@@ -152,7 +168,7 @@ async def _member(
             own = await own_address.find(config, transport.names, timeout, known.addresses)
             had_place = _had_place(config, known, own)
             async with other_site.check_member(config, own, had_place=had_place):
-                bound = await _listen(transport, config, own.bind, timeout)
+                bound = await _listen(transport, config, own.bind, known, timeout)
             committer = Committer(engine, config.durability, loop)
         except BaseException:
             transport.close()
@@ -251,12 +267,19 @@ def _soon(runtime: Runtime, callback: Callable[[], None]) -> None:
 
 
 async def _listen(
-    transport: ZeroMQTransport, config: NodeConfig, address: str, timeout: float
+    transport: ZeroMQTransport,
+    config: NodeConfig,
+    address: str,
+    known: boot.Remembered,
+    timeout: float,
 ) -> str:
     if users := access.admitted_users(config):
         transport.admit_only(users)
     try:
         async with asyncio.timeout(timeout):
+            if former := former_port.address_to_try(address, config.data_dir, known.addresses):
+                with suppress(AddressInUse, ConfigError):
+                    return await transport.listen(former)
             return await transport.listen(address)
     except TimeoutError:
         text = (

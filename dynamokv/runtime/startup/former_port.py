@@ -1,0 +1,61 @@
+"""Port reuse: a member with port 0 listens at its recorded port again, if that is free.
+
+A new address needs a majority of the voters, so a ring whose members all took new ports could not
+start one member at a time.
+
+Rules:
+    - A copy of the directory takes a new port. At that of a stopped original, the ring would take
+      it for the member. So a stamp names the directory in which the member last served at its
+      recorded address, by inode and by path. A directory that matches neither is a copy.
+    - A directory without a stamp is of an earlier release, and counts as the original, unless it
+      holds a store that was set aside.
+    - An only member records a new address by itself, and takes any port.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from dynamokv.addresses import split_address
+from dynamokv.runtime.startup.set_aside import ADDRESSES
+from dynamokv.storage.files import open_private
+
+STAMP: Final = "directory.stamp"
+
+
+def address_to_try(bind: str, directory: Path | None, known: Sequence[str]) -> str:
+    """The address to try before ``bind``; empty if there is none. ``known``: the addresses in the
+    stored record, this member's first."""
+    if split_address(bind)[1] or directory is None or len(known) < 2 or not known[0]:
+        return ""
+    if not _is_original(directory):
+        return ""
+    return f"{bind.rpartition(':')[0]}:{split_address(known[0])[1]}"
+
+
+def stamp(directory: Path) -> None:
+    """Note that this directory is the member's own."""
+    flags = os.O_RDWR | os.O_NOFOLLOW
+    # A member on a full disk has to start, so that it can delete.
+    with suppress(OSError), open(open_private(directory / STAMP, flags), "r+b") as file:
+        if file.read() != (text := b"%s %s\n" % _identity(directory)):
+            file.seek(0)
+            file.write(text)
+            file.truncate()
+
+
+def _identity(directory: Path) -> tuple[bytes, bytes]:
+    return b"%d" % directory.stat().st_ino, os.fsencode(directory.resolve())
+
+
+def _is_original(directory: Path) -> bool:
+    # The stamp is not synced, so a power cut may leave it empty.
+    with suppress(OSError):
+        if text := (directory / STAMP).read_bytes():
+            inode, _, path = text.removesuffix(b"\n").partition(b" ")
+            return not {inode, path}.isdisjoint(_identity(directory))
+    return not (directory / ADDRESSES).exists()
