@@ -3,6 +3,7 @@
 import pytest
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.membership.replies import member_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import codec
@@ -20,6 +21,7 @@ class Site:
     def __init__(self, *regions, n=2, **settings):
         self.cluster, self.refusals = Cluster(1, memory=True), {}
         self.settings = {"seeds": ("n1:1",), "n": n, "partitions": 2, **settings}
+        self.reports = []
         self.cluster.watchers.append(self._note_refusals)
         self.members, self.tickets = [], 1 << 30
         for region in regions:
@@ -28,6 +30,7 @@ class Site:
         self.cluster.run(5)
 
     def _note_refusals(self, process, event, effects):
+        self.reports += [it.text for it in of(e.Report, effects)]
         for refusal in of(e.JoinFailed, effects):
             self.refusals[process.name] = refusal.text
 
@@ -72,18 +75,26 @@ class Site:
 # --- names ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("first", [0, 1])
-def test_a_restart_names_the_first_region_and_moves_nothing(first):
-    site = Site("")
+@pytest.mark.parametrize(("first", "old"), [(0, ""), (1, "west")])
+def test_a_region_is_renamed_when_all_its_members_agree_and_nothing_moves(first, old):
+    """One restart with a misspelt name renamed the region, and its clients failed."""
+    site = Site(old)
     before = site.record
     assert site.restart(first, region="ue").ready
-    assert set(site.record.region_of.values()) == {"ue"}
-    site.restart(1 - first, region="eu")
-    epoch = site.record.epoch
-    site.cluster.run(5)
-    assert (site.record.regions, site.record.epoch) == (("eu",), epoch), "no renaming in turns"
+    assert site.restart(1 - first, region="eu").ready
+    assert site.record == before
+    assert sum("region='ue'" in text for text in site.reports) == 1
+    site.restart(first, region="eu")
+    assert site.record.regions == ("eu",)
     assert (site.record.owners, site.record.versions) == (before.owners, before.versions)
+
+
+def test_a_name_that_was_taken_back_does_not_count():
+    site = Site("eu")
+    for at in (0, 1, 0):
+        site.restart(at, region="us")
+        assert site.record.regions == ("eu",)
+        site.restart(at, region="eu")
 
 
 @pytest.mark.slow
@@ -106,6 +117,9 @@ def test_the_leader_records_no_name_if_only_it_knows_of_an_earlier_release(zone)
     leader.state.features.last_levels[site.members[other].state.node_id] = Feature.REGIONS - 1
     member = site.members[asker]
     fields = "dynamokv", member.state.node_id, member.address, zone, 1, 2, 3, True, "", "eu"
+    for it in (leader, site.members[other]):
+        same = "dynamokv", it.state.node_id, it.address, "", *fields[4:]
+        leader.core.life.join_server.correct(None, member_of(m.JoinInRegion(0, *same)))
     leader.core.step(e.Received(member.state.node_id, m.JoinInRegion(0, *fields)))
     wanted = leader.core.life.changes.wanted.values()
     after = [step(site.record) for it in wanted for step in it.steps]

@@ -9,22 +9,31 @@ Rules:
       at once.
     - Until the entry is corrected, it tells clients who it is. If most voters are lost, that takes
       a recovery, for which a client has to reach it.
-    - It serves while it waits for a new name of its region, which may take an upgrade of all other
-      members. It asks for that name once in a run, so that members with different names do not
-      rename the region in turns.
+    - It serves once the entry is corrected. During a cut, the voters may be out of reach. It then
+      serves once most other members of its region, and all that it reaches, have connected to it.
+      Each connects to one process of a member, and prefers the one that it has. So a copy does not
+      get their consent while they reach the original, or another copy.
+    - It serves while it awaits a new name of its region (``region_names.py``), with a warning.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from dynamokv.protocol.effects import Effect, JoinFailed, Send
+from dynamokv.protocol.effects import Effect, JoinFailed, Report, Send
 from dynamokv.protocol.membership.joining.founding import this_member
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.joining.meetings import Meetings
-from dynamokv.protocol.membership.joining.region_names import renames, why_not_moved, why_not_yet
+from dynamokv.protocol.membership.joining.region_names import (
+    members_of_region,
+    renames,
+    why_not_moved,
+    why_not_renamed,
+    why_not_yet,
+)
 from dynamokv.protocol.membership.replies import join_request
-from dynamokv.ring.record import RingMember
+from dynamokv.ring.record import RingMember, RingRecord
+from dynamokv.ring.service import GroupService
 from dynamokv.wire import messages as m
 
 
@@ -32,6 +41,12 @@ class AddressChange:
     def __init__(self, server: JoinServer, meetings: Meetings) -> None:
         self.state, self._server, self._meetings = server.state, server, meetings
         self._is_named = not self.state.settings.region
+        self._has_warned = self._is_accepted = False
+
+    @property
+    def holds_back(self) -> bool:
+        """Whether this member may not serve yet, because its entry is wrong."""
+        return not self._is_accepted and self.correction is not None
 
     @property
     def correction(self) -> RingMember | None:
@@ -54,19 +69,32 @@ class AddressChange:
             return []
         entry, named = self.correction, state.settings.region
         self._is_named |= named == mine.region
+        effects: list[Effect] = []
         if not self._is_named:
             if text := why_not_moved(record, mine, named):
+                # A second region may appear while it serves under the old name. It then keeps that.
+                self._is_named = self._has_warned
                 return [JoinFailed(m.JoinReason.MISMATCH, text)]
+            if renames(record, mine) and not (self._has_warned or self._meetings.is_waiting):
+                self._has_warned = True
+                effects.append(Report("ring", "WARNING", why_not_renamed(mine, named)))
             if not why_not_yet(state):
                 entry = replace(entry or mine, region=named)
         if not entry or state.node_id in self._server.changes.wanted or self._meetings.is_waiting:
-            return []
-        voters = record.voters
-        if state.leader() == state.node_id and 2 * len(state.up.intersection(voters)) > len(voters):
-            return self._server.correct(None, entry)
+            return effects
+        if not GroupService(record, state.up).can_decide():
+            self._is_accepted |= self._region_has_connected(record, mine.region)
+        elif state.leader() == state.node_id:
+            return effects + self._server.correct(None, entry)
         asked = [it for it in (*state.member_ids, *self._meetings.fellows()) if it != state.node_id]
         request = join_request(state, with_region=entry.region != mine.region)
-        return [Send(peer, request) for peer in asked]
+        return effects + [Send(peer, request) for peer in asked]
+
+    def _region_has_connected(self, record: RingRecord, region: str) -> bool:
+        state = self.state
+        reached = state.member_ids_up() - {state.node_id}
+        others = members_of_region(record, region) - {state.node_id}
+        return reached <= state.greeted_by and 2 * len(others & reached) > len(others)
 
     def tell_client(self, peer: bytes) -> list[Effect]:
         """What follows a topology that has this member elsewhere. A client has no node id."""

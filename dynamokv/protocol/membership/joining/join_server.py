@@ -20,7 +20,8 @@ Rules:
       So the same wait applies.
     - A member that has moved is connected to at once, because its vote may be needed for the record
       with its new address. While no record can be chosen, all members connect to it, so that a
-      recovery does not take it for lost.
+      recovery does not take it for lost, and its region can use it during a cut. They also relay
+      its request to other members that have moved, because those two cannot find each other.
 """
 
 from __future__ import annotations
@@ -58,6 +59,10 @@ from dynamokv.wire.messages import (
 CLAIM_SECONDS: Final = 5.0
 """A request that is not repeated for this long is forgotten."""
 
+RELAYED: Final = 1 << 62
+"""The id of a join request that another member passes on. It gets no answer, except from an
+earlier release, which takes it for an ordinary id."""
+
 
 class JoinServer:
     """The requests for places in the ring of one member.
@@ -72,6 +77,7 @@ class JoinServer:
         self.checks = AddressChecks(state)
         self.moved: dict[NodeId, str] = {}
         self._moved_at: dict[NodeId, float] = {}
+        self._renames = region_names.RenameVotes()
         self._successor = b""
         # The members whose places were granted, with their successors, until the voters agree.
         self._replacing: dict[RingMember, NodeId] = {}
@@ -84,6 +90,28 @@ class JoinServer:
         topology = self.state.topology
         assert topology is not None
         known = topology.member(NodeId(request.node_id))
+        effects = self._follow_move(known, request) if known else []
+        if request.id == RELAYED:
+            return effects
+        return self._answer(origin, known, request) + effects
+
+    def _follow_move(self, known: RingMember, request: AnyJoinRequest) -> list[Effect]:
+        """Connect to a member whose new address cannot be recorded, and pass that address on."""
+        state, peer = self.state, known.node_id
+        if not state.is_member(peer) or not why_undecidable(state):
+            return []
+        if peer not in state.linked:
+            return [self._connect(known, request.address)]
+        if request.id == RELAYED or self.moved.get(peer) != request.address:
+            return []
+        others = sorted(state.linked.intersection(self.moved) - {peer})
+        return [Send(other, request._replace(id=RELAYED)) for other in others]
+
+    def _answer(
+        self, origin: Origin, known: RingMember | None, request: AnyJoinRequest
+    ) -> list[Effect]:
+        topology = self.state.topology
+        assert topology is not None
         if known is None:
             self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
@@ -101,8 +129,6 @@ class JoinServer:
             return no(origin, JoinReason.DUPLICATE, alive(known.address, known.node_id))
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
-            if known and known.node_id not in self.state.linked and why_undecidable(self.state):
-                elsewhere.append(self._connect(known, request.address))
             return elsewhere
         if request.node_id in self.changes.wanted:
             return no(origin, JoinReason.BUSY, self._choosing(topology))
@@ -230,7 +256,8 @@ class JoinServer:
         assert known is not None
         if entry.region == known.region or not region_names.renames(record, known):
             return self.want(origin, entry)
-        if not region_names.why_not_yet(self.state):
+        all_agree = self._renames.count(record, known, entry.region, self.state.clock.monotonic())
+        if all_agree and not region_names.why_not_yet(self.state):
             return self.want(origin, entry, [lambda it: it.renamed(entry.region)])
         entry = replace(entry, region=known.region)
         return [] if entry == known else self.want(origin, entry)

@@ -3,8 +3,10 @@
 Rules:
     - A member that names no region stays in its own. A newcomer is then in the first region. But if
       there are several and all have names, it has to name one: it may be far from the first.
-    - A member that restarts with another name renames its region, if that is the only one with
-      data, or has no name yet. So an existing ring becomes the first region, and nothing moves.
+    - A region can be renamed if it is the only one with data, or has no name yet. So an existing
+      ring becomes the first region, and nothing moves.
+    - It is renamed only when all its members run with the new name. One wrong setting would
+      otherwise leave all clients without their region. Until then, they serve under the old name.
     - A member of a region without data may go to any other, so a misspelt name can be corrected.
       Any other member is refused, because its copies count for its region.
     - The first name enters the record only when all members are known to read the new format. From
@@ -13,11 +15,36 @@ Rules:
 
 from __future__ import annotations
 
+from typing import Final
+
 from dynamokv import limits
 from dynamokv.protocol.process_state import ProcessState
-from dynamokv.ring.record import RingMember, RingRecord
+from dynamokv.ring.record import RingMember, RingRecord, addresses_of
+from dynamokv.types import NodeId
 from dynamokv.wire.features import Feature
 from dynamokv.wire.messages import AnyJoinRequest, JoinReason, JoinRequest
+
+VOTE_SECONDS: Final = 3.0
+"""How long a request for a new name counts. A running member repeats it every second."""
+
+
+class RenameVotes:
+    """The new names that members have asked the leader for."""
+
+    def __init__(self) -> None:
+        self._votes: dict[NodeId, tuple[str, float]] = {}
+
+    def count(self, record: RingRecord, member: RingMember, name: str, now: float) -> bool:
+        """Note a member's request. Returns whether all members of its region ask for this name."""
+        self._votes = {peer: vote for peer, vote in self._votes.items() if now < vote[1]}
+        self._votes[member.node_id] = name, now + VOTE_SECONDS
+        in_favour = {peer for peer, (voted, _) in self._votes.items() if voted == name}
+        return in_favour >= members_of_region(record, member.region)
+
+
+def members_of_region(record: RingRecord, region: str) -> set[NodeId]:
+    """The members of a region that are not lost."""
+    return {peer for peer in addresses_of(record) if record.region_of[peer] == region}
 
 
 def region_for(record: RingRecord, known: RingMember | None, named: str) -> str:
@@ -41,6 +68,15 @@ def why_not_moved(record: RingRecord, known: RingMember, named: str) -> str:
         f"this member holds copies for the region {known.region!r}, so it cannot start with "
         f"region={named!r}: correct the setting, or let it leave and start it with an empty data "
         "directory"
+    )
+
+
+def why_not_renamed(known: RingMember, named: str) -> str:
+    """The warning of a member that asks for a new name of its region."""
+    where = f"in the region {known.region!r}" if known.region else "in a region without a name"
+    return (
+        f"this member has region={named!r}, but serves {where}: correct the setting, or restart "
+        "all members of that region with it, which gives the region this name"
     )
 
 
