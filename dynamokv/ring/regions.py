@@ -10,6 +10,8 @@ Rules:
       the *casting vote*: all of its owners are a quorum too. Every majority includes one of them.
     - The casting vote counts only while no other owner is up. So a write is in two regions whenever
       it can be, and outlives the loss of one.
+    - A level of exactly half of the owners has to overlap ``QUORUM``, so it needs one owner of the
+      region with the casting vote. ``ONE`` is exempt, because both sides of a cut serve it.
     - An acknowledged write may be in one region only. So a set of owners has all such writes among
       them only if it overlaps every majority of every region. It then overlaps every ``QUORUM``.
     - Each region places its own copies, so no move takes a copy from one region to another.
@@ -47,10 +49,11 @@ def groups_at(
         groups = (parts.get(region, ()),)
     elif level == Consistency.EACH_QUORUM:
         groups = parts.values()
-    elif level == Consistency.QUORUM:
-        first, *others = parts.values()
-        if 2 * len(first) == len(owners) and not any(it in up for part in others for it in part):
+    elif 2 * len(first := next(iter(parts.values()))) == len(owners):
+        if level == Consistency.QUORUM and not any(it in up for it in owners if it not in first):
             return [(first, len(first))]
+        if level == len(first) and level != Consistency.ONE:
+            return [(owners, level), (first, 1)]
     return [(group, replicas_needed(level, len(group))) for group in groups]
 
 

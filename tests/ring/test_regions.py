@@ -36,6 +36,7 @@ def in_regions(*names, n=3, size=3):
 
 
 TWO = in_regions("eu", "us")
+THREE = in_regions("eu", "us", "ap")
 EU, US = ids(0, 1, 2), ids(10, 11, 12)
 
 
@@ -43,9 +44,9 @@ def subsets(owners):
     return [set(it) for size in range(len(owners) + 1) for it in combinations(owners, size)]
 
 
-def quorums(record, level, region=""):
+def quorums(record, level, region="", owners=()):
     """The sets of owners that reach a level, if they alone are up."""
-    owners = record.owners[0]
+    owners = owners or record.owners[0]
     return [
         up
         for up in subsets(owners)
@@ -71,6 +72,21 @@ def test_quorums_that_have_to_overlap_do(n, regions):
     every = whole + [it for found in local.values() for it in found]
     assert sources
     assert all(one & other for one, other in product(sources, every))
+
+
+@pytest.mark.parametrize("sizes", ["11", "22", "33", "32", "23", "211", "321", "123", "222"])
+def test_levels_that_add_up_to_more_than_the_owners_overlap(sizes):
+    """In a cut, the first region's QUORUM missed a write at the level 3 in the second."""
+    owners = ids(*(10 * at + it for at, size in enumerate(sizes) for it in range(int(size))))
+    numbers = range(1, len(owners) + 1)
+    counts = {QUORUM: len(owners) // 2 + 1, Consistency.ALL: len(owners)}
+    counts |= {it: it for it in numbers} | {EACH: sum(int(it) // 2 + 1 for it in sizes)}
+    found = {level: quorums(THREE, level, owners=owners) for level in counts}
+    assert len(found[Consistency.ONE]) == 2 ** len(owners) - 1, "any owner serves ONE"
+    for read, write in product(counts, counts):
+        if counts[read] + counts[write] > len(owners) and {read, write} != {QUORUM, 1}:
+            assert found[read]
+            assert all(one & other for one, other in product(found[read], found[write]))
 
 
 def test_the_casting_vote_counts_only_while_no_other_owner_is_up():

@@ -9,6 +9,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import ANSWER_MS, Inquiry, key_fields
 from dynamokv.durations import Duration
 from dynamokv.protocol.client import ClientNode
+from dynamokv.protocol.read_leases.replies import overlaps_local_quorum
 from dynamokv.runtime.reports.local_reads import borrowed_read_of
 from dynamokv.types import Consistency, replicas_needed
 from dynamokv.wire.inspection import InspectTopic
@@ -70,6 +71,8 @@ def _read_here(
         return {"local": True, "why": "this member owns the key, and one copy is enough"}
     if level == Consistency.ALL or needed > len(owners) // 2 + 1:
         return {"local": False, "why": "the consistency level needs more than a majority"}
+    if overlaps_local_quorum(process.state, level, process.state.locate(name)[1]):
+        return {"local": False, "why": "the consistency level has to see writes at LOCAL_QUORUM"}
     if isinstance(process.core, ClientNode):
         return borrowed_read_of(process.core.borrower, name, "this client")
     return dict(copy["read"]) if copy else {"local": False, "why": "this member has not answered"}

@@ -200,9 +200,11 @@ class Quorum:
         text = f"only {asked} of {len(self.owners)} owners can answer"
         abroad = state.abroad.intersection(self.owners)
         if abroad and state.up.isdisjoint(abroad):
-            # ``needed`` is the number of one region then, which the owners here would reach.
-            if any(needed and abroad.issuperset(owners) for owners, needed in self.groups):
-                text += ", but the level needs a majority in each region"
+            # The owners here may be as many as the error says are needed.
+            if shares := [n / len(it) for it, n in self.groups if n and abroad.issuperset(it)]:
+                is_each = max(shares) > 0.5
+                what = "a majority in each region" if is_each else "one in the first region"
+                text += f", but the level needs {what}"
             text += f". {CUT_OFF}"
         return FailedCode.UNAVAILABLE, text
 

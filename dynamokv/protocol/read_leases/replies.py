@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.ports import CopyReader
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record import JointOwners
-from dynamokv.types import MAJORITIES, Consistency, replicas_needed
+from dynamokv.types import MAJORITIES, Consistency, NodeId, replicas_needed
 from dynamokv.wire import messages as m
 from dynamokv.wire.atomic import Action, decode_outcome
 from dynamokv.wire.context import SEAL_BYTES
@@ -64,6 +65,17 @@ def is_nearer(state: ProcessState, request: Any) -> bool:
     return bool(state.up.intersection(owners).difference(state.slow, trips.distances))
 
 
+def overlaps_local_quorum(state: ProcessState, level: int, owners: Sequence[NodeId]) -> bool:
+    """Whether this level is a number of owners that overlaps the ``LOCAL_QUORUM`` of one of several
+    regions. Such a read cannot use a copy, because those writes wait for no holder."""
+    assert state.topology is not None
+    if level in MAJORITIES:
+        return False
+    parts = state.topology.by_region(owners).values()
+    smallest = replicas_needed(Consistency.LOCAL_QUORUM, min(map(len, parts)))
+    return len(parts) > 1 and level + smallest > len(owners)
+
+
 def _records(
     table: CopyReader, state: ProcessState, id: int, request: m.GetRequest
 ) -> m.GetDone | None:
@@ -76,6 +88,8 @@ def _records(
     needed = replicas_needed(request.level, len(owners))
     # A reader that has missed the end of a move would name the wrong owners.
     if needed > len(owners) // 2 + 1 or type(owners) is JointOwners:
+        return None
+    if state.regional and overlaps_local_quorum(state, request.level, owners):
         return None
     found = [copy[SEAL_BYTES:] for copy in copies]
     seals = [copy[:SEAL_BYTES] for copy in copies] if request.sealed else []
