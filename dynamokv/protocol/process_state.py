@@ -18,6 +18,7 @@ from dynamokv.protocol.features import PeerFeatures, needed_level
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.load_control import LoadControl
 from dynamokv.protocol.ownership import Ownership
+from dynamokv.protocol.unacknowledged import UnacknowledgedWrites
 from dynamokv.ring.record import JointOwners, RingRecord
 from dynamokv.ring.regions import Group, groups_at
 from dynamokv.types import REGIONAL, Consistency, NodeId, replicas_needed
@@ -105,6 +106,7 @@ class ProcessState(Ownership):
         abroad: the members of other regions.
         is_idle: that region owns no data, so calls at ``LOCAL_QUORUM`` fail.
         regional: the levels that differ from ``QUORUM`` because the ring has regions.
+        unacknowledged: the writes that owners may lack, while some members are ``abroad``.
         full: members whose disks refuse writes, this one included. Others count them as slow.
         stopping: members that have said that they stop, and until when they should have.
         changed_at: when each member last went or came, or got a new topology while it was up.
@@ -144,6 +146,7 @@ class ProcessState(Ownership):
         self.region, self.is_idle = "", False
         self.abroad: frozenset[NodeId] = frozenset()
         self.regional: frozenset[int] = frozenset()
+        self.unacknowledged = UnacknowledgedWrites(self)
         self.full: set[NodeId] = set()
         self.stopping: dict[NodeId, float] = {}
         self.changed_at: dict[NodeId, float] = {}

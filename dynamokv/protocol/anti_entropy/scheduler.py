@@ -226,15 +226,18 @@ class AntiEntropyScheduler(Mechanism):
             if not (is_behind and state.is_member(peer)):
                 del missed[peer]
 
-    def lag_of(self, region: str) -> float:
-        """The age in seconds of the oldest write of this member that an owner in this region may
-        still lack; 0 if there is none. A write that is on its way does not count."""
-        state, now_ms = self.state, self.state.clock.wall_ms()
+    def lag_of(self, region: str | None = None) -> float:
+        """The age in seconds of the oldest write of this member that an owner in this region, or in
+        any, may still lack; 0 if there is none."""
+        state = self.state
+        now, now_ms = state.clock.monotonic(), state.clock.wall_ms()
         self.forget_caught_up()
         region_of = state.topology.region_of if state.topology is not None else {}
         hinted = [(owner, stats.oldest_ms) for owner, stats in state.hints.by_target.items()]
         missed = chain(hinted, state.hints.missed_ms.items())
-        return max([0, *(now_ms - at for it, at in missed if region_of.get(it) == region)]) / 1000
+        ages = [(owner, (now_ms - at) / 1000) for owner, at in missed]
+        ages += [(owner, now - at) for owner, at in state.unacknowledged.send_times()]
+        return max([0.0, *(age for it, age in ages if region in (None, region_of.get(it)))])
 
     def _is_comparing(self, peer: NodeId) -> bool:
         if peer in self._abroad.returned:
@@ -245,6 +248,7 @@ class AntiEntropyScheduler(Mechanism):
     def _equal(self, peer: NodeId, partition: int) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
         self.state.doubt.on_equal(peer, partition)
+        self.state.unacknowledged.on_compared(peer, partition)
         if self.on_equal(peer, partition):
             for scheduled in self._scheduled.values():
                 scheduled.pop(partition, None)
@@ -338,7 +342,10 @@ class AntiEntropyScheduler(Mechanism):
             for peer in self._abroad.after_missed_write(partition):
                 self._schedule(peer, partition)
         self.state.hints.unhinted.clear()
-        for peer, partition in self._abroad.after_link_changes(now):
+        # After a link has changed, the delegates compare first, so that records cross only once.
+        ready = self.state.up.difference(self._abroad.returned, self._abroad.broken)
+        lost = self.state.unacknowledged.due_comparisons(now, ready, self.sessions)
+        for peer, partition in chain(lost, self._abroad.after_link_changes(now)):
             self._schedule(peer, partition)
         for partition in list(self.state.trees.unreadable):
             # A lost row may be written again and lost again, so check the quarantine each time.

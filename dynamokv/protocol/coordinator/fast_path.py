@@ -184,6 +184,8 @@ class FastPath:
             return None
         else:
             state.counters["late_replies"] += 1
+            if state.abroad:
+                state.unacknowledged.on_acknowledged(peer, id)
             if id in state.leases.held:
                 effects = state.leases.on_reply(peer, message)
         if (asked := state.load.credit.give_back(peer, id, now)) is not None:

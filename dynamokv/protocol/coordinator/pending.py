@@ -26,7 +26,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 
 from dynamokv import limits
 from dynamokv.protocol.coordinator.forward import STOPPED, ForwardOp
-from dynamokv.protocol.coordinator.relay import through_relays
+from dynamokv.protocol.coordinator.relay import note_writes, through_relays
 from dynamokv.protocol.coordinator.retries import FailedCall, Retries, is_recent, with_advice
 from dynamokv.protocol.effects import Coordinated, Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
@@ -251,6 +251,8 @@ class PendingRequests(Generic[State]):
 
     def reply(self, id: int, peer: bytes, message: Message) -> list[Effect]:
         load, now = self.state.load, self.state.clock.monotonic()
+        if self.state.abroad and type(message) is not m.Failed:
+            self.state.unacknowledged.on_acknowledged(peer, id)
         asked = load.credit.give_back(peer, id, now)
         if asked is not None:
             load.answer_times.answered(peer, type(message), now - asked, now)
@@ -272,6 +274,7 @@ class PendingRequests(Generic[State]):
         """Tell a request that this peer will not answer."""
         now = self.state.clock.monotonic()
         self.state.load.credit.give_back(peer, id, now)
+        self.state.unacknowledged.on_refused(peer, id)
         if reason == m.CLOSING and self.state.is_member(peer):
             self.state.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
             self.state.changed_at[NodeId(peer)] = now
@@ -297,6 +300,7 @@ class PendingRequests(Generic[State]):
             # Its coordinator has not refused it, so a restart could apply a write twice.
             return self.fail(id, peer, "knows later owners", untouched=True)
         self.state.load.credit.give_back(peer, id, self.state.clock.monotonic())
+        self.state.unacknowledged.on_refused(peer, id)
         if operation is not None:
             self.outdated[id] = epoch
         return self.restart_outdated()
@@ -346,6 +350,7 @@ class PendingRequests(Generic[State]):
         """Fail everything that this peer was asked."""
         self.state.load.credit.forget(peer)
         self.state.load.answer_times.forget(peer)
+        self.state.unacknowledged.on_peer_down(peer)
         why = STOPPED if self.state.stopping.pop(NodeId(peer), None) else "connection lost"
         effects: list[Effect] = []
         for operation in self._all():
@@ -440,6 +445,9 @@ class PendingRequests(Generic[State]):
         if not isinstance(operation, ForwardOp):
             self.state.idle_until = -inf
         if Send in map(type, effects):
+            if self.state.abroad:
+                # Before the charge, because an owner without credit lacks the write too.
+                note_writes(self.state, effects, now)
             effects = _charge(self.state, operation, effects, now)
             operation.sent = [*operation.sent, *effects] if operation.id == id else effects
             if self.state.abroad:

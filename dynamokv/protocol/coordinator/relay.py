@@ -48,6 +48,14 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
     return kept
 
 
+def note_writes(state: ProcessState, effects: list[Effect], now: float) -> None:
+    """Count the writes among these effects in the replication lag, until they are acknowledged."""
+    for effect in effects:
+        if type(effect) is Send and _is_awaited(effect.message):
+            write: Any = effect.message
+            state.unacknowledged.on_sent(effect.peer, write.id, write.keys, now)
+
+
 def directly(state: ProcessState, peer: bytes, message: Any) -> Send:
     """The send of a message that its receiver passes on to nobody."""
     is_regional = type(message) is Replicate and message.purpose is Purpose.REGIONAL

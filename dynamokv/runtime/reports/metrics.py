@@ -130,11 +130,8 @@ def _replication_lag(core: MemberNode) -> float:
     """Seconds by which a copy is behind, as far as this member knows: the age of recent writes when
     they arrived here, or of the oldest write that another owner still lacks."""
     state, now_ms = core.state, core.state.clock.wall_ms()
-    core.anti_entropy.forget_caught_up()
     recent = [age for at, age in state.lags_ms if abs(now_ms - at) <= LAG_SECONDS * 1000]
-    missed = [*state.hints.missed_ms.values()]
-    missed += [it.oldest_ms for it in state.hints.by_target.values()]
-    return max(0, percentile(recent, 0.99), now_ms - min(missed, default=now_ms)) / 1000
+    return max(percentile(recent, 0.99) / 1000, core.anti_entropy.lag_of())
 
 
 def _peer(state: NodeState, key: str, member: dict[str, Any]) -> dict[str, Any]:

@@ -35,7 +35,7 @@ def _lag(core: MemberNode, region: RegionHealth) -> float:
     lag = core.anti_entropy.lag_of(region.name)
     if not region.is_cut_off or region.stage is Stage.WAITING:
         return lag
-    # Writes that were sent before the cut was noticed have left no hint, so hints understate it.
+    # Writes from before the cut was noticed have left no hint, and a restart forgets them.
     now, missing_since = core.state.clock.monotonic(), core.life.reach.missing_since
     return max(lag, now - max(missing_since.get(member, now) for member in region.members))
 
