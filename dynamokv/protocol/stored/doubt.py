@@ -32,11 +32,13 @@ class Cause(IntEnum):
 
     DAMAGE = 1
     OLDER_COPY = 2
+    LOST_OWNERS = 3
 
 
 CAUSES: Final[dict[int, str]] = {
     Cause.DAMAGE: "its store was damaged",
     Cause.OLDER_COPY: "its data directory is older than another member remembers it",
+    Cause.LOST_OWNERS: "other owners of its partitions are gone",
 }
 
 
