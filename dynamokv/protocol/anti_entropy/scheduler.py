@@ -324,6 +324,7 @@ class AntiEntropyScheduler(Mechanism):
                 state.trees.unreadable[partition].given.clear()
             for peer in _sources(state, partition, everywhere=len(changed) == len(state.owners)):
                 self._schedule(peer, partition)
+        self.schedule_doubted()
         # Requests of joint partitions cost more until these are compared, so they come first.
         for peer, scheduled in before.items():
             self._scheduled.setdefault(peer, {}).update(scheduled)

@@ -7,7 +7,8 @@ second holder. So the member abstains until it has fetched what each other owner
 
 ``stored/doubt.py`` keeps the partitions in doubt, ``abstention`` refuses requests for them, and
 ``catching_up`` ends the doubt. The store reports its own damage. It cannot know that it is an
-older copy of itself, so other members remember enough to tell it (``witnesses``).
+older copy of itself, so other members remember enough to tell it (``witnesses``). Owners are also
+in doubt when the ring gives up most of the others (``survivors``).
 
 Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 """

@@ -134,7 +134,7 @@ def why_in_doubt(state: NodeState) -> str:
     if status is None:
         return ""
     text = (
-        f"this member is in doubt: {status['because']}, so it may lack writes that it has "
+        f"this member is in doubt: {status['because']}, so it may lack writes that were "
         f"acknowledged. It counts in no quorum for {status['partitions']} partitions until it has "
         f"compared them with {', '.join(status['waits_for']) or 'their other owners'}"
     )

@@ -39,6 +39,7 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Staged
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.doubt.marks import MarkTable
+from dynamokv.protocol.doubt.survivors import doubt_after_loss
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.identity import Identity
@@ -410,6 +411,8 @@ class Lifecycle(Mechanism):
             return self._lost_place(topology)
         if not topology.context_key:
             return []
+        complete = {p for p, copy in self.transfers.moving.items() if copy.joint and copy.done}
+        doubt_after_loss(state, topology, complete)
         return [_store(self.state, topology, fields), *self._enter(topology)]
 
     def _lost_place(self, topology: RingRecord) -> list[Effect]:
@@ -615,5 +618,5 @@ def _names(topology: RingRecord, node_id: NodeId) -> bool:
 
 def _store(state: NodeState, topology: RingRecord, encoded: list[Any] | None = None) -> e.Write:
     row = (row_keys.TOPOLOGY_ROW, codec.encode(encoded or encode(topology)))
-    rows = state.reader.stage([row])
+    rows = state.reader.stage([row, *state.doubt.rows()])
     return e.Write(rows, e.TopologyStored(topology.epoch), e.TopologyStored(0), synced=True)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from dataclasses import replace
+from shlex import quote
 
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.ring.record import MemberState, RingRecord
+from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.regions import have_all_writes
+from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 
 
@@ -19,9 +21,7 @@ def lost_members(record: RingRecord) -> set[NodeId]:
 def without_quorum(record: RingRecord, lost: Collection[NodeId]) -> list[int]:
     """Partitions whose other owners may lack an acknowledged write: fewer than N - W + 1 are
     left in some region."""
-    left = record.region_of.keys() - lost
-    bereft = {it for it in set(record.owners) if not have_all_writes(record, it, left)}
-    return [partition for partition, owners in enumerate(record.owners) if owners in bereft]
+    return GroupService(record, record.region_of.keys() - lost).incomplete()
 
 
 def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
@@ -59,6 +59,12 @@ def too_few(partitions: list[int]) -> str:
     )
 
 
+def recover_command(addresses: Iterable[str]) -> str:
+    """The command that gives up exactly these members."""
+    names = " ".join(map(quote, sorted(set(addresses))))
+    return f"`python -m dynamokv recover $CACHE_URL --accept-loss {names}`"
+
+
 def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
     """The next record, in which these partitions have a new version, and no lost owners."""
     epoch, versions = record.epoch + 1, list(record.versions)
@@ -69,12 +75,16 @@ def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
 
 def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord:
     """These partitions belong to what is left of their owners, or else of their next owners, or
-    else to any member. Moves then add the missing copies."""
+    else to any member. In a joint move, the next owners have acknowledged writes too, and stay
+    beside the owners. They all compare their copies (``doubt/survivors.py``), and moves then add
+    the missing ones."""
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners, moves = list(record.owners), list(record.moves)
     for partition in partitions:
         move = moves[partition]
-        groups = (owners[partition], move.next_owners if move is not None else (), left)
+        following = move.next_owners if move is not None else ()
+        counted = following if move is not None and move.phase is MovePhase.JOINT else ()
+        groups = ([*dict.fromkeys(owners[partition] + counted)], following, left)
         staying = next(filter(None, ([o for o in group if o in left] for group in groups)))
         parts = record.by_region(staying).values()
         owners[partition], moves[partition] = sum([it[: record.n] for it in parts], ()), None
