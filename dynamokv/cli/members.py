@@ -19,6 +19,7 @@ import dynamokv
 from dynamokv.cli import connection
 from dynamokv.cli.status import change_text, pace_text
 from dynamokv.cli.text import ProgressBar, show, table
+from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.runtime.reports.regions import region_notices
 from dynamokv.wire.messages import Management
 
@@ -154,11 +155,16 @@ def drop_region_arguments(parser: argparse.ArgumentParser) -> None:
 
 def drop_region(arguments: argparse.Namespace) -> int:
     name, accept_loss = arguments.name, arguments.accept_loss
-    rest = "never start its members again on" if accept_loss else "stop its members, and delete"
+    rest = "stop its members, and delete their data directories"
+    if accept_loss:
+        rest = (
+            "never start its members again on their data directories, but keep any that are "
+            "left, because they may have the only copy of some writes"
+        )
     return _change(
         arguments,
         lambda store: store.drop_region(name, accept_loss=accept_loss, timeout=arguments.timeout),
-        f"the region {name!r} is dropped: {rest} their data directories",
+        f"the region {name!r} is dropped: {rest}",
     )
 
 
@@ -171,13 +177,15 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
         answered.update(node_id for node_id, it in members if it["state"] == "up")
         if time.monotonic() < until:
             time.sleep(POLL_SECONDS)
-        elif status.get("majority_lost") == "":
-            break
-        elif any(it["cut_off"] for it in status.get("regions", {}).values()):
+        elif _has_silent_region(status):
+            down = [it["address"] for _, it in members if it["state"] == "down"]
             raise dynamokv.ChangeRefused(
                 "recover gives up the members of a whole region only if you name them: "
-                + "; ".join(region_notices(status))
+                f"{'; '.join(region_notices(status))}. To give up all members that are down, run "
+                f"{recover_command(down)}"
             )
+        elif status.get("majority_lost") == "":
+            break
         elif any(it["state"] == "down" and node_id in answered for node_id, it in members):
             raise dynamokv.ChangeRefused(
                 "a member has only just gone down, and may be restarting: repeat the command"
@@ -199,7 +207,14 @@ def _settled_status(store: connection.Store) -> dict[str, Any]:
 def _may_lack_majority(status: dict[str, Any]) -> bool:
     """A member is slow before it is down. Earlier releases only say that they are not healthy."""
     has_slow = any(member["state"] == "slow" for member in status["members"].values())
-    return has_slow or bool(status.get("majority_lost", not status["healthy"]))
+    is_lost = bool(status.get("majority_lost", not status["healthy"]))
+    return has_slow or is_lost or _has_silent_region(status)
+
+
+def _has_silent_region(status: dict[str, Any]) -> bool:
+    """Whether no member answers in a region that has data."""
+    regions = status.get("regions", {}).values()
+    return any(it["cut_off"] and it["stage"] != "waiting" for it in regions)
 
 
 def _add_change(parser: argparse.ArgumentParser, **optional: Any) -> None:

@@ -7,6 +7,7 @@ by the rule of requests (``regions.groups_at``), so none of them can disagree wi
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Set
+from functools import cached_property
 from typing import TypeAlias
 
 from dynamokv.ring.record import MovePhase, RingRecord
@@ -31,11 +32,6 @@ class GroupService:
     ) -> None:
         self._record, self._members = record, members
         self._up = members if up is None else up
-        # Many partitions have the same owners, and are counted once.
-        self._partitions: dict[tuple[Owners, ...], list[int]] = {}
-        for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
-            following = (move.next_owners,) if move and move.phase is MovePhase.JOINT else ()
-            self._partitions.setdefault((owners, *following), []).append(partition)
 
     def serves(self, level: int, region: str = "", quantifier: Quantifier = all) -> bool:
         """Whether a caller in this region reaches the level for ``all`` partitions, or ``any``."""
@@ -66,6 +62,15 @@ class GroupService:
         """Whether the group has a majority of the voters, and so can change the record."""
         voters = self._record.voters
         return 2 * sum([voter in self._members for voter in voters]) > len(voters)
+
+    @cached_property
+    def _partitions(self) -> dict[tuple[Owners, ...], list[int]]:
+        """The partitions by the owners and next owners that count. Many have the same ones."""
+        record, found = self._record, dict[tuple[Owners, ...], list[int]]()
+        for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
+            following = (move.next_owners,) if move and move.phase is MovePhase.JOINT else ()
+            found.setdefault((owners, *following), []).append(partition)
+        return found
 
     def _reaches(self, level: int, region: str, stages: tuple[Owners, ...]) -> bool:
         return all(

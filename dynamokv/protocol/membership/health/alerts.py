@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections.abc import Set
 
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.effects import Effect, Report
-from dynamokv.protocol.membership.health.regions import why_cut_off
+from dynamokv.protocol.membership.health.regions import region_healths, region_title, why_cut_off
 from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record import MemberState, RingRecord, undecidable
 from dynamokv.ring.record_plan import voters_of
-from dynamokv.types import Consistency
+from dynamokv.ring.service import GroupService
+from dynamokv.types import Consistency, NodeId
 
 
 def why_undecidable(state: ProcessState) -> str:
@@ -30,20 +31,27 @@ def why_no_majority(state: NodeState) -> str:
     if record is None or len(up) >= len(record.members):
         return ""
     counted = up - state.peers_in_doubt - ({state.node_id} if state.doubt.partitions else set())
-    bereft = sum(
-        count
-        for owners, count in Counter(record.owners).items()
-        if not up.issuperset(owners)
-        and any(
-            len(counted.intersection(group)) < needed
-            for group, needed in state.needs(Consistency.QUORUM, owners)
-        )
-    )
-    if not bereft:
-        down = [state.address_of(voter) for voter in record.voters if voter not in up]
-        return undecidable(down, len(record.voters))
-    cure = why_cut_off(state) or f"start the members that are down; {RECOVER_ADVICE}"
-    return f"{bereft} of {record.partitions} partitions lack a majority of their owners: {cure}"
+    service = GroupService(record, counted, state.up)
+    cure = f"start the members that are down; {RECOVER_ADVICE}"
+
+    def lacking(level: int, region: str, members: Set[NodeId]) -> str:
+        # A doubt or a move ends by itself while all owners are up.
+        down = members - up
+        count = sum(not down.isdisjoint(record.owners[p]) for p in service.unserved(level, region))
+        text = f"{count} of {record.partitions} partitions lack a majority of their owners"
+        return text if count else ""
+
+    if text := lacking(Consistency.QUORUM, state.region, record.region_of.keys()):
+        return f"{text}: {why_cut_off(state) or cure}"
+    for region in region_healths(state):
+        members = {it.node_id for it in record.members if it.region == region.name}
+        # A region that is cut off may serve beyond the cut, and has an alert of its own.
+        if not region.is_cut_off and (
+            text := lacking(Consistency.LOCAL_QUORUM, region.name, members)
+        ):
+            return f"{text} in {region_title(region.name)}: {cure}"
+    down = [state.address_of(voter) for voter in record.voters if voter not in up]
+    return undecidable(down, len(record.voters))
 
 
 def with_cure(state: NodeState, text: str) -> str:

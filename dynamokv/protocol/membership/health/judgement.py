@@ -25,7 +25,9 @@ from dynamokv.protocol.membership.health.readiness import why_not_ready
 from dynamokv.protocol.membership.health.regions import why_region_unfit
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import Phase
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_plan import has_share, newcomers
+from dynamokv.ring.service import GroupService, Quantifier
 from dynamokv.types import REGIONAL, Consistency, NodeId
 from dynamokv.wire.probes import ProbedState
 
@@ -67,15 +69,20 @@ def judge(
     """
     if reason := _why_unfit(life) or fault:
         return MemberHealth(reason)
-    reached, ready_at = _all_names(life, life.reach.levels_in_reach()), _ready_at(life)
+    reached, ready_at = levels_served(life.state, life.reach.answering()), _ready_at(life)
     outage = "" if level in reached else why_unavailable(life.state)
     reason = outage or full_disk or life.meetings.split
     return MemberHealth(reason, level in ready_at, () if full_disk else reached, ready_at)
 
 
-def _all_names(life: Lifecycle, levels: list[int]) -> tuple[int, ...]:
-    """These levels, and those that mean ``QUORUM`` because the ring has one region."""
-    is_same = Consistency.QUORUM in levels and not life.state.regional
+def levels_served(
+    state: NodeState, members: set[NodeId], quantifier: Quantifier = all
+) -> tuple[int, ...]:
+    """The levels at which these members serve this member's calls. In a ring of one region, the
+    regional levels mean ``QUORUM``."""
+    assert state.topology is not None
+    levels = GroupService(state.topology, members, state.up).levels(state.region, quantifier)
+    is_same = Consistency.QUORUM in levels and not state.regional
     return tuple(sorted(REGIONAL.union(levels)) if is_same else levels)
 
 
@@ -107,7 +114,7 @@ def _ready_at(life: Lifecycle) -> tuple[int, ...]:
             is_starting |= now - since < START_SECONDS and not _was_missed(life, peer)
         elif now - since < state.settings.restart_seconds:
             counted.add(peer)
-    return _all_names(life, life.reach.levels_in_reach(counted, all if is_starting else any))
+    return levels_served(state, counted, all if is_starting else any)
 
 
 def _was_missed(life: Lifecycle, peer: NodeId) -> bool:

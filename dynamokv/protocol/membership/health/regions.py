@@ -10,7 +10,7 @@ from shlex import quote
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.regions import Stage, stage_of
@@ -61,16 +61,13 @@ def region_fault(record: RingRecord, region: RegionHealth) -> tuple[str, str]:
         return f"{title} is waiting", _why_waiting(record, region)
     if not region.is_cut_off:
         return "", ""
-    give_up = RECOVER_ADVICE
-    if region.name:
-        give_up = (
-            "if the region will not return, run `python -m dynamokv drop-region $CACHE_URL "
-            f"{quote(region.name)} --accept-loss`, which loses the writes that only it holds, and "
-            "splits the ring if it is only cut off"
-        )
+    command = f"`python -m dynamokv drop-region $CACHE_URL {quote(region.name)} --accept-loss`"
+    if not region.name:
+        command = recover_command(it.address for it in record.members if not it.region)
     return f"{title} is cut off", (
         "none of its members answers, and tombstones are not collected meanwhile. Restore the link "
-        f"or start them; {give_up}"
+        f"or start them; if the region will not return, run {command}, which loses the writes that "
+        "only it holds, and splits the ring if it is only cut off"
     )
 
 

@@ -18,9 +18,10 @@ from typing import Any
 from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
+from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.protocol.membership.replies import done, not_here, refused
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import MemberState, RingRecord
+from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.regions import is_cut_off
 from dynamokv.wire.messages import JoinAnswer, Management, ManageRequest
 from dynamokv.wire.regions import DropRegion
@@ -57,12 +58,15 @@ class RegionDrops:
         if name == state.region:
             text = f"this process leaves with the region {name!r}: call a member of another region"
             return not_here(origin, text)
-        is_up = any(member.node_id in state.up for member in members)
-        if request.accept_loss and not is_up:
+        up = state.up - state.displaced
+        down = [member for member in members if member.node_id not in up]
+        if down == members:
+            if not request.accept_loss:
+                return refused(origin, _unreachable(name))
             lost = [member.node_id.hex() for member in members]
             return self._recover(origin, request._replace(action=Management.RECOVER, members=lost))
-        if not is_up or is_cut_off(record, name, state.up):
-            return refused(origin, _unreachable(name))
+        if is_cut_off(record, name, up):
+            return refused(origin, _mostly_down(name, down))
         self.forget(origin)
         self._waiting[origin] = asked = DropRegion(state.new_id(), name)
         state.calls[asked.id] = lambda _, answer: self._on_answer(origin, answer)
@@ -112,7 +116,16 @@ def _is_leaving(record: RingRecord, region: str) -> bool:
 
 def _unreachable(region: str) -> str:
     return (
+        f"the region {region!r} cannot be reached, so its latest writes cannot be copied: start "
+        "its members, or mend the link. If the region is lost, stop all its members, and pass "
+        "accept_loss=True (--accept-loss)"
+    )
+
+
+def _mostly_down(region: str, down: list[RingMember]) -> str:
+    # The members that are up may have the only copy of a write, so they must not be stopped.
+    return (
         f"most members of the region {region!r} cannot be reached, so its latest writes cannot be "
-        "copied: start them, or mend the link. If the region is lost, stop all its members, and "
-        "pass accept_loss=True (--accept-loss)"
+        "copied: start them, or mend the link. If they are lost, give them up before you drop the "
+        f"region, with {recover_command(member.address for member in down)}"
     )

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.contrib.prometheus import exposition
-from dynamokv.errors import RECOVER_ADVICE, Unavailable
+from dynamokv.errors import Unavailable
 from dynamokv.protocol.membership.health.health_log import WARN_SECONDS
 from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.protocol.membership.health.regions import region_fault, region_healths
@@ -120,7 +120,7 @@ def test_a_first_region_without_a_name_is_given_up_by_its_members():
         ring.crash("n1")
         ring.advance(3)
         assert "the first region is cut off" in us.status()["majority_lost"]
-        assert RECOVER_ADVICE in us.status()["majority_lost"]
+        assert "recover $CACHE_URL --accept-loss n1:" in us.status()["majority_lost"]
 
 
 @pytest.mark.slow
