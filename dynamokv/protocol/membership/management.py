@@ -25,11 +25,12 @@ from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.leaving.hand_over import HandOver
 from dynamokv.protocol.membership.leaving.region_drops import RegionDrops
-from dynamokv.protocol.membership.replies import done, not_here, refused, unknown_member
+from dynamokv.protocol.membership.replies import done, not_here, refused, undecided, unknown_member
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
 from dynamokv.ring.record_plan import due_regions, plan_moves
+from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import (
     LEAVING_IF_SPARE,
@@ -197,7 +198,7 @@ class Manager:
             return [done(origin, {})]
         if self._cannot_serve(origin):
             self._detach(origin)
-            return not_here(origin, _NOT_HERE)
+            return (undecided if origin.peer == LOCAL else not_here)(origin, _NOT_HERE)
         return [] if _is_granted(request, member) else self._ask_leader(request)
 
     def _pursue_in_background(self, request: ChangeRequest) -> list[Effect]:
@@ -225,8 +226,7 @@ class Manager:
         state, topology = self.state, self.state.topology
         if topology is None or not state.is_member(state.node_id):
             return True
-        reached = state.up.intersection(topology.voters)
-        return origin.peer != LOCAL and 2 * len(reached) <= len(topology.voters)
+        return origin.peer != LOCAL and not GroupService(topology, state.up).can_decide()
 
     def _on_answer(self, _: bytes, message: Any) -> list[Effect]:
         if type(message) is not JoinAnswer or message.reason != JoinReason.REFUSED:

@@ -122,6 +122,11 @@ def refused(origin: Origin, text: str) -> list[Effect]:
     return [answer(origin, failed)]
 
 
+def undecided(origin: Origin, text: str) -> list[Effect]:
+    """The answer to a call whose change may still be made. The caller repeats it."""
+    return [answer(origin, Failed.because(origin.id, FailedCode.INDETERMINATE, text))]
+
+
 def unknown_member(origin: Origin, name: str) -> list[Effect]:
     """Refuse a call that names a member which the ring does not have."""
     return refused(origin, f"no member has the address or id {name!r}: status() lists the members")

@@ -10,6 +10,8 @@ Rules:
     - A client forwards its call to a member. The reply is lost if that member stops, and it may be
       the member that leaves. So the client retries, by id, and a member that is gone by then counts
       as success.
+    - ``ChangeRefused`` promises that nothing was changed. So the refusal of a retry is raised as
+      ``ChangeTimeout``, because the attempt before it may still take effect.
 """
 
 from __future__ import annotations
@@ -150,7 +152,9 @@ def change(
     seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
     until = caller.time() + seconds
     wanted, are_known = _members_meant(caller.state.topology, action, names)
-    departs = action in _DEPARTURES and are_known
+    is_change = action in (*_DEPARTURES, Management.RECOVER)
+    departs = is_change and are_known and bool(wanted)
+    may_have_begun = False
     sent = list(names) if action is Management.DROP_REGION else wanted
     if action is Management.PLAN and caller.state.regional:
         # A member of any region may answer a client.
@@ -171,7 +175,13 @@ def change(
         if departs and view.members and not view.members.keys() & {*wanted}:
             return {}
         if reply.code == m.FailedCode.USAGE:
+            if may_have_begun:
+                raise ChangeTimeout(
+                    "the membership change was interrupted, and may still take effect: check "
+                    f"status(). It cannot be repeated now: {reply.detail}"
+                )
             raise ChangeRefused(reply.detail)
+        may_have_begun = is_change
         if not view.members:
             raise ChangeTimeout(
                 "no member answers, so it is unknown whether the membership change has started: "

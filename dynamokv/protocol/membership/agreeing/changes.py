@@ -25,6 +25,8 @@ Rules:
     - A region begins to own data once ``n`` of its members are there. Moves need a write quorum of
       the next owners in each region, so none ends while a region is cut off. Nor does such a region
       lose a member for its silence.
+    - A change is not refused while an earlier proposal may still be chosen, because that may
+      contain it. The next record settles the question.
     - A voter that is down for a minute is replaced by another member. No data moves for that.
       Voters that change anyway are chosen among the members that are up, and do not step aside.
 """
@@ -152,6 +154,7 @@ class Changes:
         self._first_since = math.inf
         self._presence = self.attendance.presence()
         self._is_hurried = False
+        self._proposed_in = 0
         self._next_at = self._phase_at = 0.0
         self._silent: dict[NodeId, float] = {}
         self._planned: tuple[object, Presence, int] | None = None
@@ -222,6 +225,7 @@ class Changes:
         if record is None:
             return effects
         self._next_at = now + min(1.0, RECORD_SECONDS * len(topology.members))
+        self._proposed_in = topology.epoch
         state.counters["topology_changes"] += 1
         return effects + self.ballots.propose(codec.encode(encode(record)))
 
@@ -270,6 +274,10 @@ class Changes:
                 for step in wanted.steps:
                     changed = step(changed)
             except ValueError as error:
+                if self._has_open_proposal(topology):
+                    steps.append(RingRecord.batched)  # a record that changes nothing will do
+                    after = after.batched()
+                    continue
                 del self.wanted[node_id]
                 if wanted.origin is not None:
                     refusal = JoinAnswer(wanted.origin.id, wanted.refusal, str(error))
@@ -285,6 +293,13 @@ class Changes:
         if steps:
             return effects, topology.batched(*steps)
         return effects, next(filter(None, (find(topology) for find in self.when_idle)), None)
+
+    def _has_open_proposal(self, topology: RingRecord) -> bool:
+        """Whether this voter has proposed or accepted a next record, which may still be chosen."""
+        votes = self.ballots.acceptor.state
+        return self._proposed_in == topology.epoch or (
+            votes.epoch == topology.epoch and bool(votes.value)
+        )
 
     def _lost(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """Members in memory that have ended, or else those that have been silent for a while."""

@@ -13,6 +13,9 @@ Rules:
     - A partition needs N - W + 1 of its N owners. With fewer, acknowledged writes may be lost, and
       the caller has to accept that. The remaining owners then continue alone, or an empty copy if
       no owner remains. Otherwise requests and moves would wait for the lost owners forever.
+    - The remaining owners compare their copies before they serve (``doubt/survivors.py``), so all
+      of them have to be up. The call ends when this member has made its comparisons.
+    - A call is refused only if no record can come of it. Otherwise it ends as undecided.
     - The first member that is up forces a recovery by itself if most voters were in memory and have
       exited (``departures``): they cannot return with their votes or their data. Silence is not
       enough, because the voters may be running behind a network cut. Then the member waits, and
@@ -22,37 +25,40 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from dataclasses import replace
 from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.classes import NamedTuple
 from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.protocol.doubt.catching_up import doubt_status
 from dynamokv.protocol.effects import Effect, Origin, Report, Send
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
-from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.lost_owners import (
     lost_members,
+    recover_command,
     too_few,
     with_what_is_left,
     without_lost_owners,
     without_quorum,
 )
-from dynamokv.protocol.membership.replies import done, refused, unknown_member
+from dynamokv.protocol.membership.replies import done, refused, undecided, unknown_member
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RECOVERY_BITS, MemberState, RingRecord, named
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.ring.record_plan import voters_of
+from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire.messages import (
     Failed,
+    FailedCode,
     JoinAnswer,
+    Management,
     ManageRequest,
     RecoverRequest,
     RecoverState,
-    Refused,
 )
 
 SUPERSEDED: Final = "this recovery was superseded by another recovery call"
@@ -62,71 +68,121 @@ CHOICE_SECONDS: Final = 10.0
 
 
 class _WaitingCall(NamedTuple):
-    """A call that waits for the record. ``id`` is that of its requests."""
+    """A call that waits for the record.
 
-    id: int
-    origin: Origin
+    Attributes:
+        request: what the leader is asked.
+        was_asked: a leader may have proposed the record.
+    """
+
     request: ManageRequest
     lost: frozenset[NodeId]
     until: float
+    was_asked: bool
 
 
 class VotedRecovery:
-    """The recovery of one node that waits for the voters."""
+    """The calls of one node that wait for the voters, and then for the survivors' comparisons."""
 
     def __init__(self, state: NodeState, changes: Changes) -> None:
         self.state = state
         self._changes = changes
-        self._call: _WaitingCall | None = None
+        self._calls: dict[Origin, _WaitingCall] = {}
 
-    def begin(
-        self, origin: Origin, request: ManageRequest, lost: frozenset[NodeId]
-    ) -> list[Effect]:
-        """Give these members up."""
-        effects: list[Effect] = []
-        if self._call is not None:
-            effects = self._end(refused(self._call.origin, SUPERSEDED))
-        now = self.state.clock.monotonic()
-        until = now + CHOICE_SECONDS
-        self._call = _WaitingCall(self.state.new_id(), origin, request, lost, until)
-        self.state.calls[self._call.id] = self._on_answer
-        return effects + self.tick(now)
+    def begin(self, origin: Origin, lost: frozenset[NodeId], *, accept_loss: bool) -> list[Effect]:
+        """Give these members up, unless the record shows that already."""
+        state, now = self.state, self.state.clock.monotonic()
+        names = sorted(node_id.hex() for node_id in lost)
+        request = ManageRequest(state.new_id(), 0, 0, Management.RECOVER, names, 0, accept_loss)
+        is_forwarded = state.is_member(origin.peer)
+        self._calls[origin] = _WaitingCall(request, lost, now + CHOICE_SECONDS, is_forwarded)
+        state.calls[request.id] = lambda _, message: self._on_answer(origin, message)
+        return self._pursue(origin, now)
+
+    def has(self, origin: Origin) -> bool:
+        return origin in self._calls
 
     def tick(self, now: float) -> list[Effect]:
-        """End the call if it is done, or repeat its request."""
-        call, topology, leader = self._call, self.state.topology, self.state.leader()
-        if call is None or topology is None:
-            return []
-        if _is_done(topology, call.lost):
-            return self._end([done(call.origin, {})])
+        """End the calls that are done, and repeat the requests of the others."""
+        return [effect for origin in [*self._calls] for effect in self._pursue(origin, now)]
+
+    def _pursue(self, origin: Origin, now: float) -> list[Effect]:
+        state, call, leader = self.state, self._calls[origin], self.state.leader()
+        if state.topology is not None and _is_done(state.topology, call.lost):
+            doubt = doubt_status(state)
+            is_comparing = doubt is not None and not doubt["unreachable"]
+            return [] if is_comparing else self._end(origin, [done(origin, {})])
+        if not call.was_asked:
+            if state.topology is None or not GroupService(state.topology, state.up).can_decide():
+                silent = set(state.member_ids) - state.up - call.lost
+                refusal = refused(origin, _no_answer(state, silent, call.lost))
+                return [] if now < call.until else self._end(origin, refusal)
+            self._calls[origin] = call._replace(was_asked=True)
         if now >= call.until:
-            advice = why_undecidable(self.state) or "try again"
-            text = f"the voters have not agreed on the recovery yet: {advice}"
-            return self._end(refused(call.origin, text))
-        if leader is None:
-            return []
-        if leader != self.state.node_id:
-            return [Send(leader, call.request._replace(id=call.id))]
-        incomplete = without_quorum(topology, call.lost)
-        if incomplete and not call.request.accept_loss:
-            return self._end(refused(call.origin, too_few(incomplete)))
-        steps = (lambda record: _given_up(record, call.lost),)
-        wanted = Wanted(steps, lambda record: _is_done(record, call.lost), Origin(leader, call.id))
-        self._changes.want(b"", wanted)
+            text = "the voters have not agreed on the recovery yet"
+            return self._end(origin, undecided(origin, text))
+        if leader != state.node_id:
+            # Members that take each other for the leader must not pass a call back and forth.
+            is_forwarded = state.is_member(origin.peer)
+            return [] if leader is None or is_forwarded else [Send(leader, call.request)]
+        if any(_key(it) in self._changes.wanted for it in self._calls.values()):
+            return []  # a record changes the owners of a partition only once
+        steps = (lambda record: self._checked(record, call),)
+        asker = Origin(state.node_id, call.request.id)
+        self._changes.want(_key(call), Wanted(steps, lambda it: _is_done(it, call.lost), asker))
         return []
 
-    def _on_answer(self, _: bytes, message: Any) -> list[Effect]:
-        call = self._call
-        assert call is not None
-        if isinstance(message, (Failed, Refused, JoinAnswer)):
-            return self._end(refused(call.origin, message.detail))
-        return self._end([done(call.origin, {})])
+    def _checked(self, record: RingRecord, call: _WaitingCall) -> RingRecord:
+        """The next record. Raises ``ValueError`` if the call has to be refused."""
+        state, lost = self.state, call.lost | lost_members(record)
+        up = state.member_ids_up() - state.displaced
+        if back := call.lost & up:
+            raise ValueError(_is_up(state.address_of(min(back))))
+        incomplete = without_quorum(record, lost)
+        if incomplete and not call.request.accept_loss:
+            raise ValueError(too_few(incomplete))
+        after = _given_up(record, call.lost)
+        if silent := {owner for it in incomplete for owner in after.owners[it]} - up:
+            raise ValueError(_no_answer(state, silent, call.lost))
+        return after
 
-    def _end(self, effects: list[Effect]) -> list[Effect]:
-        assert self._call is not None
-        del self.state.calls[self._call.id]
-        self._call = None
+    def _on_answer(self, origin: Origin, message: Any) -> list[Effect]:
+        state = self.state
+        if state.topology is not None and _is_done(state.topology, self._calls[origin].lost):
+            return self._pursue(origin, state.clock.monotonic())
+        is_refusal = type(message) is JoinAnswer or (
+            type(message) is Failed and message.code == FailedCode.USAGE
+        )
+        # A leader of 0.4.0 or earlier takes a repeated request for another call, and goes on.
+        if is_refusal and message.detail != SUPERSEDED:
+            return self._end(origin, refused(origin, message.detail))
+        return []
+
+    def _end(self, origin: Origin, effects: list[Effect]) -> list[Effect]:
+        call = self._calls.pop(origin)
+        del self.state.calls[call.request.id]
+        self._changes.wanted.pop(_key(call), None)
         return effects
+
+
+def _key(call: _WaitingCall) -> bytes:
+    return b"recovery %d" % call.request.id
+
+
+def _is_up(name: str) -> str:
+    return (
+        f"member {name!r} is up, and needs no recovery: call leave() on it to take it out of the "
+        "ring"
+    )
+
+
+def _no_answer(state: NodeState, silent: Set[NodeId], lost: Set[NodeId]) -> str:
+    names = ", ".join(sorted(map(state.address_of, silent)))
+    command = recover_command(map(state.address_of, silent | (lost & set(state.member_ids))))
+    return (
+        f"the recovery got no answer from {names}: start each of these members, which may have "
+        f"the only copy of a write. If they are lost too, run {command}"
+    )
 
 
 def _is_done(record: RingRecord, lost: frozenset[NodeId]) -> bool:
@@ -148,10 +204,10 @@ def _given_up(record: RingRecord, lost: frozenset[NodeId]) -> RingRecord:
 
 
 class _Attempt(NamedTuple):
-    """A recovery in progress, for a call, or by this member itself."""
+    """A recovery in progress, for calls, or by this member itself."""
 
     id: int
-    origin: Origin | None
+    origins: list[Origin]
     lost: frozenset[NodeId]
     accept_loss: bool
     records: dict[NodeId, RingRecord]
@@ -182,24 +238,27 @@ class Recovery:
         """The application gives these members up, by address or by the start of their ids."""
         state, topology = self.state, self.state.topology
         assert topology is not None
-        found = lost_members(topology)
+        if self._voted.has(origin):
+            return []  # a member repeats its request until it has the record
+        found, up = lost_members(topology), state.member_ids_up() - state.displaced
         taken_over = {member.address for member in topology.members if member.node_id in found}
+        # An earlier leader may have proposed a forwarded call, so only ``Changes`` refuses it.
+        is_forwarded = state.is_member(origin.peer)
         for name in request.members:
             member = named(topology, name, lost=True)
             if member is None:
+                if is_forwarded:
+                    continue  # its sender has checked the name, so the member is gone already
                 return unknown_member(origin, name)
-            if member.node_id in state.up - state.displaced:
-                if member.address in taken_over:
-                    continue  # the lost member is meant, and not its successor at that address
-                return refused(
-                    origin,
-                    f"member {name!r} is up, and needs no recovery: call leave() on it to take it "
-                    "out of the ring",
-                )
+            if member.node_id in up and member.address in taken_over:
+                continue  # the lost member is meant, and not its successor at that address
+            if member.node_id in up and not is_forwarded:
+                return refused(origin, _is_up(name))
             found.add(member.node_id)
-        if 2 * len(found.intersection(topology.voters)) < len(topology.voters):
-            return self._voted.begin(origin, request, frozenset(found))
-        return self._ask(origin, frozenset(found), accept_loss=request.accept_loss)
+        lost = frozenset(found)
+        if is_forwarded or GroupService(topology, topology.region_of.keys() - lost).can_decide():
+            return self._voted.begin(origin, lost, accept_loss=request.accept_loss)
+        return self._ask([origin], lost, accept_loss=request.accept_loss)
 
     def tick(self, now: float) -> list[Effect]:
         """Give up what takes too long. Recover from the loss of voters in memory."""
@@ -214,14 +273,9 @@ class Recovery:
             if now < attempt.until:
                 return []
             silent = self._asked(attempt.lost) - attempt.records.keys()
-            names = ", ".join(sorted(state.address_of(node) for node in silent))
-            text = (
-                f"the recovery got no answer from {names}: start each of these members, or name "
-                "it among the lost members"
-            )
-            return self._end(attempt, text)
+            return self._end(attempt, _no_answer(state, silent, attempt.lost))
         topology = state.topology
-        if topology is None or _are_most_voters(topology, state.up):
+        if topology is None or GroupService(topology, state.up).can_decide():
             self._majority_at, self._warned = now, False
             return []
         waited = now - self._majority_at >= limits.REMOVE_SECONDS
@@ -230,9 +284,9 @@ class Recovery:
         if not waited or without_quorum(topology, ended | lost_members(topology)):
             ended = self._departures.confirmed()
         first = state.leader() or min(state.member_ids_up())
-        if first != state.node_id or not _are_most_voters(topology, ended):
+        if first != state.node_id or not GroupService(topology, ended).can_decide():
             return effects
-        recovery = self._ask(None, frozenset(ended), accept_loss=True)
+        recovery = self._ask([], frozenset(ended), accept_loss=True)
         return recovery if self._attempt is None else effects + recovery
 
     def _warn(self, topology: RingRecord) -> list[Effect]:
@@ -265,7 +319,7 @@ class Recovery:
         except ValueError:
             self.state.counters["poison_records"] += 1
             return []
-        if attempt.origin is None and decode(message.topology).epoch > self.state.epoch:
+        if not attempt.origins and decode(message.topology).epoch > self.state.epoch:
             # The newer record may have other voters, of which most are alive.
             self._attempt = None
             return self._adopt(message.topology)
@@ -274,16 +328,20 @@ class Recovery:
         return self._recover(attempt)
 
     def _ask(
-        self, origin: Origin | None, lost: frozenset[NodeId], *, accept_loss: bool
+        self, origins: list[Origin], lost: frozenset[NodeId], *, accept_loss: bool
     ) -> list[Effect]:
         state, topology = self.state, self.state.topology
         assert topology is not None
+        running = self._attempt
+        if running is not None and (running.lost, running.accept_loss) == (lost, accept_loss):
+            running.origins.extend(origins)
+            return []
         votes = self._ballots.acceptor.state
         mine = _newest(encode(topology), votes.value)
         until = state.clock.monotonic() + limits.FOUND_GRACE_SECONDS
         effects = self._end(self._attempt, SUPERSEDED) if self._attempt else []
         self._attempt = attempt = _Attempt(
-            state.new_id(), origin, lost, accept_loss, {state.node_id: mine}, until
+            state.new_id(), origins, lost, accept_loss, {state.node_id: mine}, until
         )
         others = self._asked(lost) - {state.node_id}
         if not others:
@@ -310,15 +368,13 @@ class Recovery:
         known = [node_id for node_id in attempt.lost if newest.member(node_id) is not None]
         record = without_lost_owners(newest.recovered(bits, able, known), incomplete)
         effects = self._adopt(encode(record))
-        return effects + ([done(attempt.origin, {})] if attempt.origin is not None else [])
+        for origin in dict.fromkeys(attempt.origins):
+            effects += self._voted.begin(origin, attempt.lost, accept_loss=attempt.accept_loss)
+        return effects
 
     def _end(self, attempt: _Attempt, text: str) -> list[Effect]:
         self._attempt = None
-        return refused(attempt.origin, text) if attempt.origin is not None else []
-
-
-def _are_most_voters(record: RingRecord, members: set[NodeId]) -> bool:
-    return 2 * len(members.intersection(record.voters)) > len(record.voters)
+        return [effect for origin in attempt.origins for effect in refused(origin, text)]
 
 
 def _newest(fields: object, accepted: bytes) -> RingRecord:

@@ -9,7 +9,7 @@ import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, REMOVE_SECONDS, UPKEEP_SECONDS
 from dynamokv.protocol import effects as e
-from dynamokv.protocol.membership.agreeing.recovery import CHOICE_SECONDS
+from dynamokv.protocol.membership.agreeing.recovery import CHOICE_SECONDS, SUPERSEDED
 from dynamokv.ring.record import RECOVERY_STEP, MemberState, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
@@ -209,9 +209,8 @@ def test_the_topology_shows_that_it_is_done() -> None:
     assert type(reply(lone.after(UPKEEP_SECONDS))) is m.StatusReply
 
 
-def test_a_second_call_ends_the_first() -> None:
-    lone = recovering()
-    assert reply(ask(lone, 6)).detail == "this recovery was superseded by another recovery call"
+def test_a_second_call_waits_beside_the_first() -> None:
+    assert no_reply(ask(recovering(), 6))
 
 
 def test_it_ends_if_no_record_is_chosen() -> None:
@@ -220,14 +219,17 @@ def test_it_ends_if_no_record_is_chosen() -> None:
         lone.step(e.PeerDown(peer))
     lone.state.up.discard(lone.me)
     assert no_reply(lone.after(UPKEEP_SECONDS)), "a voter may return"
-    assert "have not agreed on the recovery" in reply(lone.after(CHOICE_SECONDS)).detail
+    assert reply(lone.after(CHOICE_SECONDS)).code == m.FailedCode.INDETERMINATE
 
 
 def test_the_member_that_decides_refuses() -> None:
     lone = recovering()
     asked = only(m.ManageRequest, lone.after(UPKEEP_SECONDS))
-    refusal = m.Refused(asked.id, m.RefusedReason.NOT_READY, "closing")
-    assert reply(lone.receive(RING.voters[0], refusal)).detail == "closing"
+    refusal = m.Failed.because(asked.id, m.FailedCode.USAGE, "too few")
+    closing = m.Refused(asked.id, m.RefusedReason.NOT_READY, "closing")
+    for undecided in (closing, refusal._replace(detail=SUPERSEDED)):
+        assert no_reply(lone.receive(RING.voters[0], undecided))
+    assert reply(lone.receive(RING.voters[0], refusal)).detail == "too few"
     assert encode(RING) == encode(lone.state.topology)
 
 
