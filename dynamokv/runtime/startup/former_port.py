@@ -41,7 +41,7 @@ def stamp(directory: Path) -> None:
     """Note that this directory is the member's own."""
     flags = os.O_RDWR | os.O_NOFOLLOW
     # A member on a full disk has to start, so that it can delete.
-    with suppress(OSError), open(open_private(directory / STAMP, flags), "r+b") as file:
+    with suppress(OSError), os.fdopen(open_private(directory / STAMP, flags), "r+b") as file:
         if file.read() != (text := b"%s %s\n" % _identity(directory)):
             file.seek(0)
             file.write(text)
