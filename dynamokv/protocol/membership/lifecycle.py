@@ -20,7 +20,7 @@ Rules:
       partitions that it gets as a newcomer have moved.
     - A member that was replaced or removed while it was unreachable stops serving as soon as it
       learns of that, and says why. It lacks the writes acknowledged since.
-    - A member that returns at another address is not ready until the ring has the new address.
+    - A member that returns at another address waits for its ring (``address_change.py``).
     - A member that gives way to another history notes that in its store, which is then set aside
       and kept. It may hold acknowledged writes that the other history lacks.
     - If the topology row is damaged, an older version of it only tells whom to ask. By that record,
@@ -275,7 +275,7 @@ class Lifecycle(Mechanism):
         parts = self.join_server.checks, self.changes.departures, self.changes.removals
         for part in (*parts, self.former, self.gossip):
             effects += part.tick(now)
-        return effects + self._meet(now) + self.move.tick()
+        return effects + self._meet(now) + self.move.tick() + self._become_ready()
 
     def _meet(self, now: float) -> list[Effect]:
         was_refusing, is_checking = self.state.refusal, self.phase is Phase.CHECKING
@@ -346,7 +346,7 @@ class Lifecycle(Mechanism):
         """Whether it is ready, or would be without ``wait``. It then coordinates for the others,
         which already send it the keys of the partitions that it has got."""
         has_place = self.identity.is_durable and self.state.topology is not None
-        return has_place and not self.state.refusal and not self.move.correction
+        return has_place and not self.state.refusal and not self.move.holds_back
 
     @property
     def rejoins(self) -> bool:
