@@ -13,8 +13,6 @@ from tests.support.ports import free_addresses
 from tests.upgrade.conftest import COMMIT
 from tests.waiting import SECONDS, until
 
-pytestmark = pytest.mark.program
-
 FIRST_WRITES = 10
 """Of each stage of the upgrade, that take one round trip."""
 HOT_READS = 3
@@ -88,7 +86,14 @@ def local_reads(member):
     return member.metrics()["counters"]["local_reads"]
 
 
-@pytest.mark.parametrize("old_source", [COMMIT, "f58fdc5"], indirect=True)
+@pytest.mark.parametrize(
+    "old_source",
+    [
+        pytest.param(COMMIT, marks=pytest.mark.program),
+        pytest.param("f58fdc5", marks=pytest.mark.chaos),
+    ],
+    indirect=True,
+)
 def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, without_claim, tmp_path):
     addresses, workload = free_addresses(3), Workload()
 

@@ -169,7 +169,7 @@ def test_three_members_are_upgraded_in_place(old_release, tmp_path, leave_on_exi
         ring.check()
 
 
-@pytest.mark.program
+@pytest.mark.chaos
 def test_members_that_leave_on_exit_are_replaced_by_upgraded_ones(old_release, tmp_path):
     with Ring(old_release, tmp_path, 3, leave_on_exit=True) as ring:
         for newcomer, leaver in ((3, 0), (4, 3), (3, 1), (5, 2)):
