@@ -322,6 +322,45 @@ def test_a_get_goes_back_only_behind_a_write_without_a_majority(is_acknowledged,
         assert flags.get("k") == ("new" if is_acknowledged else "old")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("deleter", [0, 1], ids=["another process", "own"])
+def test_a_deleted_value_does_not_return_after_its_tombstone_is_collected(deleter, monkeypatch):
+    """A read found no record, which any copy seemed to include: the next get showed the value."""
+    with Ring(3, tombstone_grace=1.0) as ring:
+        ring[0].bucket("flags").put("k", "old", consistency="ALL")
+        flags = copied(ring, ring[1], "k", max_stale=600)
+        mute_watches(monkeypatch)
+        ring[deleter].bucket("flags").delete("k")
+        ring.advance(60)
+        assert flags.get("k", consistency="QUORUM") is None
+        assert [flags.get("k"), flags.get("k")] == [None, None]
+
+
+def test_a_slow_get_does_not_make_later_gets_go_back(ring, kv, monkeypatch):
+    """Its answer is held up, as by lost packets, while another get returns a newer value."""
+    flags, call = copied(ring, kv, "k"), session_of(kv).call
+    flags.put("k", "old")
+    ring.advance(0.1)
+    mute_watches(monkeypatch)
+
+    def overtaken(request):
+        reply = call(request)
+        monkeypatch.setattr(session_of(kv), "call", call)
+        ring[0].bucket("flags").put("k", "new")
+        assert flags.get("k") == "new"
+        return reply
+
+    monkeypatch.setattr(session_of(kv), "call", overtaken)
+    assert [flags.get("k") for _ in range(3)] == ["old", "new", "new"]
+
+
+def test_the_copy_of_a_missing_key_is_used_once_the_key_is_created(ring, kv):
+    flags = copied(ring, kv, "k")
+    ring[0].bucket("flags").put("k", 1)
+    ring.advance(0.05)
+    assert hit(ring, flags, "k") == 1
+
+
 def test_the_mapping_calls_use_the_copy(ring, kv):
     kv.bucket("flags").put("k", None)
     flags = copied(ring, kv, "k", "absent")

@@ -39,6 +39,9 @@ PLANS = {
     "watches in moves": under({"join": 3.0, "leave": 3.0}, watchers=8, newcomers=3),
     "watches that have ended": under({}, watchers=2, seconds=1.0, aftermath=True),
     "local copies in cuts": under(CUTS, copy_readers=2, clients=0),
+    "local copies while members leave under loss": under(
+        {"leave": 3.0, "loss": 3.0}, copy_readers=4, members=5, clients=0
+    ),
     "sets in cuts": under(CUTS | PAUSES, set_users=3),
     "atomic keys and damaged logs": under({"damaged log": 3.0}, **BUSY),
     "atomic keys and older copies": under({"older copy": 3.0}, **BUSY),

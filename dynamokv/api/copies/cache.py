@@ -244,6 +244,8 @@ class LocalCopies:
         self.size_bytes += len(state.record) - (len(copy.state.record) if copy.state else 0)
         copy.state = state
         copy.subscription = subscription  # second, because callers read it first
+        if not state.record:
+            copy.settle()  # no later state can end the doubt of a read that found nothing
         self._make_room()
 
     def _on_error(self, copy: Copy, error: DynamoKVError) -> None:

@@ -111,7 +111,12 @@ class Copy:
 
     def _includes(self, stripped: bytes) -> bool:
         state = self.state
-        return state is not None and includes(_stripped(state.record), stripped)
+        if state is None:
+            return False
+        if not stripped:
+            # A missing record may be the later state: the key's tombstone may have been collected.
+            return not state.record
+        return includes(_stripped(state.record), stripped)
 
     def _replace_doubts(self, earlier: Iterable[object], record: bytes | None) -> None:
         self.doubts[object()] = record

@@ -1,10 +1,12 @@
 """Local copies: a ``get`` sees each write that was acknowledged more than ``max_stale`` ago, and
-the writes of its own process at once. A run in which no copy answered has shown nothing, and fails.
+the writes of its own process at once. It also sees each put that an earlier ``get`` of its process
+returned after the acknowledgement. A run in which no copy answered has shown nothing, and fails.
 """
 
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import ClassVar
 
 from tests.nemesis.caller import FAILED
@@ -50,6 +52,7 @@ class LocalCopies(Workload):
         writes = Writes(calls)
         by_process = grouped(calls, lambda call: call.process)
         own_writes = {process: Writes(own) for process, own in by_process.items()}
+        returned = {process: _returned(own, writes) for process, own in by_process.items()}
         counts["writes"] += len(writes.acknowledged)
         for get in (call for call in calls if call.action == "get" and call.ok):
             state = get.result["values"]
@@ -60,9 +63,22 @@ class LocalCopies(Workload):
             for write, text in (
                 (writes.last_before(get.begin - STALE_SECONDS), "is older than max_stale"),
                 (own_writes[get.process].last_before(get.begin), "misses a write of its process"),
+                (returned[get.process].last_before(get.begin), "goes back"),
             ):
                 if writes.is_before(state, get, write):
                     yield Finding(f"a copy {text}", (*map(writes.puts.get, state), write, get))
+
+
+def _returned(calls, writes):
+    """The puts that the gets among these calls have returned after their acknowledgement. Each
+    ends with the first such get."""
+    found = {}
+    gets = [call for call in calls if call.action == "get" and call.ok]
+    for get in sorted(gets, key=lambda call: call.end):
+        for put in filter(None, map(writes.puts.get, get.result["values"])):
+            if put.ok and put.end < get.end:
+                found.setdefault(put.argument, replace(put, end=get.end))
+    return Writes(found.values())
 
 
 async def _get(bucket, key):

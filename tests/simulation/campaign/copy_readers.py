@@ -6,6 +6,7 @@ thread does whose event loop is blocked. ``checkers/watches.py`` judges each val
 Rules:
     - A ``get`` sees every write that was acknowledged at ``QUORUM`` more than ``max_stale`` ago.
     - It sees such writes of its own process at once, and never returns an expired value.
+    - It sees each write that an earlier ``get`` of its process returned after the acknowledgement.
     - After healing, gets are answered from the copy again.
 """
 
@@ -54,6 +55,7 @@ class CopyReaders(Application):
         self._max_stale = self.random.choice(MAX_STALES)
         self._readers: list[Host] = []
         self._own_writes: defaultdict[Host, int] = defaultdict(int)
+        self._returned: defaultdict[Host, int] = defaultdict(int)
         self._values = 0
 
     def begin(self) -> None:
@@ -92,7 +94,7 @@ class CopyReaders(Application):
         scope = self._scope(host)
         copies = LocalCopies.of(host.scheduler, scope)
         due_ns = self.world.now_ns - nanoseconds(self._max_stale * SLOW_CLOCK)
-        judge = partial(self._on_state, host, due_ns, self._own_writes[host])
+        judge = partial(self._on_state, host, due_ns, self._own_writes[host], self._returned[host])
 
         def on_read(state: Any) -> None:
             judge(state)
@@ -107,7 +109,7 @@ class CopyReaders(Application):
             host.run(copies.read(scope, KEY, self._max_stale, None), on_read)
         return state is not None
 
-    def _on_state(self, host: Host, due_ns: int, own_writes: int, state: Any) -> None:
+    def _on_state(self, host: Host, due_ns: int, own_writes: int, returned: int, state: Any) -> None:
         if isinstance(state, DynamoKVError):
             return
         value = state.value(self._scope(host), [])
@@ -119,6 +121,9 @@ class CopyReaders(Application):
         self._report(host, judge.expired(shown, host.process.clock.wall_ms()))
         if self.world.plan.durable and (wrong := judge.lacks(shown, own_writes, wall_ms)):
             self._report(host, f"is behind its own write: it {wrong}")
+        if self.world.plan.durable and (wrong := judge.lacks(shown, returned, wall_ms)):
+            self._report(host, f"goes back: it {wrong}")
+        self._returned[host] |= judge.acknowledged(shown)
 
     def _write(self, host: Host) -> None:
         users = [self.host(it) for it in self.world.users() if it.ready and not it.paused]

@@ -84,6 +84,12 @@ class OrdinaryKey:
         missed &= ~history.collected
         return f"misses {history.labels(missed)}" if missed else ""
 
+    def acknowledged(self, shown: Shown) -> int:
+        """The writes of an entry that have been acknowledged at ``QUORUM`` by now. Of a put that
+        was made twice, a value does not tell which write it is."""
+        writes = {it for it in map(self._writes_of, shown.values) if it.bit_count() == 1}
+        return sum(writes) & self.history.quorum
+
     def expired(self, shown: Shown, wall_ms: int) -> str:
         """Why an entry cannot be the present one at this time; empty if it can."""
         for value in () if self.history.touched else shown.values:
