@@ -3,6 +3,7 @@
 import pytest
 
 from dynamokv.protocol import effects as e
+from dynamokv.protocol.membership.leaving.region_drops import NOTICE_SECONDS
 from dynamokv.protocol.membership.replies import member_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.testing.simulation.cluster import Cluster
@@ -13,6 +14,10 @@ from dynamokv.wire.regions import DropRegion
 from tests.protocol.single_node import get_request, of, put_request
 
 LOCAL_QUORUM = 254
+
+
+def drop_request(name, *, accept_loss):
+    return m.ManageRequest(0, 0, 60_000, m.Management.DROP_REGION, [name], 0, accept_loss)
 
 
 class Site:
@@ -53,12 +58,12 @@ class Site:
     def region_of(self, member):
         return self.record.region_of[member.state.node_id]
 
-    def cut(self, *members):
+    def cut(self, *members, seconds=3):
         side = [it.address for it in members]
         self.cluster.network.partition(
             side, [it.address for it in self.members if it not in members]
         )
-        self.cluster.run(3)
+        self.cluster.run(seconds)
 
     def manage(self, member, request):
         self.tickets -= 1
@@ -67,8 +72,7 @@ class Site:
         return member.replies[self.tickets]
 
     def drop(self, member, name, *, accept_loss=False):
-        request = m.ManageRequest(0, 0, 60_000, m.Management.DROP_REGION, [name], 0, accept_loss)
-        answer = self.manage(member, request)
+        answer = self.manage(member, drop_request(name, accept_loss=accept_loss))
         return answer.detail if type(answer) is m.Failed else ""
 
 
@@ -257,6 +261,30 @@ def test_a_lost_region_is_given_up_if_the_loss_is_accepted(name, caller):
     site.cluster.run(10)
     assert name not in site.record.regions
     assert type(site.cluster.ask(site.members[caller], put_request(level=255))) is m.PutDone
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "caller"), [("us", 0), ("eu", 2)])
+def test_a_region_that_was_lost_a_moment_ago_is_given_up_too(name, caller):
+    """Its members still counted as up, so the call waited for them forever."""
+    site = Site("eu", "us")
+    site.cut(*site.members[2:], seconds=0)
+    assert site.drop(site.members[caller], name, accept_loss=True) == ""
+    site.cluster.run(10)
+    assert name not in site.members[caller].state.topology.regions
+    assert type(site.cluster.ask(site.members[caller], put_request(level=255))) is m.PutDone
+
+
+@pytest.mark.slow
+def test_a_cut_long_after_the_call_gives_no_region_up():
+    site = Site("eu", "us")
+    caller, request = site.members[0], drop_request("us", accept_loss=True)
+    site.cluster.kill(site.members[1])  # the drop waits for this owner
+    caller.do(lambda: caller.executor.step(e.Manage(1, request)))
+    site.cluster.run(NOTICE_SECONDS + 2)
+    site.cut(*site.members[2:], seconds=NOTICE_SECONDS + 2)
+    assert 1 not in caller.replies
+    assert "us" in site.record.regions
 
 
 @pytest.mark.slow

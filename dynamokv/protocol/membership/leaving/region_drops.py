@@ -5,6 +5,9 @@ Rules:
       they get the writes that only it has acknowledged, and the region has to be reachable.
     - A region that is lost is given up by a recovery of all its members, if the caller accepts the
       loss of those writes. It must not answer any more.
+    - A region that was lost just before such a call still counts as up, and an orderly drop would
+      wait for it forever. So the call looks once more, after ``NOTICE_SECONDS``. A cut that begins
+      later is not the loss that the caller has accepted.
     - A call ends when the record has no member of the region. Until they are leaving, the request
       is repeated to whichever member leads.
 """
@@ -13,7 +16,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Origin, Send
@@ -25,6 +28,9 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.regions import is_cut_off
 from dynamokv.wire.messages import JoinAnswer, Management, ManageRequest
 from dynamokv.wire.regions import DropRegion
+
+NOTICE_SECONDS: Final = 10.0
+"""Within this time, all members have noticed that a distant region is silent."""
 
 
 class RegionDrops:
@@ -46,6 +52,8 @@ class RegionDrops:
         self.due = math.inf
         self._state, self._changes, self._recover = state, changes, recover
         self._waiting: dict[Origin, DropRegion] = {}
+        # The waiting calls that accept a loss, and when each looks at its region again.
+        self._rechecks: dict[Origin, tuple[float, ManageRequest]] = {}
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         state, record, (name, *_) = self._state, self._state.topology, [*request.members, ""]
@@ -71,6 +79,8 @@ class RegionDrops:
         self._waiting[origin] = asked = DropRegion(state.new_id(), name)
         state.calls[asked.id] = lambda _, answer: self._on_answer(origin, answer)
         self.due = now = state.clock.monotonic()
+        if request.accept_loss:
+            self._rechecks[origin] = now + NOTICE_SECONDS, request
         return self.tick(now)
 
     def tick(self, now: float) -> list[Effect]:
@@ -83,11 +93,21 @@ class RegionDrops:
             if request.region not in record.region_of.values():
                 self.forget(origin)
                 effects.append(done(origin, {}))
+            elif origin in self._rechecks and now >= self._rechecks[origin][0]:
+                effects += self._recheck(origin, record, request.region)
             elif not _is_leaving(record, request.region) and (leader := state.leader()):
                 is_here = leader == state.node_id
                 effects += self.on_request(leader, request) if is_here else [Send(leader, request)]
         self.due = now + limits.UPKEEP_SECONDS if self._waiting else math.inf
         return effects
+
+    def _recheck(self, origin: Origin, record: RingRecord, region: str) -> list[Effect]:
+        """Turn an orderly drop into a recovery if no member of the region answers."""
+        _, request = self._rechecks.pop(origin)
+        if region in map(record.region_of.get, self._state.up - self._state.displaced):
+            return []
+        self.forget(origin)
+        return self.begin(origin, request)
 
     def on_request(self, peer: bytes, request: DropRegion) -> list[Effect]:
         """As the leader: have the members of the region marked as leaving."""
@@ -100,6 +120,7 @@ class RegionDrops:
 
     def forget(self, origin: Origin) -> None:
         """Drop a call. If its members are leaving already, they go on."""
+        self._rechecks.pop(origin, None)
         if request := self._waiting.pop(origin, None):
             del self._state.calls[request.id]
 
