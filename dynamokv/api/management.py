@@ -73,7 +73,7 @@ class AsyncManagement(AsyncStore):
         self, name: str, *, accept_loss: bool = False, timeout: Duration | None = None
     ) -> None:
         """Remove a region with all its members, and wait until the other regions have its writes.
-        Afterwards, stop its members and delete their data directories.
+        Afterwards, stop its members. Keep their data directories if you have accepted a loss.
 
         Args:
             name: the name of the region.
@@ -180,7 +180,7 @@ class BlockingManagement(BlockingStore):
         self, name: str, *, accept_loss: bool = False, timeout: Duration | None = None
     ) -> None:
         """Remove a region with all its members, and wait until the other regions have its writes.
-        Afterwards, stop its members and delete their data directories.
+        Afterwards, stop its members. Keep their data directories if you have accepted a loss.
 
         Args:
             name: the name of the region.

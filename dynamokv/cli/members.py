@@ -155,7 +155,8 @@ def drop_region_arguments(parser: argparse.ArgumentParser) -> None:
 
 def drop_region(arguments: argparse.Namespace) -> int:
     name, accept_loss = arguments.name, arguments.accept_loss
-    rest = "stop its members, and delete their data directories"
+    # Another command may give the region up while this one waits.
+    rest = "stop its members, and delete their data directories unless --accept-loss was used"
     if accept_loss:
         rest = (
             "never start its members again on their data directories, but keep any that are "

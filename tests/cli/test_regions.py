@@ -60,6 +60,20 @@ def test_a_region_goes_on_alone_and_gives_up_the_other_only_by_name(members, cap
     assert us.get("key", consistency="quorum") == "tea"
 
 
+def test_recover_names_the_cure_for_a_silent_region_also_where_quorums_work(
+    members, capsys, monkeypatch
+):
+    """It said that the ring needs no recovery, while remove pointed to it."""
+    monkeypatch.setattr("dynamokv.cli.members.WATCH_SECONDS", 0)
+    eu, us = members
+    lost = us.address
+    us.close()
+    until(lambda: eu.status()["regions"]["us"]["cut_off"], "eu misses us")
+    assert main(["recover", eu.address, "--accept-loss"]) == 1
+    assert f"--accept-loss {lost}`" in capsys.readouterr().err
+    assert main(["recover", eu.address, "--accept-loss", lost]) == 0
+
+
 def test_the_lag_of_a_long_cut_is_not_shown_in_milliseconds():
     region = {"stage": "serving", "cut_off": True, "up": 0, "members": 3, "round_trip": None}
     assert _region("us", region | {"lag": 5400.0}, 3)[-1] == "1.5 h"

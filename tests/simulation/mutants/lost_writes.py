@@ -387,6 +387,11 @@ LOST_WRITES = (
         "ring/test_regions.py::test_quorums_that_have_to_overlap_do",
     ),
     Mutant(
+        "survivors serve before they have compared their copies",
+        Edit("dynamokv.protocol.doubt.survivors:doubt_after_loss", "if doubted:", "if False:"),
+        "protocol/doubt/test_survivors.py::test_a_drop_keeps_what_only_one_survivor_has",
+    ),
+    Mutant(
         "the only whole copy is dropped",
         Edit("dynamokv.ring.record:RingRecord.without_region", "if lacks_heir:", "if False:"),
         "ring/test_regions.py::test_the_only_whole_copy_is_not_dropped",
