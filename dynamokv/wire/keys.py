@@ -14,7 +14,7 @@ The last of these prefixes hold the node's own rows, which are never sent under 
     horizon  = 0xFFFC | partition u16                       0xFFFF: the write watermark
     tree     = 0xFFFD | partition u16
     hint     = 0xFFFE | node id of the target, 16 bytes | row
-    the node = 0xFFFF | 0 u8 | "identity", "topology", "votes", "doubt", "lending" or "successor"
+    the node = 0xFFFF | 0 u8 | a name, such as "identity", "topology" or "votes"
     marks    = 0xFFFF | 0 u8 | "marks" | node id of the other member, 16 bytes
 """
 
@@ -61,6 +61,9 @@ DOUBT_ROW: Final = b"\xff\xff\x00doubt"
 LENDING_ROW: Final = b"\xff\xff\x00lending"
 LONG_LEASES_ROW: Final = b"\xff\xff\x00long leases"
 SUCCESSOR_ROW: Final = b"\xff\xff\x00successor"
+UNCONFIRMED_ROW: Final = b"\xff\xff\x00unconfirmed"
+LAST_ADDRESS_ROW: Final = b"\xff\xff\x00last address"
+HANDED_OVER_ROW: Final = b"\xff\xff\x00handed over"
 
 END_OF_DATA: Final = b"\x80\x00\x00"
 """All data rows, of every possible partition, are below this key."""
