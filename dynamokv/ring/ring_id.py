@@ -17,7 +17,7 @@ from dynamokv.types import ClusterId
 
 PROVISIONAL_MS: Final = 3_600_000
 """How long a ring that was founded on a guess gives way to an older one. A reboot or a repair takes
-less. Later, it is more likely that the older ring is a forgotten disk."""
+less. Later it has too many writes to set them aside without an operator, and only stops."""
 
 _GUESSED: Final = b"seed"
 _INTENDED: Final = b"solo"

@@ -15,6 +15,8 @@ Rules:
       host returns: both sides have acknowledged writes. The original's store is kept.
     - A process gives way permanently only to a rival that serves, or if it has nothing to lose. So
       two processes whose facts are a moment old never both give way.
+    - Of two rings with writes the older stays, however long the younger has run, and as soon as one
+      of its regions has a quorum. The younger was founded because the older was out of reach.
     - If two rings that are not provisional both hold writes, an operator has to choose. The weaker
       one only stops serving, and goes on once the other is gone.
 """
@@ -113,11 +115,18 @@ def _outranks(it: Introduction, me: Introduction) -> bool:
     if it.stake != me.stake:
         return it.stake > me.stake
     # A ring without a majority may be the last disk of one that was given up.
-    if it.reach == Reach.MINORITY or _is_mistake(it, me):
+    if it.reach == Reach.MINORITY or _is_senior(me, it):
         return False
     # Otherwise the incumbent stays, so that a host which starts never stops one that serves.
     its, mine = ((p.reach, p.size, -founded_ms(p.ring), p.ring, p.lineage) for p in (it, me))
-    return _is_mistake(me, it) or its > mine
+    return _is_senior(it, me) or its > mine
+
+
+def _is_senior(it: Introduction, me: Introduction) -> bool:
+    """Whether the first ring stays because it is older. An only member that starts beside an
+    established ring does not: it is probably a forgotten disk, and is refused."""
+    is_forgotten = it.size == 1 and it.reach != Reach.SERVING and not me.is_provisional
+    return founded_ms(it.ring) < founded_ms(me.ring) and not is_forgotten
 
 
 def _is_mistake(me: Introduction, it: Introduction) -> bool:
