@@ -418,6 +418,13 @@ class AskAnyRing(NamedTuple):
     message: Message
 
 
+class AskAnonymously(NamedTuple):
+    """Send a message without the node id, so that the receiver takes its sender for a client."""
+
+    peer: bytes
+    message: Message
+
+
 class JoinFailed(NamedTuple):
     """This node cannot join the ring; ``reason`` is a ``JoinReason``."""
 
@@ -503,6 +510,7 @@ Effect: TypeAlias = (
     | Ready
     | NewRing
     | AskAnyRing
+    | AskAnonymously
     | JoinFailed
     | Report
     | LiftQuarantine

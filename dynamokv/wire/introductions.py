@@ -27,7 +27,7 @@ class Reach(IntEnum):
 
     MINORITY = 0
     MAJORITY = 1
-    """It reaches most owners of some partition, but is starting, or has stopped serving."""
+    """It reaches a quorum of some partition, at least in one region, but does not serve."""
     SERVING = 2
 
 

@@ -50,7 +50,7 @@ def test_a_member_that_left_needs_an_empty_directory(
     before = c.node_id
     c.leave()
     c.close()
-    with pytest.raises(dynamokv.JoinRefused, match="start with an empty"):
+    with pytest.raises(dynamokv.JoinRefused, match="aside and keep"):
         dynamokv.join(seeds=[a.address], data_dir=tmp_path / "c", partitions=16)
     again = tmp_path / "again"
     with dynamokv.join(seeds=[a.address], data_dir=again, partitions=16) as new:

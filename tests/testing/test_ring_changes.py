@@ -41,7 +41,7 @@ def test_a_member_leaves_and_its_data_stays(ring: Ring) -> None:
     ring.heal()
     assert c.session.state == "down"
     assert a.batch_get(ROWS) == b.batch_get(ROWS) == ROWS
-    with pytest.raises(dynamokv.JoinRefused, match="start with an empty"):
+    with pytest.raises(dynamokv.JoinRefused, match="aside and keep"):
         ring.restart(c)
     assert names(ring) == ["n1", "n2"]
 

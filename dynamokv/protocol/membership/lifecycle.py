@@ -23,6 +23,8 @@ Rules:
     - A member that returns at another address waits for its ring (``address_change.py``).
     - A member that gives way to another history notes that in its store, which is then set aside
       and kept. It may hold acknowledged writes that the other history lacks.
+    - Any other store that is set aside is kept too, unless the member has seen its own hand-over
+      complete. Writes at ``ONE`` or ``LOCAL_QUORUM``, and hints, may be nowhere else.
     - If the topology row is damaged, an older version of it only tells whom to ask. By that record,
       the member could serve alone, or delete partitions that it owns. Only a member that knows of
       no other process goes on with it.
@@ -31,12 +33,11 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Any, get_args
 
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
-from dynamokv.ports import Staged
+from dynamokv.ports import Row, Staged
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.doubt.marks import MarkTable
 from dynamokv.protocol.doubt.survivors import doubt_after_loss
@@ -57,12 +58,13 @@ from dynamokv.protocol.membership.joining.address_change import AddressChange
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.joining.meetings import Meetings
 from dynamokv.protocol.membership.joining.profile import Profile
+from dynamokv.protocol.membership.joining.remembered import RememberedAddresses, words_in
 from dynamokv.protocol.membership.joining.seeker import Seeker, on_seed_resolved
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.own_rows import OwnRowRepair
 from dynamokv.protocol.membership.phase import ENDED, Phase
-from dynamokv.protocol.membership.replies import turn_away
+from dynamokv.protocol.membership.replies import AS_NEW, no, turn_away
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
@@ -136,16 +138,16 @@ class IdentityRows:
 
 _FOR_GOOD = (m.JoinReason.DUPLICATE, m.JoinReason.MISMATCH, m.JoinReason.REPLACED)
 
-LEFT = (
-    "this member has left the ring on request; to join again, start it with an empty data directory"
-)
+LEFT = f"this member has left the ring on request; to join again, {AS_NEW}"
+
+MAY_BE_COPY = "this member has a new address, and its seeds have not led it to its ring yet"
 
 GAVE_WAY = "this member gives way, and sets its store aside with any writes that only it has"
 
 NOBODY_TO_ASK = (
     "this member's stored topology is damaged: pass the addresses of other members as seeds, so "
-    "that it gets theirs; if the ring has no other member, start with an empty data directory, and "
-    "restore a backup"
+    "that it gets theirs; if the ring has no other member, move the data directory aside and keep "
+    "it, start again, and restore a backup"
 )
 
 
@@ -157,6 +159,7 @@ class Lifecycle(Mechanism):
             ``LEFT`` before ``start``, because the store does not know.
         seeker: the search for a ring, in the phase ``SEEKING``.
         successors: addresses of the history to which it has given way; empty if it has not.
+        has_handed_over: it has left, and the ring is known to have all of its store.
     """
 
     def __init__(
@@ -181,8 +184,11 @@ class Lifecycle(Mechanism):
         self.hand_over = self.manager.hand_over
         self.former = FormerMembers(state)
         self.gossip = TopologyGossip(state, greet)
-        self.profile = Profile(reach, stored_topology)
-        self.meetings = Meetings(self.profile, self.gossip.topology_for, self._give_way)
+        self.profile = Profile(state, stored_topology)
+        self.remembered = RememberedAddresses(state)
+        self.meetings = Meetings(
+            self.profile, self.remembered, self.gossip.topology_for, self._give_way
+        )
         self.move = AddressChange(self.join_server, self.meetings)
         self.identity = IdentityRows(state)
         self.own_rows = OwnRowRepair(
@@ -190,6 +196,7 @@ class Lifecycle(Mechanism):
         )
         self.phase = Phase.SEEKING if stored_topology is None else Phase.CHECKING
         self.successors: tuple[str, ...] = ()
+        self.has_handed_over = False
         self.stored_topology = stored_topology
         reach.on_return += [self.changes.removals.on_return, self.changes.attendance.on_return]
         self._set_handlers()
@@ -234,22 +241,23 @@ class Lifecycle(Mechanism):
         stored = self.stored_topology
         self.transfers.leftovers.load()
         self.ballots.forgot = _is_lost(self.state, row_keys.VOTES_ROW)
+        successors = words_in(self.state, row_keys.SUCCESSOR_ROW)
+        self.remembered.load(stored, successors)
         if _is_lost(self.state, row_keys.TOPOLOGY_ROW):
             others = [at for peer, at in addresses_of(stored).items() if peer != self.state.node_id]
             if others or seeds.addresses(self.state):
-                return effects + self._seek(is_member=True, also=others)
+                return effects + self._seek(is_member=True, also=self.remembered.usable(others))
             if stored is None:
                 return effects + self._end(Phase.OUT, NOBODY_TO_ASK, m.JoinReason.REFUSED)
         if stored is None:
             return effects + self._seek()
-        with suppress(StorageError):  # a damaged store stays
-            row = self.state.reader.newest(row_keys.SUCCESSOR_ROW) or b""
-            # Without seeds, an operator is running a store that was set aside, to save its keys.
-            self.successors = tuple(self.state.seeds and row.decode(errors="replace").split())
+        # Without seeds, an operator is running a store that was set aside, to save its keys.
+        self.successors = tuple(successors) if self.state.seeds else ()
         if self.successors:
             self.state.adopt(stored)
             return effects + self._end(Phase.OUT, GAVE_WAY)
         if not _names(stored, self.state.node_id):
+            self.has_handed_over = bool(words_in(self.state, row_keys.HANDED_OVER_ROW))
             return effects + self._lost_place(stored)
         self.state.stored_epoch = stored.epoch
         self.manager.stay_after_exit()
@@ -268,10 +276,11 @@ class Lifecycle(Mechanism):
             return effects + (self.seeker.tick(self.state, now) if self.identity.is_durable else [])
         topology = self.state.topology
         if topology is not None and self.state.stored_epoch < topology.epoch:
-            effects.append(_store(self.state, topology))
+            effects.append(self._store(topology))
         if self.identity.is_durable:
             effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)
-        effects += self.join_server.tend_links()
+        effects += self.remembered.upkeep()
+        effects += self.join_server.tend_links(self.remembered.unconfirmed)
         parts = self.join_server.checks, self.changes.departures, self.changes.removals
         for part in (*parts, self.former, self.gossip):
             effects += part.tick(now)
@@ -356,8 +365,10 @@ class Lifecycle(Mechanism):
 
     @property
     def ring_addresses(self) -> tuple[str, ...]:
-        """Where that new member looks for its ring, besides the seeds."""
-        return self.successors or tuple(addresses_of(self.state.topology).values())
+        """Where that new member looks for its ring, besides the seeds. It is never empty, so that
+        the new member founds no ring."""
+        known = self.successors or addresses_of(self.state.topology).values()
+        return tuple(self.remembered.usable(known)) or (self.state.settings.address,)
 
     def _become_ready(self) -> list[Effect]:
         if self.phase not in (Phase.JOINING, Phase.RETURNING) or not self.could_serve:
@@ -413,7 +424,17 @@ class Lifecycle(Mechanism):
             return []
         complete = {p for p, copy in self.transfers.moving.items() if copy.joint and copy.done}
         doubt_after_loss(state, topology, complete)
-        return [_store(self.state, topology, fields), *self._enter(topology)]
+        self.remembered.before_adopting(topology)
+        return [self._store(topology, fields), *self._enter(topology)]
+
+    def _store(
+        self, topology: RingRecord, encoded: list[Any] | None = None, also: Sequence[Row] = ()
+    ) -> e.Write:
+        row = (row_keys.TOPOLOGY_ROW, codec.encode(encoded or encode(topology)))
+        rows = self.state.reader.stage(
+            [row, *self.state.doubt.rows(), *self.remembered.rows(), *also]
+        )
+        return e.Write(rows, e.TopologyStored(topology.epoch), e.TopologyStored(0), synced=True)
 
     def _lost_place(self, topology: RingRecord) -> list[Effect]:
         """Handle a topology without this node. One that never served has lost nothing that counted,
@@ -422,11 +443,15 @@ class Lifecycle(Mechanism):
         mine = before.member(state.node_id) if before is not None else None
         left = mine is not None and mine.state is MemberState.LEAVING and not self.manager.stays
         left |= self.hand_over.leaving_since() is not None or self.phase is Phase.LEFT
+        # A member that has left forwards calls to the ring, which a copy must not do.
+        left &= not (before is None and self.remembered.unconfirmed)
+        self.remembered.before_adopting(topology)
         if self._is_newcomer() and not left:
             links = [member for member in state.member_ids if member != state.node_id]
             state.leave_ring()
             effects = [*map(e.Disconnect, links), *self.meetings.close(), *self._seek()]
-            return effects + self.adopt(encode(topology), b"")
+            may_ask_voters = not self.remembered.unconfirmed
+            return effects + (self.adopt(encode(topology), b"") if may_ask_voters else [])
         text = (
             f"member {state.node_id.hex()[:8]} was replaced or removed while it was away, in "
             f"epoch {topology.epoch} or before, so its data directory is out of date"
@@ -435,11 +460,15 @@ class Lifecycle(Mechanism):
             return self._give_way([*addresses_of(topology).values()], text)
         effects = []
         if not _names(topology, state.node_id):
+            rows: list[Row] = [(row_keys.LAST_ADDRESS_ROW, mine.address.encode())] if mine else []
+            if before and _completes_leave(topology, before, state.node_id):
+                self.has_handed_over = True
+                rows.append((row_keys.HANDED_OVER_ROW, b"1"))
             state.adopt(topology)
-            effects = [_store(state, topology)._replace(then=None, otherwise=None)]
+            effects = [self._store(topology, also=rows)._replace(then=None, otherwise=None)]
         if left:
             return effects + self._end(Phase.LEFT, LEFT)
-        return effects + self._end(Phase.OUT, f"{text}: start with an empty data directory")
+        return effects + self._end(Phase.OUT, f"{text}: {AS_NEW}")
 
     def _give_way(self, addresses: list[str], why: str) -> list[Effect]:
         """Leave this history for the one at these addresses."""
@@ -470,7 +499,7 @@ class Lifecycle(Mechanism):
         for peer, address in new.items():
             if peer != state.node_id and old.get(peer) != address:
                 self.join_server.moved.pop(peer, None)
-                effects.append(e.Connect(peer, address))
+                effects += [e.Connect(peer, at) for at in self.remembered.usable([address])]
         effects += self.join_server.report_replaced(topology)
         return effects + self.changes.answers() + self._become_ready()
 
@@ -500,6 +529,8 @@ class Lifecycle(Mechanism):
             return [Send(peer, m.JoinAnswer(message.id, m.JoinReason.MISMATCH, text))]
         if self.seeker is not None:
             return self.seeker.on_topology_request(state, Origin(peer, message.id))
+        if self.meetings.may_be_copy and not state.is_member(peer):
+            return no(Origin(peer, message.id), m.JoinReason.BUSY, MAY_BE_COPY)
         topology = self.gossip.topology_for(peer, level_named_by(message.id))
         return [Send(peer, m.TopologyReply(message.id, topology)), *self.move.tell_client(peer)]
 
@@ -512,6 +543,9 @@ class Lifecycle(Mechanism):
             return refusal
         if self.seeker is not None:
             return self.seeker.on_join_request(self.state, origin, message)
+        if self.meetings.may_be_copy and not self.state.is_member(message.node_id):
+            return no(origin, m.JoinReason.BUSY, MAY_BE_COPY)
+        self.remembered.on_caller(message.address)
         return self.join_server.on_join_request(origin, message)
 
     def on_join_answer(self, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
@@ -552,21 +586,25 @@ class Lifecycle(Mechanism):
     def on_identify(self, peer: bytes, message: m.Identify) -> list[Effect]:
         """Tell a peer who answers at this address."""
         if message.id == ASKS_INTRODUCTION:
-            return [self._introduce(peer)]
+            # The caller may be at an unconfirmed address, which its introduction confirms.
+            intent = Intent.QUESTION if self.remembered.unconfirmed else Intent.ANSWER
+            return [self._introduce(peer, intent)]
         return [Send(peer, m.Identified(message.id, self.state.node_id, self.state.epoch))]
 
-    def _introduce(self, peer: bytes) -> Effect:
+    def _introduce(self, peer: bytes, intent: Intent = Intent.ANSWER) -> Effect:
         """A former member belongs to no site any more."""
-        me = self.profile.full()
+        me = self.profile.full()._replace(intent=intent.value)
         return e.AskAnyRing(peer, me._replace(cluster="") if self.phase in ENDED else me)
 
     def on_introduction(self, peer: bytes, it: Introduction) -> list[Effect]:
         effects: list[Effect] = []
         if self.seeker is not None:
             effects = self.seeker.on_introduction(self.state, peer, it)
-        elif self.phase not in ENDED:
+        elif self.phase not in ENDED and not self.meetings.is_closed(peer):
             effects = self._after_meeting(self.meetings.on_introduction(peer, it))
-        return [*effects, self._introduce(peer)] if it.intent == Intent.QUESTION else effects
+        is_anonymous = self.meetings.asked.get(peer) in self.remembered.unconfirmed
+        answers = it.intent == Intent.QUESTION and not is_anonymous
+        return [*effects, self._introduce(peer)] if answers else effects
 
     def on_identified(self, peer: bytes, message: m.Identified) -> list[Effect]:
         if self.seeker is not None:
@@ -602,6 +640,16 @@ def _may_lack(newer: RingRecord, mine: RingRecord) -> bool:
     return newer.recoveries != mine.recoveries or len(shared) < 2
 
 
+def _completes_leave(newer: RingRecord, mine: RingRecord, node_id: NodeId) -> bool:
+    """Whether a record without this member proves that its partitions were copied from it. A
+    leaving member may also be removed by force: as lost, by a recovery, or with its region."""
+    entry = mine.member(node_id)
+    if entry is None or entry.state is not MemberState.LEAVING or newer.member(node_id):
+        return False
+    is_next = newer.epoch == mine.epoch + 1 and newer.regions == mine.regions
+    return is_next or not any(node_id in owners for owners in mine.owners)
+
+
 def _is_lost(state: NodeState, key: bytes) -> bool:
     """Whether a row is in a damaged part of the store."""
     try:
@@ -614,9 +662,3 @@ def _is_lost(state: NodeState, key: bytes) -> bool:
 def _names(topology: RingRecord, node_id: NodeId) -> bool:
     """Whether a topology has this node as a member that is not lost."""
     return node_id in addresses_of(topology)
-
-
-def _store(state: NodeState, topology: RingRecord, encoded: list[Any] | None = None) -> e.Write:
-    row = (row_keys.TOPOLOGY_ROW, codec.encode(encoded or encode(topology)))
-    rows = state.reader.stage([row, *state.doubt.rows()])
-    return e.Write(rows, e.TopologyStored(topology.epoch), e.TopologyStored(0), synced=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.effects import LOCAL, Effect, Origin, answer
@@ -24,6 +24,9 @@ from dynamokv.wire.messages import (
     RefusedReason,
     StatusReply,
 )
+
+AS_NEW: Final = "move the data directory aside and keep it, then start again as a new member"
+"""The cure for a directory that cannot serve. It may have the only copy of some writes."""
 
 
 def join_request(state: NodeState, *, with_region: bool = False) -> AnyJoinRequest:
@@ -53,7 +56,8 @@ def alive(address: str, member: bytes) -> str:
     """Why a second process with the identity of a live member is refused."""
     return (
         f"member {member.hex()[:8]} is alive at {address} too, on a copy of this data directory: "
-        "one identity cannot run twice, so start the copy with an empty data directory"
+        f"one identity cannot run twice. To join its ring, {AS_NEW}. To run copies apart from "
+        "it, give them their own seeds and a new secret"
     )
 
 

@@ -50,6 +50,7 @@ from dynamokv.runtime.startup.memory_bounds import store_bound
 from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.startup.set_aside import (
     REMOVED,
+    claim_former_ring,
     forget_replacement,
     former_ring,
     member_to_replace,
@@ -124,7 +125,7 @@ async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
     )
     await lost.close()
     life = lost.member.life
-    move = partial(set_aside, config, life.ring_addresses, keep=bool(life.successors))
+    move = partial(set_aside, config, life.ring_addresses, keep=not life.has_handed_over)
     deadline = lost.loop.time() + timeout
     while True:
         try:
@@ -135,10 +136,12 @@ async def _make_room(lost: Runtime, config: NodeConfig, timeout: float) -> None:
             await asyncio.sleep(limits.SEEK_SECONDS)  # a slow disk is still closing the store
 
 
-def _as_returning(config: NodeConfig) -> dict[str, Any]:
+def _as_returning(config: NodeConfig, own: own_address.OwnAddress) -> dict[str, Any]:
     """What differs for a new member whose directory held a removed one. It looks for that ring,
     and does not keep its application waiting while it copies."""
-    former = tuple(former_ring(config))
+    former, address = tuple(former_ring(config)), config.advertise or own.advertise or own.bind
+    if former and not claim_former_ring(config, address):
+        former = (address,)  # it may be a copy, so it asks only its seeds, but founds no ring
     returning = {"former_ring": former, "replace": member_to_replace(config), "wait": False}
     return returning if former else {}
 
@@ -188,7 +191,7 @@ async def _member(
             durable=has_files(config) and not in_memory,
             has_witnesses=has_files(config),
             hint_bytes=_hint_bytes(config),
-            **({} if known.topology else _as_returning(config)),
+            **({} if known.topology else _as_returning(config, own)),
         ),
         reader=committer,
         clock=clock,

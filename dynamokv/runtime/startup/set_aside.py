@@ -2,16 +2,18 @@
 join again as a new member. The old store is kept in the folder ``removed``, for an operator.
 
 Rules:
-    - The ring has the writes of a member that it has removed. Only the latest such store is kept,
-      so the space is bounded.
-    - The store of a history that gave way may have the only copies of acknowledged writes. It gets
-      the file ``KEEP``, and a later store does not replace it: it moves on to ``removed.1``.
+    - A store may have the only copies of acknowledged writes. So it gets the file ``KEEP``, and a
+      later store does not replace it: it moves on to ``removed.1``.
+    - The exception is a member that has handed all its partitions over. Only the latest such store
+      stays, so that a host which leaves at every shutdown does not fill its disk.
     - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
       the next start finishes what a crash has interrupted.
     - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
       apart from the member's locks, sockets and key files. The engine mark stays, and is copied.
     - The addresses of the ring are kept too. The new member waits for that ring, and asks there as
       well as at its seeds. After the loss of a directory, so is the id of the member to replace.
+    - These addresses are used only from the address of the first start. Elsewhere, the directory
+      may be a copy.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ from dynamokv.storage.lsm.file_names import DAMAGED, UNNUMBERED, is_ours
 REMOVED: Final = "removed"
 UNFINISHED: Final = "removed.tmp"
 ADDRESSES: Final = "ADDRESSES"
+HOME: Final = "HOME"
 KEEP: Final = "KEEP"
 REPLACES: Final = "REPLACES"
 
@@ -62,7 +65,7 @@ def set_aside(
     except OSError as error:
         raise StorageError(
             f"the old data of a removed member cannot be set aside in {directory}: "
-            f"{error.strerror}; start with an empty data directory"
+            f"{error.strerror}; move the whole directory aside and keep it, then start again"
         ) from error
 
 
@@ -71,12 +74,22 @@ def former_ring(config: NodeConfig) -> list[str]:
     return _noted(config, ADDRESSES).split()
 
 
+def claim_former_ring(config: NodeConfig, address: str) -> bool:
+    """Whether a member at this address may ask its former ring. The first address is noted."""
+    assert config.data_dir is not None
+    if home := _noted(config, HOME):
+        return home == address
+    with suppress(OSError), closing(RealFiles()) as files:
+        write_file(files, config.data_dir / REMOVED / HOME, [address.encode()])
+    return True
+
+
 def prepare_replacement(directory: Path, addresses: Iterable[str], member: str) -> None:
     """Let the next start set aside any store in the directory, and replace the member with this id.
     Raises ``OSError``."""
     with closing(RealFiles()) as files:
         files.make_dir(directory)
-        _begin(files, directory / UNFINISHED, addresses)
+        _begin(files, directory / UNFINISHED, addresses, keep=True)
         write_file(files, directory / UNFINISHED / REPLACES, [member.encode()])
 
 
@@ -101,7 +114,7 @@ def forget_replacement(config: NodeConfig) -> bool:
     return False
 
 
-def _begin(files: RealFiles, target: Path, addresses: Iterable[str], *, keep: bool = False) -> None:
+def _begin(files: RealFiles, target: Path, addresses: Iterable[str], *, keep: bool) -> None:
     _vacate(files, target.with_name(REMOVED))  # first, to make room
     files.make_dir(target)
     if keep:
@@ -112,6 +125,8 @@ def _begin(files: RealFiles, target: Path, addresses: Iterable[str], *, keep: bo
 
 def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
     target = directory / UNFINISHED
+    if not (target / ADDRESSES).exists():  # a crash came before the decision was stored
+        write_file(files, target / KEEP, [])
     for name in files.list_dir(directory):
         if _is_of_store(directory / name, config):
             files.replace(directory / name, target / name)

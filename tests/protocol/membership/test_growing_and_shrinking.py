@@ -105,7 +105,7 @@ def test_a_member_that_has_left_says_so_and_needs_an_empty_directory() -> None:
     again = ring.back(leaving)
     ring.cluster.run(2.0)
     assert not again.ready
-    assert "start with an empty" in again.refused[0]
+    assert "aside and keep" in again.refused[0]
     leaving.machine.wipe()
     again = ring.back(leaving)
     ring.until(lambda: again.ready)

@@ -265,7 +265,7 @@ def test_a_replaced_member_refuses_requests_and_says_why() -> None:
     effects = announce(lone, REPLACED)
     (failed,) = of(e.JoinFailed, effects)
     assert failed.reason == m.JoinReason.REPLACED
-    assert "start with an empty" in failed.text
+    assert "aside and keep" in failed.text
     assert not lone.node.ready
     assert announce(lone, replace(REPLACED, epoch=99)) == [], "it is said once"
     assert lone.after(UPKEEP_SECONDS * 5) == []

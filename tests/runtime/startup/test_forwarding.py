@@ -116,5 +116,5 @@ def test_all_workers_serve_also_after_the_one_that_ran_the_member_has_ended(join
     assert third.status()["state"] == "left"
     assert len(stays.status()["members"]) == 1
     third.close()
-    with pytest.raises(dynamokv.JoinRefused, match="empty data directory"):
+    with pytest.raises(dynamokv.JoinRefused, match="aside and keep"):
         join(**host)

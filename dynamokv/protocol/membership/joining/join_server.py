@@ -27,7 +27,7 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -40,7 +40,7 @@ from dynamokv.protocol.membership.joining import region_names
 from dynamokv.protocol.membership.joining.address_check import AddressChecks
 from dynamokv.protocol.membership.leaving.lost_owners import removed
 from dynamokv.protocol.membership.leaving.removals import too_few_without
-from dynamokv.protocol.membership.replies import alive, member_of, no, taken
+from dynamokv.protocol.membership.replies import AS_NEW, alive, member_of, no, taken
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember, RingRecord, Step, addresses_of, named
 from dynamokv.ring.record_codec import encode
@@ -115,10 +115,7 @@ class JoinServer:
         if known is None:
             self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
-            text = (
-                f"member {request.node_id.hex()[:8]} was replaced, and cannot rejoin: start with "
-                "an empty data directory"
-            )
+            text = f"member {request.node_id.hex()[:8]} was replaced, and cannot rejoin: {AS_NEW}"
             return no(origin, JoinReason.REPLACED, text)
         if known is not None and known == self._entry(request):
             return [answer(origin, TopologyReply(origin.id, encode(topology)))]
@@ -268,17 +265,18 @@ class JoinServer:
         self._moved_at[known.node_id] = self.state.clock.monotonic()
         return Connect(known.node_id, address)
 
-    def tend_links(self) -> list[Effect]:
+    def tend_links(self, unconfirmed: Container[str]) -> list[Effect]:
         """Connect again to the members whose links were dropped, because another process had
         answered. For any other link, that changes nothing. A member that does not answer where it
-        said that it is may be at its old address after all."""
+        said that it is may be at its old address after all, unless that is ``unconfirmed``."""
         addresses = addresses_of(self.state.topology)
         unreached = sorted(addresses.keys() - self.state.linked)
         before = self.state.clock.monotonic() - CLAIM_SECONDS
         for peer in unreached:
             if self._moved_at.get(peer, math.inf) < before:
                 self.moved.pop(peer, None)
-        return [Connect(peer, self.moved.get(peer, addresses[peer])) for peer in unreached]
+        links = [Connect(peer, self.moved.get(peer, addresses[peer])) for peer in unreached]
+        return [link for link in links if link.address not in unconfirmed]
 
     def _replace(self, origin: Origin, holder: RingMember, request: AnyJoinRequest) -> list[Effect]:
         """A process without the data of a member asks for its place."""

@@ -7,6 +7,8 @@ address. The process that is asked reads the table too, so it is enough if one s
 Rules:
     - A member that restarts asks before it serves. It waits for slow addresses (``seeds.py``).
       Absent ones delay it for a moment, and are asked whenever a process appears there.
+    - An unconfirmed address (``remembered.py``) is asked anonymously, and no verdict applies to it.
+      If its own ring answers there, a member does not record a new address: it may be a copy.
     - A member that is outranked stops serving at once, and tells its fellows of the rival. They may
       not reach that themselves.
     - It gives way only a moment later, because a fellow may object: a write may be on a single
@@ -32,6 +34,7 @@ from dynamokv.protocol import effects as e
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.profile import Profile
+from dynamokv.protocol.membership.joining.remembered import RememberedAddresses
 from dynamokv.protocol.membership.joining.verdicts import (
     FOLLOW,
     IGNORE,
@@ -78,11 +81,12 @@ class Meetings:
     def __init__(
         self,
         profile: Profile,
+        remembered: RememberedAddresses,
         topology_for: Callable[[bytes], list[Any]],
         give_way: Callable[[list[str], str], list[Effect]],
     ) -> None:
         self.split = ""
-        self._state, self._profile = profile.state, profile
+        self._state, self._profile, self._remembered = profile.state, profile, remembered
         self._topology_for, self._give_way = topology_for, give_way
         self.asked: dict[bytes, str] = {}
         # By the links that are up: the last answer, or None before the first.
@@ -105,6 +109,11 @@ class Meetings:
         if any(is_fellow(me, it) and it.reach == Reach.SERVING for it in known.values()):
             return bool(self._old_address) and self._expects({_link(self._old_address)} - {*known})
         return self._expects(self.asked.keys() - known.keys())
+
+    @property
+    def may_be_copy(self) -> bool:
+        """Whether its record could lead a client or a newcomer to the ring that it is a copy of."""
+        return bool(self._remembered.unconfirmed) and self.is_waiting
 
     def _expects(self, links: set[bytes]) -> bool:
         state, seconds = self._state, limits.FOUND_GRACE_SECONDS
@@ -134,7 +143,8 @@ class Meetings:
     def fellows(self) -> list[bytes]:
         """The links on which other members of this ring have answered."""
         me = self._profile.sketch()
-        return [link for link, it in self._answers.items() if it and is_fellow(me, it)]
+        met = {link: it for link, it in self._answers.items() if it and is_fellow(me, it)}
+        return [link for link, it in met.items() if not self._is_unconfirmed(link, it)]
 
     # --- asking -----------------------------------------------------------------------------------
 
@@ -147,9 +157,12 @@ class Meetings:
             self._began = now
         self._old_address = old_address
         wanted = {*seeds.addresses(state).values()}
+        self._remembered.on_seeds(wanted)
+        self._remembered.forget_former()
         # Later, the links to members tell when another process takes their addresses.
         wanted -= set() if is_starting else {*members.values()}
         wanted |= {old_address, *(members[peer] for peer in state.displaced & members.keys())}
+        wanted |= self._remembered.unconfirmed
         wanted -= {"", state.settings.address}
         before, self.asked = self.asked, {_link(at): at for at in sorted(wanted)}
         self._answers = {link: it for link, it in self._answers.items() if link in self.asked}
@@ -169,7 +182,11 @@ class Meetings:
         if link not in self.asked:
             return []
         self._answers[link] = None
-        return [Send(link, _HELLO)]
+        return [self._hello(link)]
+
+    def _hello(self, link: bytes) -> Effect:
+        is_unconfirmed = self.asked[link] in self._remembered.unconfirmed
+        return e.AskAnonymously(link, _HELLO) if is_unconfirmed else Send(link, _HELLO)
 
     def on_peer_down(self, link: bytes) -> None:
         if it := self._answers.pop(link, None):
@@ -187,21 +204,37 @@ class Meetings:
     def on_introduction(self, peer: bytes, it: Introduction) -> list[Effect]:
         """Note what a process says of itself, or a fellow of a rival, and act on the verdict."""
         state, me = self._state, self._profile.sketch()
+        if self.asked.get(peer) in self._remembered.unconfirmed:
+            self._remembered.on_answer(self.asked[peer], me, it)
+        elif peer in self.asked:
+            self._remembered.on_seeds([it.address])
+        elif it.intent != Intent.RELAY:
+            self._remembered.on_caller(it.address)
         if peer in self.asked:
             self._answers[peer] = it
             self._heard.pop(it.address, None)
         else:
             self._heard[it.address] = it, state.clock.monotonic() + LAPSE_SECONDS
+        if self._is_unconfirmed(peer, it):
+            return self._judge(repeats=False)
         if is_fellow(me, it):
             self._profile.share(it)
         verdict, effects = meet(me, it), list[Effect]()
+        invites = state.settings.finds_address and not self.may_be_copy
         if verdict is LEARN:
             effects.append(Send(peer, state.features.topology_request))
         # An empty process is told only if it has the same settings as all hosts. It may then be the
         # only seed, and know nobody to ask.
-        elif verdict is TELL and (is_fellow(me, it) if it.ring else state.settings.finds_address):
+        elif verdict is TELL and (is_fellow(me, it) if it.ring else invites):
             effects.append(Send(peer, m.TopologyReply(0, self._topology_for(peer))))
         return effects + self._judge(repeats=False)
+
+    def is_closed(self, link: bytes) -> bool:
+        """Whether this was one of its links. A late answer on it must not count as a call."""
+        return link.startswith(_link("")) and link not in self.asked
+
+    def _is_unconfirmed(self, link: bytes, it: Introduction) -> bool:
+        return self.asked.get(link, it.address) in self._remembered.unconfirmed
 
     # --- judging ----------------------------------------------------------------------------------
 
@@ -211,13 +244,17 @@ class Meetings:
         state, me, now = self._state, self._profile.sketch(), self._state.clock.monotonic()
         met = {it.address: it for it in self._answers.values() if it}
         met |= {address: it for address, (it, _) in self._heard.items()}
+        met = {address: met[address] for address in self._remembered.usable(met)}
+        if self._remembered.sightings and self._old_address:
+            return self._stay_out(now) + (self._ask_again(None) if repeats else [])
         rivals = [it for it in met.values() if is_rival(me, it)]
         if rivals:
             me = self._profile.full(it for it in met.values() if is_fellow(me, it))
         verdicts = {meet(me, it): it for it in rivals}
         stronger = verdicts.get(FOLLOW) or verdicts.get(STOP)
         rival, before = stronger or verdicts.get(TELL), self.split
-        self.split = _described(me, rival, is_stronger=bool(stronger)) if rival else ""
+        sighted = _not_led_to(min(self._remembered.sightings)) if self._remembered.sightings else ""
+        self.split = described(me, rival, is_stronger=bool(stronger)) if rival else sighted
         state.refusal = self.split if stronger else ""
         self._outranked_at = min(self._outranked_at, now) if stronger else inf
         seconds = now - self._outranked_at
@@ -231,6 +268,17 @@ class Meetings:
             state.changed_at.update(dict.fromkeys(state.member_ids, now))
         return self._ask_again(stronger) if repeats or self.split != before else []
 
+    def _stay_out(self, now: float) -> list[Effect]:
+        """Serve nothing, because this member's ring runs where its seeds do not lead. They may yet
+        do so. The refusal is final only if the original of this directory has answered."""
+        state, sightings = self._state, self._remembered.sightings
+        original = next((at for at, it in sightings.items() if it.member == state.node_id), "")
+        text = alive(original, state.node_id) if original else _not_led_to(min(sightings))
+        self.split = state.refusal = text
+        silent = {link for link in self.asked if not self._answers.get(link)}
+        is_final = original and now >= self._began + REFUSAL_SECONDS and not self._expects(silent)
+        return [e.JoinFailed(m.JoinReason.DUPLICATE, text)] if is_final else []
+
     def _ask_again(self, stronger: Introduction | None) -> list[Effect]:
         state, me, effects = self._state, self._profile.sketch(), list[Effect]()
         told: list[bytes] = [*sorted(state.member_ids_up() - {state.node_id})] if stronger else []
@@ -238,6 +286,9 @@ class Meetings:
             relay = stronger._replace(intent=Intent.RELAY.value)
             effects += [e.AskAnyRing(peer, relay) for peer in told]
         for link, it in self._answers.items():
+            if self.asked[link] in self._remembered.unconfirmed:
+                effects.append(self._hello(link))
+                continue
             if it and (meet(me, it) is IGNORE or (is_fellow(me, it) and it.epoch <= me.epoch)):
                 continue  # any other verdict may change: a process without a ring may found one
             # The other side has to read the table too, unless it is of an earlier release. A
@@ -254,13 +305,23 @@ def _link(address: str) -> bytes:
     return b"seed " + address.encode()
 
 
-def _described(me: Introduction, rival: Introduction, *, is_stronger: bool) -> str:
+def _not_led_to(address: str) -> str:
+    return (
+        f"the ring of this data directory runs at {address}, but the seeds do not lead there: if "
+        "this member has moved, add that address to its seeds, or start it at its old address; if "
+        "the directory is a copy, give all copies a new secret, so that they run apart"
+    )
+
+
+def described(me: Introduction, rival: Introduction, *, is_stronger: bool) -> str:
+    """Names a rival, and what the operator should do."""
     if not is_stronger:
-        return f"another ring, or a copy of this member, runs at {rival.address}: keep this one"
+        cure = "keep this one" if me.reach else "start the other members of this one"
+        return f"another ring, or a copy of this member, runs at {rival.address}: {cure}"
     if rival.member == me.member:
         return alive(rival.address, rival.member)
     return (
         f"another ring at {rival.address} serves in place of this one: rings cannot merge, so "
-        "correct the seeds, or start this ring's hosts with empty data directories; without "
-        "seeds, they run for a backup"
+        "correct the seeds, or move this ring's data directories aside, keep them, and restart its "
+        "hosts; without seeds, the kept directories run for a backup"
     )

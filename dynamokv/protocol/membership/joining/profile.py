@@ -10,10 +10,11 @@ from xxhash import xxh3_64_intdigest
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.limits import CLOCK_CEILING_STEP_MS
-from dynamokv.protocol.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.replies import as_newcomer
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.ring_id import is_provisional
+from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire.introductions import Introduction, Reach, Stake
@@ -34,9 +35,8 @@ class Profile:
         has_served: this run has been ready.
     """
 
-    def __init__(self, reach: Reachability, stored: RingRecord | None) -> None:
-        self.state = state = reach.state
-        self._reach, self.has_served = reach, False
+    def __init__(self, state: NodeState, stored: RingRecord | None) -> None:
+        self.state, self.has_served = state, False
         self._stake: int = Stake.NOTHING.value if state.seeds else Stake.INDEPENDENCE.value
         address = state.settings.address
         self._is_home = addresses_of(stored).get(state.node_id, address) == address
@@ -59,7 +59,8 @@ class Profile:
             is_durable=ring.durable,
             is_provisional=is_provisional(ring.cluster_id, state.clock.wall_ms()),
             rejoins=state.settings.rejoins and state.settings.durable,
-            is_home=self._is_home,
+            # Once its fellows write to it here, a stale original must not oust it.
+            is_home=self._is_home or (self.has_served and len(members) > 1),
             used_ms=self._times[0],
             started_ms=self._times[1],
         )
@@ -67,7 +68,8 @@ class Profile:
     def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
         """All facts. A ring serves if one of these ``fellows`` does."""
         state, reach = self.state, Reach.MINORITY
-        if Consistency.QUORUM in self._reach.levels_in_reach(state.up - state.displaced, any):
+        group = state.topology and GroupService(state.topology, state.up - state.displaced)
+        if group and (group.regions(any) or group.serves(Consistency.QUORUM, quantifier=any)):
             reach = Reach.SERVING if self.has_served and not state.refusal else Reach.MAJORITY
         if self._stake < Stake.WRITES and (state.doubt.partitions or self._has_traces()):
             self._stake = Stake.WRITES.value

@@ -126,7 +126,7 @@ def test_a_member_that_was_given_up_is_out_when_it_returns() -> None:
     again = ring.back(gone)
     ring.cluster.run(2.0)
     assert not core_of(again).ready
-    assert "start with an empty" in again.refused[0]
+    assert "aside and keep" in again.refused[0]
     ring.check()
 
 

@@ -88,7 +88,7 @@ def test_without_a_majority_it_asks_the_fellows_at_its_seeds(is_fellow: bool) ->
 def looks_back() -> Bench:
     """The only member has moved, and a process listens at its old address."""
     bench = elsewhere(0, up=1)
-    assert sent(m.Identify, bench.step(e.PeerUp(OLD_LINK))).keys() == {OLD_LINK}
+    assert [it.peer for it in of(e.AskAnonymously, bench.step(e.PeerUp(OLD_LINK)))] == [OLD_LINK]
     return bench
 
 

@@ -1,0 +1,123 @@
+"""Remembered addresses: which of the addresses in its directory a member may use.
+
+A directory that starts at another address than it has recorded was either moved or copied, and
+nothing in it says which. The addresses in a copy are those of the original ring. So they are
+*unconfirmed* until the member's own settings lead to them.
+
+Rules:
+    - At an unconfirmed address, a member only asks who is there, and does not give its node id
+      (``meetings.py``). Otherwise a copy would get the messages for an original that is down.
+    - All addresses are confirmed if a seed is one of them.
+    - One address is confirmed if the process there calls this member, or has the same record as a
+      ring that the settings lead to. Copies that have recorded their addresses have another record.
+    - Unconfirmed addresses are stored with the record. Copies of some members may start while the
+      original ring is down, and must not call its other members after their next restart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from dynamokv.errors import StorageError
+from dynamokv.ports import Row
+from dynamokv.protocol.effects import Effect, Write
+from dynamokv.protocol.membership.joining import seeds
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import RingRecord, addresses_of
+from dynamokv.wire import keys as row_keys
+from dynamokv.wire.introductions import Introduction
+
+
+class RememberedAddresses:
+    """The addresses that one member has from its directory.
+
+    Attributes:
+        unconfirmed: those that its settings have not led to.
+        sightings: the processes of its ring that have answered at unconfirmed addresses.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self._state = state
+        self.unconfirmed: set[str] = set()
+        self.sightings: dict[str, Introduction] = {}
+        self._met: set[str] = set()
+        self._has_row = False
+
+    def load(self, stored: RingRecord | None, successors: Iterable[str]) -> None:
+        """Find out whether the directory is at its own address."""
+        state, members = self._state, addresses_of(stored)
+        here = state.settings.address
+        noted = words_in(state, row_keys.UNCONFIRMED_ROW)
+        last = words_in(state, row_keys.LAST_ADDRESS_ROW) or [here]
+        home = members.get(state.node_id, last[0])
+        self._has_row = bool(noted)
+        if home != here:
+            self.unconfirmed = {home, *members.values(), *successors, *noted} - {here}
+        else:
+            self.unconfirmed = set() if here in noted else {*noted}
+        self.on_seeds(seeds.addresses(state).values())
+
+    def usable(self, addresses: Iterable[str]) -> list[str]:
+        """These addresses without the unconfirmed ones."""
+        return [address for address in addresses if address not in self.unconfirmed]
+
+    def on_seeds(self, addresses: Iterable[str]) -> None:
+        """The seeds lead to the processes that have these addresses."""
+        if self.unconfirmed:
+            self._met.update(addresses)
+            if not self.unconfirmed.isdisjoint(self._met):
+                self._keep(())
+
+    def on_caller(self, address: str) -> None:
+        """The process at this address has connected to this member."""
+        if self.unconfirmed:
+            self._met.add(address)
+            self._keep(self.unconfirmed - {address})
+
+    def on_answer(self, address: str, me: Introduction, it: Introduction) -> None:
+        """A process at an unconfirmed address has said who it is."""
+        members = addresses_of(self._state.topology)
+        is_led_to = members[self._state.node_id] == me.address or self._met & {*members.values()}
+        if it.ring != me.ring or not it.cluster:
+            self.sightings.pop(address, None)
+        elif is_led_to and (it.epoch, it.lineage) == (me.epoch, me.lineage):
+            self._keep(self.unconfirmed - {address})
+        else:
+            self.sightings[address] = it
+
+    def before_adopting(self, newer: RingRecord) -> None:
+        """Note the addresses that a newer record adds."""
+        state, new = self._state, addresses_of(newer)
+        here, old = state.settings.address, addresses_of(state.topology)
+        if self.unconfirmed and new.get(state.node_id) != here:
+            # The record may come from a later snapshot, and name more of the original ring.
+            self.unconfirmed |= {*new.values()} - {*old.values(), *self._met, here}
+
+    def forget_former(self) -> None:
+        """Forget the addresses that are not in the record. Close their links in the same step."""
+        self._keep(self.unconfirmed.intersection(addresses_of(self._state.topology).values()))
+
+    def rows(self) -> list[Row]:
+        """What has to be stored in one batch with a record."""
+        self._has_row |= bool(self.unconfirmed)
+        value = " ".join(sorted(self.unconfirmed)).encode()
+        return [(row_keys.UNCONFIRMED_ROW, value or None)] if self._has_row else []
+
+    def upkeep(self) -> list[Effect]:
+        """Delete the row once all addresses are confirmed."""
+        if self.unconfirmed or not self._has_row:
+            return []
+        rows, self._has_row = self.rows(), False
+        return [Write(self._state.reader.stage(rows))]
+
+    def _keep(self, unconfirmed: Iterable[str]) -> None:
+        self.unconfirmed = {*unconfirmed}
+        self.sightings = {at: it for at, it in self.sightings.items() if at in self.unconfirmed}
+
+
+def words_in(state: NodeState, key: bytes) -> list[str]:
+    """The words of one of the member's own rows; none if it is absent or damaged."""
+    with suppress(StorageError):
+        return (state.reader.newest(key) or b"").decode(errors="replace").split()
+    return []
