@@ -166,22 +166,13 @@ class JoinServer:
             return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
         node_id = NodeId(request.node_id)
         wanted = MemberState.LEAVING if if_spare else MemberState(request.state)
-        if wanted is MemberState.LOST and origin.peer != node_id and node_id in self.state.up:
-            text = (
-                f"cannot remove member {self.state.address_of(node_id)}, because it is up: call "
-                "leave() on it"
-            )
-            return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
         able = set(voters_of(topology)) - {node_id}
-        staying = [m for m in topology.members if m.state is MemberState.UP and m.node_id in able]
-        if wanted is MemberState.LEAVING and not staying:
-            text = "the last member that can vote cannot leave the ring: add another member first"
-            return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
+        # Only a step may refuse: this may be the repeat of a request that is being voted on.
         steps: list[Step] = [lambda record: record.marked(node_id, wanted)]
         if wanted is MemberState.LOST and origin.peer != node_id:
-            steps = [lambda record: removed(record, node_id)]
-        if if_spare:
-            steps = [lambda record: self._spared(record, node_id)]
+            steps = [lambda record: self._removed(record, node_id)]
+        if wanted is MemberState.LEAVING:
+            steps = [lambda record: self._leaving(record, node_id, if_spare=if_spare)]
         if wanted is MemberState.LOST and able:
             steps.insert(0, voting_without(self.state, topology, [node_id]))
 
@@ -201,9 +192,23 @@ class JoinServer:
         entry = member_of(request, known.state if known else MemberState.UP)
         return replace(entry, region=region_names.region_for(record, known, request.region))
 
-    def _spared(self, record: RingRecord, node_id: NodeId) -> RingRecord:
+    def _removed(self, record: RingRecord, node_id: NodeId) -> RingRecord:
+        """The next record, in which this member is lost. Raises ``ValueError`` if it is not."""
+        if node_id in self.state.up:
+            raise ValueError(
+                f"cannot remove member {self.state.address_of(node_id)}, because it is up: call "
+                "leave() on it"
+            )
+        return removed(record, node_id)
+
+    def _leaving(self, record: RingRecord, node_id: NodeId, *, if_spare: bool) -> RingRecord:
         """The next record, in which this member leaves. Raises ``ValueError`` if it is needed."""
-        if few := too_few_without(self.state, record, node_id):
+        able = set(voters_of(record)) - {node_id}
+        if not any(it.state is MemberState.UP and it.node_id in able for it in record.members):
+            raise ValueError(
+                "the last member that can vote cannot leave the ring: add another member first"
+            )
+        if if_spare and (few := too_few_without(self.state, record, node_id)):
             raise ValueError(few)
         return record.marked(node_id, MemberState.LEAVING)
 
