@@ -6,7 +6,7 @@ The store is not part of it, so that a client never imports what only a member n
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from math import inf
 from typing import Any
@@ -234,11 +234,6 @@ class ProcessState(Ownership):
         releases would take that for a number of owners."""
         is_plain = is_regional(request) and not (self.topology and self.topology.regions)
         return request._replace(level=int(Consistency.QUORUM)) if is_plain else request
-
-    def can_reach(self, level: int, partition: int, members: Set[NodeId]) -> bool:
-        """Whether these members are enough for a request to a partition."""
-        needs = self.needs(level, self.requested_owners(partition))
-        return all(sum([it in members for it in group]) >= needed for group, needed in needs)
 
     def read_order(self, peers: Sequence[NodeId], turn: int, now: float) -> list[NodeId]:
         """The order in which a read asks these peers: far and lagging ones last, and among equally

@@ -31,7 +31,7 @@ from dynamokv.protocol.failure_detector.members import MemberStatus, MemberVerdi
 from dynamokv.protocol.failure_detector.vitals import VitalSigns
 from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.types import REGIONAL, Consistency, NodeId
+from dynamokv.types import NodeId
 from dynamokv.wire.probes import BOOT_MS_MAX, PROBES, LivenessMessage, Probe
 
 FULL_SECONDS: Final = 10.0
@@ -100,27 +100,6 @@ class Reachability(Mechanism):
             if now - self.member_status(peer).since >= limits.SLOW_MISSES_SECONDS
         }
         return state.up - late - state.peers_in_doubt - state.displaced
-
-    def levels_in_reach(
-        self,
-        members: set[NodeId] | None = None,
-        quantifier: Callable[[Iterable[bool]], bool] = all,
-    ) -> list[int]:
-        """The consistency levels at which ``all`` partitions, or ``any``, find enough owners among
-        these members. Default: those that are answering."""
-        state = self.state
-        if state.topology is None:
-            return []
-        counted = self.answering() if members is None else members
-        partitions = {state.requested_owners(it): it for it in range(len(state.owners))}.values()
-
-        def is_in_reach(level: int) -> bool:
-            return quantifier(state.can_reach(level, it, counted) for it in partitions)
-
-        regional = sorted(REGIONAL) if state.topology.regions else ()
-        numbers = range(1, state.topology.copies + 1)
-        levels = (Consistency.QUORUM, *numbers, *regional, Consistency.ALL)
-        return [int(level) for level in levels if is_in_reach(level)]
 
     def gossiped_state(self, peer: NodeId) -> int | None:
         """The ``ProbedState`` that the ring has for a member; ``None`` if that is not known."""

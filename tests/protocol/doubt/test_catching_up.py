@@ -5,6 +5,7 @@ import pytest
 
 from dynamokv.protocol.doubt.catching_up import REMIND_SECONDS, doubt_status, why_in_doubt
 from dynamokv.protocol.effects import Manage
+from dynamokv.protocol.membership.health.judgement import judge
 from dynamokv.testing.disk_loss import PowerCut
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -54,7 +55,7 @@ def test_it_says_what_it_waits_for(caplog):
         "waits_for": ["n2:1"],
         "unreachable": ["n2:1"],
     }
-    assert Consistency.QUORUM not in ring["n3"].core.reach.levels_in_reach()
+    assert Consistency.QUORUM not in judge(ring["n3"].core.life).healthy_at
     ring.cluster.run(REMIND_SECONDS)
     assert why_in_doubt(state) in caplog.text
     assert "cannot reach n2:1" in why_in_doubt(state)

@@ -11,6 +11,7 @@ from dynamokv.protocol.failure_detector.members import DetectorSettings, MemberV
 from dynamokv.protocol.failure_detector.reachability import (
     next_boot,
 )
+from dynamokv.ring.service import GroupService
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
@@ -299,42 +300,42 @@ def test_a_clock_that_was_set_back_or_ends() -> None:
 QUORUM, ONE, TWO, THREE, ALL = int(Consistency.QUORUM), 1, 2, 3, int(Consistency.ALL)
 
 
+def levels(lone: SingleNode) -> list[int]:
+    return GroupService(lone.topology, lone.node.reach.answering()).levels()
+
+
 def test_a_lone_member_reaches_its_own_quorum() -> None:
-    assert SingleNode(1).node.reach.levels_in_reach() == [QUORUM, ONE, ALL]
-    assert (
-        Bench(rings.node_id(0), None, address="a:1", seeds=("b:1",)).node.reach.levels_in_reach()
-        == []
-    )
+    assert levels(SingleNode(1)) == [QUORUM, ONE, ALL]
 
 
 def test_levels_follow_who_is_up() -> None:
     lone = answering()
-    assert lone.node.reach.levels_in_reach() == [QUORUM, ONE, TWO, THREE, ALL]
+    assert levels(lone) == [QUORUM, ONE, TWO, THREE, ALL]
     lone.step(e.PeerDown(lone.peers[0]))
-    assert lone.node.reach.levels_in_reach() == [QUORUM, ONE, TWO]
+    assert levels(lone) == [QUORUM, ONE, TWO]
     lone.step(e.PeerDown(lone.peers[1]))
-    assert lone.node.reach.levels_in_reach() == [ONE]
+    assert levels(lone) == [ONE]
 
 
 def test_in_a_larger_ring_every_partition_counts() -> None:
     lone = answering(5)
     for peer in lone.peers[:2]:
         lone.step(e.PeerDown(peer))
-    assert lone.node.reach.levels_in_reach() == [ONE]
+    assert levels(lone) == [ONE]
 
 
 def test_a_member_that_stays_slow_does_not_answer() -> None:
     lone = SingleNode(2)
     assert lone.state.slow == set(lone.peers)
-    assert QUORUM in lone.node.reach.levels_in_reach(), "it has not been asked for long"
+    assert QUORUM in levels(lone), "it has not been asked for long"
     lone.wait(SLOW_MISSES_SECONDS)
-    assert lone.node.reach.levels_in_reach() == [ONE]
+    assert levels(lone) == [ONE]
 
 
 def test_in_a_joint_move_a_level_has_to_be_in_reach_of_both_groups() -> None:
     """With the next owners alone, two of three would do."""
     ring = owned_by(ring_record(3, partitions=8), *ids(0, 1))
     lone = SingleNode(topology=joint_with(ring, *ids(0, 1, 2)))
-    assert lone.node.reach.levels_in_reach() == [QUORUM, ONE, TWO, ALL]
+    assert levels(lone) == [QUORUM, ONE, TWO, ALL]
     lone.step(e.PeerDown(rings.node_id(1)))
-    assert lone.node.reach.levels_in_reach() == [ONE]
+    assert levels(lone) == [ONE]
