@@ -69,7 +69,8 @@ class Introduction(NamedTuple):
         is_durable: its ring was founded with data directories.
         is_provisional: its ring was founded lately, because no seed knew of another one.
         rejoins: its settings let it set its store aside, and join as a new member.
-        is_home: this run began at the address that its directory had recorded.
+        is_home: this run began at the address that its directory had recorded, or other members
+            have accepted its new one.
         used_ms, started_ms: when the run before last used the directory, and when this one began.
     """
 
