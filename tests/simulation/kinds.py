@@ -15,6 +15,8 @@ from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.trace import Trace, trace_of
 from tests.simulation.platform import plan as platform_plan
 from tests.simulation.platform import run as platform
+from tests.simulation.platform.disasters import plan as disaster_plan
+from tests.simulation.platform.disasters import run as disasters
 from tests.simulation.regions import plan as regions_plan
 from tests.simulation.regions import run as regions
 from tests.simulation.watchdog import TooLongError, limited
@@ -113,14 +115,21 @@ def _floors(seed: int) -> Result:
     return Result(wrong, seen)
 
 
+def _play_platform(seed: int) -> platform.Result:
+    """Even seeds play routines and accidents, odd ones disasters and drills."""
+    if seed % 2:
+        return disasters.play(disaster_plan.draw(seed))
+    return platform.play(platform_plan.draw(seed))
+
+
 def _platform(seed: int) -> Result:
-    result = platform.play(platform_plan.draw(seed))
+    result = _play_platform(seed)
     excused = Counter({f"excused: {name}": times for name, times in result.excused.items()})
     return Result([*map(str, result.findings)], result.happened + excused)
 
 
 def _platform_traces(seed: int) -> Iterator[str]:
-    yield platform.play(platform_plan.draw(seed)).trace
+    yield _play_platform(seed).trace
 
 
 def _year(seed: int) -> Result:

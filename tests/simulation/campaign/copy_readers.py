@@ -109,7 +109,9 @@ class CopyReaders(Application):
             host.run(copies.read(scope, KEY, self._max_stale, None), on_read)
         return state is not None
 
-    def _on_state(self, host: Host, due_ns: int, own_writes: int, returned: int, state: Any) -> None:
+    def _on_state(
+        self, host: Host, due_ns: int, own_writes: int, returned: int, state: Any
+    ) -> None:
         if isinstance(state, DynamoKVError):
             return
         value = state.value(self._scope(host), [])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from dynamokv import limits
 from dynamokv.config import parsing
@@ -32,6 +32,13 @@ TAKEOVER_SECONDS = 0.25
 """A worker that runs opens the member within this time."""
 
 
+class FormerRing(NamedTuple):
+    """The files ``ADDRESSES`` and ``HOME`` of a store that was set aside."""
+
+    addresses: tuple[str, ...] = ()
+    home: str = ""
+
+
 class SimulatedHosts:
     """``tests.platform.controller.Hosts`` in virtual time."""
 
@@ -50,7 +57,7 @@ class SimulatedHosts:
         self._free_numbers = self.random.sample(range(1, 255), 254)
         self.cluster.watchers.append(self._count_loans)
         self._wanted: deque[bytes] = deque(maxlen=WANTED_KEYS)
-        self._former_rings: dict[Machine, tuple[str, ...]] = {}
+        self._former_rings: dict[Machine, FormerRing] = {}
 
     def now(self) -> float:
         return self.cluster.now_ns / SECOND
@@ -86,7 +93,8 @@ class SimulatedHosts:
     def probe(self, name: str, probe: Probe) -> bool:
         if probe is not self.manifest.readiness:
             return self.runs(name)
-        why = self._server(name).why_not_ready().split(". ")[0]
+        self.trace.advice_in(status := self._server(name).why_not_ready())
+        why = status.split(". ")[0]
         if why and why != self._why_not_ready.get(name):
             self.trace.note(f"{name}: fails {probe.path}: {why}")
         self._why_not_ready[name] = why
@@ -103,7 +111,7 @@ class SimulatedHosts:
 
     def take_image(self, name: str) -> object:
         machine = self.servers[name].machine
-        return machine.snapshot(), self._former_rings.get(machine, ())
+        return machine.snapshot(), self._former_rings.get(machine, FormerRing())
 
     def hide(self, names: Collection[str]) -> None:
         self._hidden = names
@@ -177,7 +185,12 @@ class SimulatedHosts:
         """Start a member with the example's URL, or a stranger, who is its own seed."""
         if machine.name in self.strangers:
             return self.cluster.start(machine, seeds=(machine.address,), cluster=STRANGE_CLUSTER)
-        options, former = self.manifest.options, self._former_rings.get(machine, ())
+        options, (former, home) = (
+            self.manifest.options,
+            self._former_rings.get(machine, FormerRing()),
+        )
+        if former and home != machine.address:
+            former = (machine.address,)
         if former:
             engine, known = machine.open()
             machine.close(engine)
@@ -218,7 +231,7 @@ class SimulatedHosts:
     def set_aside(self, machine: Machine, former_ring: Iterable[str]) -> None:
         self.happened["members that joined again"] += 1
         machine.wipe()
-        self._former_rings[machine] = tuple(former_ring)
+        self._former_rings[machine] = FormerRing(tuple(former_ring), machine.address)
 
 
 class _Resolver:

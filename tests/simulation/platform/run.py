@@ -23,7 +23,6 @@ MANIFEST = replace(read_manifest(), min_ready=5.0)
 
 @dataclass
 class Result:
-    plan: Plan
     findings: list[Finding]
     happened: Counter[str]
     excused: Counter[str]
@@ -55,7 +54,7 @@ def play(plan: Plan) -> Result:
     hosts.happened["simulated seconds"] = round(hosts.now())
     text = "\n".join([repr(plan), LEGEND, *trace.lines, ""])
     happened = platform.counts + hosts.happened
-    return Result(plan, trace.findings, happened, platform.excuses.counts, text)
+    return Result(trace.findings, happened, platform.excuses.counts, text)
 
 
 def _operate(platform: Platform, hosts: SimulatedHosts, visitors: Visitors) -> None:

@@ -143,6 +143,7 @@ class Server:
             self.hosts.set_aside(self.machine, member.core.life.ring_addresses)
         else:
             self._log(f"is refused: {member.refused[0]}")
+            self.hosts.trace.advice_in(member.refused[0])
             yield host.PAUSE_SECONDS
 
     def _hand_over(self, member: Process) -> Steps:

@@ -11,6 +11,7 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from tests.simulation.campaign.findings import Finding, Rule
+from tests.simulation.platform.advice import Advice, read_advice
 
 LEGEND = (
     "In a record, * marks a voter, and 2' is the second member of host h2. A partition is shown as "
@@ -23,31 +24,15 @@ _ADDRESS_OR_ID = re.compile(r"[\d.]+:\d{4}|\b[0-9a-f]{8}\b")
 _OF_DETECTOR = re.compile(r" is (up|down|slow): ")
 
 
-class Trace:
-    """It also checks that there is one ring, with one record for each epoch.
-
-    Attributes:
-        latest: the newest record that any member has had.
-        on_event: called for each line.
-        may_found: the hosts that could not know of the ring. Their own has to yield.
-    """
+class Journal:
+    """The lines and the findings of a run."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.lines: list[str] = []
         self.findings: list[Finding] = []
-        self.latest: RingRecord | None = None
-        self.on_event: Callable[[], None] = lambda: None
-        self.may_found: set[str] = set()
         self._cluster = cluster
-        self._names: dict[bytes, str] = {}
         self._hosts: dict[str, str] = {}
-        self._held: dict[Process, RingRecord | None] = {}
-        self._records: dict[int, RingRecord] = {}
-        cluster.watchers.append(self._watch)
-
-    def log(self, text: str) -> None:
-        self.note(text)
-        self.on_event()
+        self._unknown: set[str] = set()
 
     def note(self, text: str) -> None:
         """A line about a consequence, which is no event."""
@@ -57,6 +42,46 @@ class Trace:
     def report(self, rule: Rule, text: str) -> None:
         self.findings.append(Finding(rule, self._cluster.now_ns, b"", text))
         self.note(f"FINDING: {text}")
+
+    def advice_in(self, message: str) -> list[Advice]:
+        """What a message tells an operator to do. Advice that is not understood is a finding."""
+        advice, unknown = read_advice(message)
+        if unknown and unknown not in self._unknown:
+            self._unknown.add(unknown)
+            self.report(Rule.LIVENESS, f"advice.py lacks the advice {unknown!r} of: {message}")
+        return advice
+
+    def take_log(self, process: Process) -> list[str]:
+        """Note and return the new log lines of a process, except those of its failure detector."""
+        texts = [text for text in process.reports if not _OF_DETECTOR.search(text)]
+        process.reports.clear()
+        for text in texts:
+            self.note(f"{process.name} logs: {text}")
+        return texts
+
+
+class Trace(Journal):
+    """It also checks that there is one ring, with one record for each epoch.
+
+    Attributes:
+        latest: the newest record that any member has had.
+        on_event: called for each line.
+        may_found: the hosts that could not know of the ring. Their own has to yield.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(cluster)
+        self.latest: RingRecord | None = None
+        self.on_event: Callable[[], None] = lambda: None
+        self.may_found: set[str] = set()
+        self._names: dict[bytes, str] = {}
+        self._held: dict[Process, RingRecord | None] = {}
+        self._records: dict[int, RingRecord] = {}
+        cluster.watchers.append(self._watch)
+
+    def log(self, text: str) -> None:
+        self.note(text)
+        self.on_event()
 
     def host_of(self, member: bytes) -> str:
         return "h" + self._names[member].rstrip("'")
@@ -74,9 +99,9 @@ class Trace:
             self._names[process.state.node_id] = name
             self._hosts[process.state.node_id.hex()[:8]] = f"h{name}"
         self._hosts[process.address] = process.name
-        while process.reports:
-            if not _OF_DETECTOR.search(text := process.reports.pop(0)):
-                self.note(f"{process.name} logs: {text}")
+        if process.reports:
+            for text in self.take_log(process):
+                self.advice_in(text)
         record = process.state.topology
         if record is not None and record is not self._held.get(process):
             self._held[process] = record

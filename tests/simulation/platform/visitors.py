@@ -182,6 +182,7 @@ class Visitors:
                 yield from request(scope, key)
                 self._busy_until[key] = 0.0
             except DynamoKVError as error:
+                self._trace.advice_in(str(error))
                 excuses = self._platform.excuses
                 if not excuses.for_request(server.name, began, hosts.now(), write=write):
                     what = f"a {'write' if write else 'read'} of {self._named(key)}"
