@@ -8,6 +8,13 @@ removed or recovered away; an hour passes. In between, any *reactions* happen in
 hosts meet, a host stops waiting for its seeds, a cut heals. A ring with users writes at once. No
 meeting has to happen, which stands for DNS that shows any subset of the hosts, or fails.
 
+- **Regions.** Odd and even hosts may form two regions, each of which serves with its own majority.
+- **Round trips.** There is no clock, so a seed may be slower than any wait. Introductions between
+  regions also cross on the way, so that both hosts act on facts that are a round trip old.
+- **Drills.** A clone may boot with seeds that name only other clones, or with none. The product's
+  ``remembered.py`` says which addresses it uses, and none may be the site's.
+- **An operator** does what the product's message says to a host that is stopped or out.
+
 A host's number is its address. A change of the record is one step of a majority, which
 ``agreeing/`` has to provide. A process knows what its fellows hold, which ``meetings.py`` does.
 """
@@ -18,17 +25,24 @@ import sys
 from collections import deque
 from functools import cache
 from itertools import combinations, permutations
+from types import SimpleNamespace
 from typing import NamedTuple
 
-from dynamokv.protocol.membership.joining import verdicts
+from dynamokv.protocol.membership.joining import meetings, verdicts
+from dynamokv.protocol.membership.joining.remembered import RememberedAddresses
 from dynamokv.protocol.membership.joining.verdicts import FOLLOW, LEARN, STOP, TELL
-from dynamokv.ring.record import RECOVERY_STEP
+from dynamokv.protocol.membership.replies import AS_NEW
+from dynamokv.ring.record import RECOVERY_STEP, MemberState
 from dynamokv.ring.ring_id import new_ring_id
 from dynamokv.wire.introductions import Reach, Stake, newcomer
+from dynamokv.wire.keys import UNCONFIRMED_ROW
 
 HOSTS = range(4)
+LAYOUTS = (1, 1), (2, 1), (3, 1), (2, 2), (3, 2)
+"""The numbers of hosts and of regions with which a site begins."""
 OFF, STARTING, WAITING, SERVING, OUT = "off", "starting", "waiting", "serving", "out"
 """``WAITING``: it has set its store aside, and founds no ring. ``OUT``: it is removed."""
+SITE, DRILL, NONE = "the site's seeds", "the seeds of a drill", "no seeds"
 USERS = frozenset({("users", None)})
 """Among the writes of a store, it marks a ring that gets requests."""
 
@@ -42,6 +56,7 @@ class Store(NamedTuple):
     members: frozenset
     writes: frozenset = frozenset()
     used: int = 0
+    unconfirmed: bytes | None = None
 
     @property
     def record(self):
@@ -60,6 +75,7 @@ class Host(NamedTuple):
     is_cut: bool = False
     stopped_by: int | None = None
     joined_at: int = 0
+    seeds: str = SITE
 
 
 class World(NamedTuple):
@@ -72,6 +88,7 @@ class World(NamedTuple):
     kept: frozenset = frozenset()
     now: int = 1
     hour_at: int = 0
+    regions: int = 1
 
     def but(self, at, **changes):
         hosts = list(self.hosts)
@@ -89,19 +106,25 @@ class Broken(AssertionError):
     """A promise does not hold."""
 
 
-def site(size, *, rejoins):
+def site(size, *, rejoins, regions=1):
     """A ring that has served for long, and a disk image from when it was one host."""
     members = frozenset(((at,), at) for at in range(size))
     stores = [Store(0, (at,), size, members, USERS) for at in range(size)]
     hosts = [Host(SERVING, store) for store in stores] + [Host()] * (len(HOSTS) - size)
     image = Store(0, (0,), 1, frozenset({((0,), 0)}), USERS)
-    return written(World(tuple(hosts), image, rejoins, frozenset()))
+    return written(World(tuple(hosts), image, rejoins, frozenset(), regions=regions))
 
 
 # --- what hosts see -------------------------------------------------------------------------------
 
 
 def can_meet(world, at, other):
+    """Hosts with different seeds do not, which ``check_drill`` verifies."""
+    is_led_to = world.hosts[at].seeds == world.hosts[other].seeds != NONE
+    return is_led_to and can_reach(world, at, other)
+
+
+def can_reach(world, at, other):
     pair = world.hosts[at], world.hosts[other]
     return all(host.phase not in (OFF, OUT) and not host.is_cut for host in pair)
 
@@ -124,9 +147,46 @@ def has_majority(world, at):
     return 2 * len(fellows(world, at)) > len(world.hosts[at].store.members)
 
 
+@cache
+def can_serve(world, at):
+    """Whether its fellows are most members of the ring, or of a region."""
+    members = [address % world.regions for _, address in world.hosts[at].store.members]
+    present = [address % world.regions for address in fellows(world, at)]
+    has_region = any(2 * present.count(region) > members.count(region) for region in members)
+    return has_region or has_majority(world, at)
+
+
+def can_decide(world, at):
+    return is_ready(world, at) and has_majority(world, at)
+
+
+def as_record(members):
+    entries = [
+        SimpleNamespace(node_id=member, address=str(at), state=MemberState.UP)
+        for member, at in members
+    ]
+    return SimpleNamespace(members=entries)
+
+
+def remembered(world, at):
+    """What the product makes of the directory of a host in a drill."""
+    host = world.hosts[at]
+    seeds = [str(it) for it in HOSTS if world.hosts[it].seeds == host.seeds == DRILL]
+    state = SimpleNamespace(
+        node_id=host.store.member,
+        settings=SimpleNamespace(address=str(at)),
+        seeds={"name": seeds},
+        reader=SimpleNamespace(newest={UNCONFIRMED_ROW: host.store.unconfirmed}.get),
+        topology=as_record(host.store.members),
+    )
+    addresses = RememberedAddresses(state)
+    addresses.load(state.topology, ())
+    return addresses
+
+
 def is_ready(world, at):
     host = world.hosts[at]
-    return host.phase == SERVING and host.stopped_by is None and has_majority(world, at)
+    return host.phase == SERVING and host.stopped_by is None and can_serve(world, at)
 
 
 def introduction(world, at):
@@ -134,7 +194,7 @@ def introduction(world, at):
     empty = newcomer(host.site, 8, 3, repr(store.member if store else at).encode(), str(at), at)
     if store is None:
         return empty
-    reach = Reach.MAJORITY if has_majority(world, at) else Reach.MINORITY
+    reach = Reach.MAJORITY if can_serve(world, at) else Reach.MINORITY
     is_written = any(world.hosts[it].store.writes for it in fellows(world, at))
     return empty._replace(
         ring=new_ring_id(bytes(6), store.ring, is_guess=True),
@@ -154,18 +214,26 @@ def introduction(world, at):
 # --- reactions ------------------------------------------------------------------------------------
 
 
+def adopted(world, at, epoch, members):
+    if world.hosts[at].seeds != SITE:
+        addresses = remembered(world, at)
+        addresses.before_adopting(as_record(members))
+        world = world.stores(at, unconfirmed=dict(addresses.rows()).get(UNCONFIRMED_ROW))
+    return world.stores(at, epoch=epoch, members=members)
+
+
 def decided(world, group, members, step=1):
     """These hosts agree on the next record, and have each other's writes."""
     stores = [world.hosts[at].store for at in group]
     writes = frozenset().union(*(store.writes for store in stores))
     for at in group:
-        world = world.stores(at, epoch=stores[0].epoch + step, members=members, writes=writes)
+        world = adopted(world, at, stores[0].epoch + step, members).stores(at, writes=writes)
     return world
 
 
-def set_aside(world, at, *, for_good):
-    """Any other store is taken as deleted, because the next one replaces it."""
-    kept = world.kept | world.hosts[at].store.writes if for_good else world.kept
+def set_aside(world, at):
+    """The store is kept. Only that of a host which leaves is deleted (``changes``)."""
+    kept = world.kept | world.hosts[at].store.writes
     return world._replace(kept=kept).but(at, phase=WAITING, store=None, stopped_by=None)
 
 
@@ -175,18 +243,17 @@ def learn(world, at, newer):
     is_named = any(member == mine.member for member, _ in newer.members)
     is_known = mine.members <= newer.members or (mine.member, at) in newer.members
     if is_named and (len(mine.members) > 1 or is_known):
-        world = world.stores(at, epoch=newer.epoch, members=newer.members)
+        world = adopted(world, at, newer.epoch, newer.members)
         return world if (mine.member, at) in newer.members else world.but(at, phase=STARTING)
     if not world.rejoins:
         return world.but(at, phase=OUT)
-    is_recovered = mine.epoch // RECOVERY_STEP != newer.epoch // RECOVERY_STEP
-    return set_aside(world, at, for_good=is_recovered or len(mine.members & newer.members) < 2)
+    return set_aside(world, at)
 
 
 def join(world, at, other):
     """Once between two events. Otherwise a host could wander between two rings for ever."""
     ring = world.hosts[other].store
-    if not is_ready(world, other) or world.hosts[at].joined_at == world.now:
+    if not can_decide(world, other) or world.hosts[at].joined_at == world.now:
         return world
     member, group = (at, world.now, ring.ring, ring.epoch), fellows(world, other)
     members = frozenset({(member, at), *(it for it in ring.members if it[1] != at)})
@@ -203,7 +270,7 @@ def meet(world, at, other):
     if verdict is STOP:
         after = after.but(at, stopped_by=other)
     elif verdict is FOLLOW and mine.store:
-        after = set_aside(after, at, for_good=True)
+        after = set_aside(after, at)
     elif verdict is FOLLOW:
         after = join(after, at, other)
     elif verdict is LEARN:
@@ -214,6 +281,15 @@ def meet(world, at, other):
         )
         after = learn(after, other, mine.store) if is_older else after
     check_meeting(world, after, at, other)
+    return after
+
+
+def cross(world, at, other):
+    """Two rivals act at once, each on what the other was before."""
+    mine, theirs = meet(world, at, other), meet(world, other, at)
+    after = mine.but(other, **theirs.hosts[other]._asdict())._replace(kept=mine.kept | theirs.kept)
+    if not (after.hosts[at].store or after.hosts[other].store):
+        raise Broken(f"{at} and {other} have both given way")
     return after
 
 
@@ -272,16 +348,19 @@ def reactions(world):
     for at, other in permutations(HOSTS, 2):
         if can_meet(world, at, other):
             yield f"{at} meets {other}", meet(world, at, other)
+            is_far = at < other and (other - at) % world.regions
+            if is_far and verdicts.is_rival(introduction(world, at), introduction(world, other)):
+                yield f"the introductions of {at} and {other} cross", cross(world, at, other)
 
 
 # --- events ---------------------------------------------------------------------------------------
 
 
-def boot(world, at, store, *, site="shop", copied=False):
+def boot(world, at, store, *, site="shop", copied=False, seeds=SITE):
     """An operator who overwrites the last copy of a write has deleted it."""
     is_home = store is None or (store.member, at) in store.members
     hosts = list(world.hosts)
-    hosts[at] = Host(STARTING, store, site, 10 * world.now, is_home, copied)
+    hosts[at] = Host(STARTING, store, site, 10 * world.now, is_home, copied, seeds=seeds)
     after = world._replace(hosts=tuple(hosts))
     return after._replace(acknowledged=after.acknowledged & after.held())
 
@@ -294,21 +373,53 @@ def as_on_disk(world, at):
 
 def boots(world, at):
     host = world.hosts[at]
+    if host.seeds != SITE:
+        yield f"{at} boots", boot(world, at, host.store, seeds=host.seeds)
+        return
     yield f"{at} boots empty", boot(world, at, None)
     yield f"{at} boots for another site", boot(world, at, None, site="staging")
     yield f"{at} boots from the old image", boot(world, at, world.image, copied=True)
     if host.store:
         yield f"{at} boots", boot(world, at, host.store, site=host.site)
     for other, source in enumerate(world.hosts):
-        if other != at and source.store and source.site == "shop":
+        if other != at and source.store and source.site == "shop" and source.seeds == SITE:
             copy = as_on_disk(world, other)
             yield f"{at} boots as a clone of {other}", boot(world, at, copy, copied=True)
+            for seeds in (DRILL, NONE) if _is_new_machine(world, at) else ():
+                drill = boot(world, at, copy, copied=True, seeds=seeds)
+                yield f"{at} boots as a clone of {other}, with {seeds}", drill
+
+
+def _is_new_machine(world, at):
+    stores = [host.store for host in world.hosts if host.store]
+    return world.hosts[at] == Host() and all(it != at for s in stores for _, it in s.members)
+
+
+def advice(world, at):
+    """The product's message at a host that is out, or that a rival has stopped."""
+    rival = world.hosts[at].stopped_by
+    if rival is None:
+        return AS_NEW
+    me, it = introduction(world, at), introduction(world, rival)
+    return meetings.described(me, it, is_stronger=True)
+
+
+def follow_advice(world, at):
+    """The operator restarts a host as a new one. She keeps its directory only if told to."""
+    host, text = world.hosts[at], advice(world, at)
+    after = set_aside(world, at) if "aside" in text and "keep" in text else world
+    empty = Host(STARTING, None, host.site, 10 * world.now, seeds=host.seeds)
+    return after.but(at, **empty._asdict())
+
+
+def needs_operator(host):
+    return host.store and (host.phase == OUT or host.stopped_by is not None)
 
 
 def changes(world, at):
     """Of the ring, asked for at a member that serves."""
     store, group = world.hosts[at].store, fellows(world, at)
-    if is_ready(world, at) and len(group) > 1:
+    if can_decide(world, at) and len(group) > 1:
         after = decided(world, group, store.members - {(store.member, at)})
         yield f"{at} leaves", after.but(at, phase=OFF, store=None)
     if at == min(group):
@@ -327,7 +438,9 @@ def events(world):
         if host.phase == OFF:
             yield from boots(world, at) if at not in unused[1:] else ()
             continue
-        off = Host(OFF, as_on_disk(world, at), host.site)
+        off = Host(OFF, as_on_disk(world, at), host.site, seeds=host.seeds)
+        if needs_operator(host):
+            yield f"the operator follows the advice of {at}", follow_advice(world, at)
         yield f"{at} stops", world.but(at, **off._asdict())
         if not host.is_cut:
             yield f"{at} is cut off", world.but(at, is_cut=True)
@@ -348,12 +461,16 @@ def check_meeting(before, after, at, other):
         if (now.phase, now.store) != (mine.phase, mine.store) or now.stopped_by == other:
             raise Broken(f"{at} is disturbed by a host of another site")
     elif not mine.store:
-        is_open = theirs.store and is_ready(before, other) and mine.joined_at < before.now
+        is_open = theirs.store and can_decide(before, other) and mine.joined_at < before.now
         if now.stopped_by == other or (is_open and not now.store):
             raise Broken(f"{at} is kept out of its site's ring")
     elif now.store is None or now.phase == OUT or now.stopped_by == other:
         if mine.store.writes and _is_newcomer(before, at, other):
             raise Broken(f"{at} has the data, and gives way to the newcomer {other}")
+        if mine.store.writes and is_ready(before, at) and mine.store.ring < theirs.store.ring:
+            raise Broken(f"{at} serves, and loses to the younger ring of {other}")
+        if needs_operator(now) and after.acknowledged - follow_advice(after, at).held():
+            raise Broken(f"the advice of {at} deletes an acknowledged write")
         if other in fellows(before, at):
             raise Broken(f"{at} gives way to its fellow {other}")
 
@@ -393,9 +510,23 @@ def check_one_history(world, at, other):
             raise Broken(f"{at} and {other} have both given way")
 
 
+def check_drill(world, at):
+    """A host of a drill uses no address of the site, whatever answers there."""
+    addresses = remembered(world, at)
+    for _, other in world.hosts[at].store.members:
+        if world.hosts[other].seeds == SITE:
+            if can_reach(world, at, other):
+                addresses.on_answer(str(other), introduction(world, at), introduction(world, other))
+            if addresses.usable([str(other)]):
+                raise Broken(f"the copy {at} calls {other}, to which its seeds do not lead")
+
+
 def check(world):
     if world.acknowledged - world.held():
         raise Broken("an acknowledged write is deleted")
+    for at, host in enumerate(world.hosts):
+        if host.seeds != SITE and host.store:
+            check_drill(world, at)
     for at, other in combinations(HOSTS, 2):
         is_same_site = world.hosts[at].site == world.hosts[other].site
         if is_same_site and can_meet(world, at, other) and other not in fellows(world, at):
@@ -425,13 +556,18 @@ def search(start, events_max):
 
 def _forget():
     fellows.cache_clear()
+    can_serve.cache_clear()
     meet.cache_clear()
     written.cache_clear()
 
 
 def search_all(events_max):
-    """The number of states, from sites of one, two and three hosts, with both kinds of settings."""
-    sites = [site(size, rejoins=rejoins) for size in (1, 2, 3) for rejoins in (True, False)]
+    """The number of states, from each of the ``LAYOUTS``, with both kinds of settings."""
+    sites = [
+        site(size, rejoins=rejoins, regions=regions)
+        for size, regions in LAYOUTS
+        for rejoins in (True, False)
+    ]
     return sum(search(start, events_max) for start in sites)
 
 

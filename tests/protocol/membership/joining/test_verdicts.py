@@ -120,6 +120,6 @@ def test_of_two_rivals_with_majorities_exactly_one_goes_on(other):
 @pytest.mark.slow
 @pytest.mark.unmeasured
 @pytest.mark.parametrize("rejoins", [True, False])
-@pytest.mark.parametrize("size", [1, 2, 3])
-def test_the_model_holds(size, rejoins):
-    assert model.search(model.site(size, rejoins=rejoins), 2) > 400
+@pytest.mark.parametrize(("size", "regions"), model.LAYOUTS)
+def test_the_model_holds(size, regions, rejoins):
+    assert model.search(model.site(size, rejoins=rejoins, regions=regions), 2) > 400
