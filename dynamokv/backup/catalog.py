@@ -40,7 +40,7 @@ from dynamokv.logs import get_logger
 
 MANIFEST: Final = "manifest"
 
-CURE: Final = "restore another backup, or delete this file and make a new backup"
+CURE: Final = "restore another backup, or move this file aside and make a new backup"
 """A new backup copies again what was in a file that is gone."""
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"

@@ -81,8 +81,8 @@ def _abandon(engine: LSMEngine) -> list[str]:
     identity, topology = remembered(engine, SystemRng())[:2]
     if topology is None:
         raise UsageError(
-            f"the member in {engine.directory} has not joined a ring yet: start it with an empty "
-            "data directory instead"
+            f"the member in {engine.directory} has not joined a ring yet: move that directory "
+            "aside and keep it, then start the member again"
         )
     lines = []
     for partition, owners in enumerate(topology.owners):

@@ -279,12 +279,12 @@ class Lifecycle(Mechanism):
             effects.append(self._store(topology))
         if self.identity.is_durable:
             effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)
-        effects += self.remembered.upkeep()
         effects += self.join_server.tend_links(self.remembered.unconfirmed)
         parts = self.join_server.checks, self.changes.departures, self.changes.removals
         for part in (*parts, self.former, self.gossip):
             effects += part.tick(now)
-        return effects + self._meet(now) + self.move.tick() + self._become_ready()
+        effects += self._meet(now) + self.remembered.upkeep()
+        return effects + self.move.tick() + self._become_ready()
 
     def _meet(self, now: float) -> list[Effect]:
         was_refusing, is_checking = self.state.refusal, self.phase is Phase.CHECKING

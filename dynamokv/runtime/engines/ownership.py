@@ -70,7 +70,7 @@ def check_mark(directory: Path, engine_name: str | None) -> None:
         return
     raise StorageError(
         f"data directory {directory} belongs to the storage engine {marked!r}, but this process "
-        f"has {engine_name!r}: set engine to the former, or use an empty directory. If the "
+        f"has {engine_name!r}: set engine to the former, or use another directory. If the "
         f"engine's class was only renamed, stop the member, and delete {directory / ENGINE_MARK}"
     )
 
@@ -111,7 +111,7 @@ class EngineClaim:
             raise StorageError(
                 f"the storage engine {engine_name!r} finds no member in the data directory "
                 f"{self._directory}, which seems to hold the store of another engine ({sign}): set "
-                "engine to the one that wrote it, or use an empty directory"
+                "engine to the one that wrote it, or use another directory"
             )
 
     def _sign_of_store(self, names: list[str]) -> str:

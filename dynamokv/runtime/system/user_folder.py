@@ -29,6 +29,6 @@ def folder_of_user(parent: Path, user: int | None = None, *, create: bool = True
         if state.st_uid != user or state.st_mode & 0o077:
             raise ConfigError(
                 f"the directory {folder} is open to other users, or belongs to another user: "
-                "delete it"
+                "move it aside"
             )
     return folder

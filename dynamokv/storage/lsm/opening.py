@@ -172,8 +172,8 @@ class Opening:
         reasons = "; ".join(f"{fault.file}: {fault.reason}" for fault in faults[:FAULTS_LOGGED_MAX])
         return StorageError(
             f"no file of the store in {self._directory} can be read ({reasons}), and nothing was "
-            "changed: retry when the disk works again, or replace this member by one with an "
-            "empty data directory"
+            "changed: retry when the disk works again, or move the directory aside and keep it, "
+            "then start again as a new member"
         )
 
     def _refuse_foreign(self) -> None:

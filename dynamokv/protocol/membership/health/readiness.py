@@ -72,8 +72,9 @@ def _to_do(state: NodeState, seeker: Seeker) -> str:
     if state.settings.former_ring:
         return (
             "This host was in a ring before, and waits for it: start its other hosts, last seen at "
-            f"{', '.join(state.settings.former_ring)}; if they are gone with their disks, empty "
-            "the data directories of the hosts that wait, and restart them to found an empty ring"
+            f"{', '.join(state.settings.former_ring)}, and name one in seeds; if they are gone "
+            "with their disks, move the data directories of the hosts that wait aside, keep them, "
+            "and restart these hosts to found an empty ring"
         )
     if seeker.found_a_ring:
         return (
@@ -94,7 +95,8 @@ def _founding(state: NodeState, seeker: Seeker, now: float) -> str:
     if seeker.election.winner and not seeker.founder:
         return (
             f"The seeds have elected {seeker.election.winner} to found the ring: start that seed; "
-            "if it is permanently gone, restart the other seeds with empty data directories"
+            "if it is permanently gone, move the data directories of the other seeds aside, keep "
+            "them, and restart these seeds"
         )
     if not seeker.founder:
         return (

@@ -113,7 +113,8 @@ class Meetings:
     @property
     def may_be_copy(self) -> bool:
         """Whether its record could lead a client or a newcomer to the ring that it is a copy of."""
-        return bool(self._remembered.unconfirmed) and self.is_waiting
+        remembered = self._remembered
+        return bool(remembered.sightings or (remembered.unconfirmed and self.is_waiting))
 
     def _expects(self, links: set[bytes]) -> bool:
         state, seconds = self._state, limits.FOUND_GRACE_SECONDS

@@ -62,7 +62,7 @@ from dynamokv.protocol.membership.joining.founding import (
 )
 from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet
 from dynamokv.protocol.membership.own_rows import topology_row
-from dynamokv.protocol.membership.replies import as_newcomer, join_request, member_of, no
+from dynamokv.protocol.membership.replies import AS_NEW, as_newcomer, join_request, member_of, no
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.types import NodeId
@@ -85,7 +85,7 @@ GONE_SECONDS: Final = 30.0
 
 NOT_ITS_RING = (
     "this member's stored topology is damaged, and the ring of its seeds does not have this "
-    "member: correct the seeds, or start with an empty data directory to join that ring"
+    f"member: correct the seeds; or, to join that ring, {AS_NEW}"
 )
 
 
