@@ -113,7 +113,7 @@ class Ring:
             self._steps.pop(0)()
 
     def _serve(self, request: Any, send):
-        self.members[0].calls.submit(request, Answer(send, request.id))
+        self.members[0].calls.submit(request, Answer(send, request.id), has_turn=True)
 
     def _run(self, call):
         try:

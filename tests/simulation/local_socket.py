@@ -60,7 +60,7 @@ class LocalSocket:
         elif self._closing:
             send(m.Refused(message.id, m.RefusedReason.NOT_READY, m.CLOSING))
         else:
-            member.calls.submit(message, Answer(send, message.id))
+            member.calls.submit(message, Answer(send, message.id), has_turn=True)
 
     def _send(self, route: bytes, message: Any) -> None:
         if self._closing and type(message) is m.Failed and message.code in NOT_SERVED:

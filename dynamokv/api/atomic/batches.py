@@ -3,6 +3,10 @@
 The ring decides each atomic key by itself, so a batch is no transaction. As in ``batches``, every
 key fails or succeeds alone, and a large batch is sent in parts. Without a ``timeout``, each part
 has the default timeout. With one, keys whose part was not sent by then fail without any effect.
+
+A part of writes has as many keys as one of an ordinary batch, so that no later write of these keys
+overtakes it. Most of them wait in the call queue, so the default timeout counts once for each
+window of calls.
 """
 
 from __future__ import annotations
@@ -100,7 +104,7 @@ def batch_put(
     ttl_ms = scope.ttl_ms if ttl is None else milliseconds("ttl", ttl)
     values = batches.pairs_of(items)
 
-    def put(key: Key, content: bytes, seconds: float | None) -> Call[int]:
+    def put(key: Key, content: bytes, seconds: float) -> Call[int]:
         options = (Action.WRITE, content, ANY_VERSION, ttl_ms)
         return (yield from atomic_calls.ask(scope, key, seconds, *options)).version
 
@@ -112,7 +116,7 @@ def batch_delete(
 ) -> Call[BatchResult[bool]]:
     """Delete many keys; for each, whether it had a value."""
 
-    def delete(key: Key, _: bytes, seconds: float | None) -> Call[bool]:
+    def delete(key: Key, _: bytes, seconds: float) -> Call[bool]:
         return atomic_calls.delete(scope, key, timeout=seconds)
 
     return _batch(scope, keys, delete, timeout)
@@ -139,19 +143,23 @@ def clear(session: Access, scope: Scope) -> Call[int]:
 def _batch(
     scope: Scope,
     keys: Iterable[Key],
-    call_of: Callable[[Key, bytes, float | None], Call[T]],
+    call_of: Callable[[Key, bytes, float], Call[T]],
     timeout: Duration | None,
     content_of: Callable[[Key], bytes] = lambda _: b"",
 ) -> Call[BatchResult[T]]:
     """Run ``call_of(key, content, timeout)`` for each key."""
-    deadline = scope.clock.monotonic() + scope.budget_of(timeout) / 1000
+    budget = scope.budget_of(timeout) / 1000
+    deadline = scope.clock.monotonic() + budget
     result: BatchResult[T] = BatchResult()
     names = batches.names_of(scope, keys, result)
     for part in _parts(names, content_of, result):
         left = None if timeout is None else deadline - scope.clock.monotonic()
         if left is not None and left <= 0:
             break
-        calls = [_noted(key, call_of(key, content, left), result) for key, content in part.items()]
+        calls = []
+        for at, (key, content) in enumerate(part.items()):
+            seconds = left or budget * (1 + at // limits.CALLS_AT_ONCE)
+            calls.append(_noted(key, call_of(key, content, seconds), result))
         yield from together(calls)
     batches.fail_unsent(names, result)
     batches.put_in_order(names, result)
@@ -161,7 +169,7 @@ def _batch(
 def _parts(
     keys: Iterable[Key], content_of: Callable[[Key], bytes], result: BatchResult[Any]
 ) -> Iterator[dict[Key, bytes]]:
-    """The keys with what is written to them, as many at a time as a process sends at once. More
+    """The keys with what is written to them, in parts. More bytes than a process sends at once
     would only wait, and time out."""
     part: dict[Key, bytes] = {}
     size = 0
@@ -172,7 +180,7 @@ def _parts(
             result.errors[key] = error
             continue
         size += len(content)
-        if len(part) == limits.CALLS_AT_ONCE or size >= limits.CALLS_AT_ONCE_BYTES:
+        if len(part) == limits.BATCH_ITEMS_MAX or size >= limits.CALLS_AT_ONCE_BYTES:
             yield part
             part, size = {}, 0
     yield part

@@ -227,6 +227,10 @@ class Batcher:
         for batch in [*self._open.values(), *self._atomic.values()]:
             batch.calls = [call for call in batch.calls if call[0] != ticket]
 
+    def has_unsent_atomic(self, ticket: int) -> bool:
+        """Whether this call for an atomic key is in a batch that still waits."""
+        return any(call[0] == ticket for batch in self._atomic.values() for call in batch.calls)
+
     def take_back(self, ticket: int) -> list[tuple[int, Any]]:
         """The calls of a batch that was not applied; none if the ticket is not a batch's."""
         batch = self._under_way.pop(ticket, None)

@@ -188,6 +188,9 @@ class CallQueue:
     def __len__(self) -> int:
         return len(self._waiting)
 
+    def __contains__(self, ticket: int) -> bool:
+        return ticket in self._waiting
+
     def add(self, ticket: int, request: Any) -> None:
         """Start a call, or queue it until its turn."""
         now, budget = self._state.clock.monotonic(), request.budget_ms / 1000
@@ -329,7 +332,7 @@ class CallQueue:
             self._waiting[other] = replaced
         self._leave(place)
         # The budget is the third field of every request.
-        request = _new(type(request), (*request[:2], _coarse_ms(until - now), *request[3:]))
+        request = _new(type(request), (*request[:2], coarse_ms(until - now), *request[3:]))
         self._start(ticket, place.lane, request, weight, replaced, now)
         return True
 
@@ -478,7 +481,7 @@ class CallQueue:
             self._answer(ticket, m.Failed.because(ticket, *self._state.overloaded(refusal)))
 
 
-def _coarse_ms(seconds: float) -> int:
+def coarse_ms(seconds: float) -> int:
     """Milliseconds, rounded down by a sixteenth at most. Calls that were queued together then have
     equal budgets, so that they can share a batch."""
     exact = max(1, int(seconds * 1000))

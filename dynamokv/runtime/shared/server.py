@@ -152,7 +152,7 @@ class Workers(Watched):
         else:
             self.waiting += 1
             answer = partial(self._answer, request, monotonic(), send)
-            self._runtime.calls.submit(request, Answer(answer, request.id))
+            self._runtime.calls.submit(request, Answer(answer, request.id), has_turn=True)
 
     def _serve(self, route: bytes, message: Any) -> None:
         runtime = self._runtime
@@ -190,7 +190,7 @@ class Workers(Watched):
                     self._drained.renew()  # only once, or recycled workers would keep it for ever
                 runtime.calls.manage(message, answer)
             else:
-                runtime.calls.submit(message, answer)
+                runtime.calls.submit(message, answer, has_turn=True)
 
     def announce_topology(self) -> None:
         """Send a new topology to all workers. An idle one learns of no change by itself: its

@@ -53,6 +53,17 @@ def test_more_keys_than_are_sent_at_once_all_arrive(bucket):
     assert list(bucket.items()) == [("0", 0)]
 
 
+@pytest.mark.slow
+def test_later_writes_do_not_overtake_a_batch():
+    async def write(bucket):
+        batch = bucket.batch_put({f"{n}": "old" for n in range(MANY)})
+        await asyncio.gather(batch, bucket.delete("0", timeout=9), bucket.put(f"{MANY - 1}", "new"))
+        return await bucket.get("0"), await bucket.get(f"{MANY - 1}")
+
+    with Ring(3) as ring:
+        assert asyncio.run(write(ring.client().asynchronous.atomic())) == (None, "new")
+
+
 def test_large_values_are_sent_in_parts(node, key, monkeypatch):
     """A hundred of them at once ended in ``Indeterminate``: no answer in time."""
     parts = []
@@ -106,7 +117,7 @@ def test_without_a_majority_each_key_has_its_error():
 
 
 def test_keys_that_were_not_sent_within_the_timeout_are_not_written(monkeypatch):
-    monkeypatch.setattr(limits, "CALLS_AT_ONCE", 1)
+    monkeypatch.setattr(limits, "BATCH_ITEMS_MAX", 1)
     with Ring(3) as ring:
         bucket = ring[0].atomic()
         errors = bucket.batch_put({f"{n}": n for n in range(200)}, timeout=0.01).errors

@@ -1,0 +1,302 @@
+"""Per-key FIFO order for the atomic writes of one process: stop-and-wait, with batching.
+
+Sending them in order is not enough. At the coordinator, one write may need a claim that the next is
+spared, and a batch may be sent back to be repeated. So a key has one request in flight.
+
+Rules:
+    - The writes that have waited share the next request, whose calls are decided in their order.
+      So a busy key does not take a round trip for each write.
+    - A write that has to be repeated keeps its place. It is repeated here, because its caller would
+      come back behind the later writes.
+    - A cancelled write that was sent may still be applied, so the next one waits for its answer.
+    - Waiting counts towards the call's ``timeout``, and is bounded as in ``call_queue``.
+    - Locks and elections take no part. Their writes name the version that they replace, and a
+      renewal must not wait for an attempt to acquire.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from itertools import chain, repeat
+from typing import TYPE_CHECKING, Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.atomic.decision import REQUESTS_KEPT
+from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.protocol.process_state import ProcessState
+from dynamokv.runtime.calls.call_queue import SHARE_LEFT, coarse_ms
+from dynamokv.wire import atomic
+from dynamokv.wire import messages as m
+
+if TYPE_CHECKING:
+    from dynamokv.runtime.calls.pending import ReplyFuture
+
+WRITES_MAX: Final = REQUESTS_KEPT
+"""Writes in one request. If they have to be repeated, their key remembers all their tokens."""
+
+CANCELLED_SECONDS: Final = 1.0
+"""A cancelled write holds up its key for this long at most: a few round trips between regions."""
+
+_SEND_AGAIN: Final = (m.FailedCode.REGROUP, m.FailedCode.REPEAT)
+_UNCERTAIN: Final = (m.FailedCode.REPEAT, m.FailedCode.INDETERMINATE)
+
+_TOO_LATE: Final = Refusal(
+    "overloaded_waiting", "the call's time was over while it waited for earlier writes of its key"
+)
+_TOO_MANY: Final = Refusal(
+    "overloaded_calls", "too many atomic writes of this process wait for earlier ones of their keys"
+)
+
+
+class _OrderedWrite:
+    """One call.
+
+    Attributes:
+        timer: ends its wait; None unless it waits.
+        sent: the request in flight that it is a part of.
+        is_alone: it may not share a request.
+    """
+
+    timer: asyncio.TimerHandle | None = None
+    sent: _SentWrites | None = None
+
+    def __init__(self, ticket: int, request: Any, waiter: ReplyFuture, now: float) -> None:
+        self.ticket, self.request, self.waiter = ticket, request, waiter
+        self.deadline = now + request.budget_ms / 1000
+        self.is_alone = request.again  # a batch has only first attempts
+
+
+class _KeyLine(deque[_OrderedWrite]):
+    """The writes of one key that wait. Those that have ended meanwhile are skipped at their turn.
+
+    Attributes:
+        in_flight: the number of its unanswered requests.
+        seconds: how long the last of them took to succeed.
+    """
+
+    in_flight = 0
+    seconds = 0.0
+
+
+class _SentWrites:
+    """The ``ReplyFuture`` of one request. ``on_end`` gets it with its reply or exception."""
+
+    ticket = 0
+
+    def __init__(
+        self, writes: list[_OrderedWrite], began: float, on_end: Callable[[_SentWrites, Any], None]
+    ) -> None:
+        self.writes, self.began, self._on_end = writes, began, on_end
+        for write in writes:
+            write.sent = self
+
+    def done(self) -> bool:
+        return not self.writes
+
+    def set_result(self, result: Any, /) -> None:
+        self._on_end(self, result)
+
+    set_exception = set_result
+
+
+class WriteOrder:
+    """The unanswered atomic writes of one process.
+
+    Args:
+        submit: starts or queues a request, and returns its ticket.
+        is_unsent: whether the request of a ticket still waits in this process.
+        forget: drops the request of a ticket.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        state: ProcessState,
+        submit: Callable[[Any, ReplyFuture], int],
+        is_unsent: Callable[[int], bool],
+        forget: Callable[[int], None],
+    ) -> None:
+        self._loop, self._state, self._now = loop, state, state.clock.monotonic
+        self._submit, self._is_unsent, self._forget = submit, is_unsent, forget
+        self._lines: dict[bytes, _KeyLine] = {}
+        self._writes: dict[int, _OrderedWrite] = {}
+        self._waiting_bytes = 0
+
+    def add(self, ticket: int, request: m.AtomicRequest, waiter: ReplyFuture) -> None:
+        """Send a write, or let it wait for the earlier ones of its key."""
+        name, now = request.names[0], self._now()
+        self._writes[ticket] = write = _OrderedWrite(ticket, request, waiter, now)
+        if name not in self._lines:
+            self._lines[name] = line = _KeyLine()
+            line.in_flight, sent = 1, _SentWrites([write], now, self._on_end)
+            sent.ticket = self._submit(request, sent)
+        elif (
+            len(self._writes) > limits.CALLS_WAITING_MAX
+            or self._waiting_bytes > limits.CALLS_WAITING_BYTES
+        ):
+            self._refuse(write, _TOO_MANY)
+        else:
+            self._begin_wait(write)
+            self._lines[name].append(write)
+
+    def forget(self, ticket: int) -> bool:
+        """Drop a cancelled call. Returns False if it is none of these."""
+        write = self._writes.pop(ticket, None)
+        if write is None:
+            return False
+        if (sent := write.sent) is None:
+            self._end_wait(write)
+        elif self._is_unsent(sent.ticket):
+            self._withdraw(sent)
+        elif not any(it.ticket in self._writes for it in sent.writes):
+            self._loop.call_at(self._loop.time() + CANCELLED_SECONDS, partial(self._withdraw, sent))
+        return True
+
+    def release(self) -> None:
+        """Submit all waiting writes in their order. The process closes, and so refuses them, or
+        holds them for its next member."""
+        for line in [*self._lines.values()]:
+            while writes := self._take(line, 1):
+                self._send(line, writes)
+
+    # --- waiting ----------------------------------------------------------------------------------
+
+    def _begin_wait(self, write: _OrderedWrite) -> None:
+        due = self._loop.time() + max(0.0, write.deadline - self._now())
+        write.timer = self._loop.call_at(due, partial(self._refuse, write, _TOO_LATE))
+        self._waiting_bytes += len(write.request.content)
+
+    def _end_wait(self, write: _OrderedWrite) -> None:
+        if write.timer is not None:
+            write.timer.cancel()
+            write.timer = None
+            self._waiting_bytes -= len(write.request.content)
+
+    def _refuse(self, write: _OrderedWrite, refusal: Refusal) -> None:
+        self._end_wait(write)
+        self._answer(write, m.Failed.because(write.ticket, *self._state.overloaded(refusal)))
+
+    # --- sending ----------------------------------------------------------------------------------
+
+    def _advance(self, name: bytes) -> None:
+        """Send the next writes of a key, unless it has some in flight."""
+        line = self._lines.get(name)
+        if line is None or line.in_flight:
+            return
+        requests = [self._take(line, WRITES_MAX)]
+        if not requests[0]:
+            del self._lines[name]
+            return
+        # The increments of a failed batch are repeated at once, because their sum has no order.
+        while line and all(map(_is_repeated_increment, (requests[0][0], line[0]))):
+            if (write := line.popleft()).timer is not None:
+                self._end_wait(write)
+                requests.append([write])
+        for writes in requests:
+            self._send(line, writes)
+
+    def _take(self, line: _KeyLine, most: int) -> list[_OrderedWrite]:
+        """Remove the first writes that can share a request."""
+        writes, size, now = list[_OrderedWrite](), 0, self._now()
+        while line and len(writes) < most:
+            write, request = line[0], line[0].request
+            if write.timer is None:
+                line.popleft()
+            elif write.deadline - now < min(line.seconds, request.budget_ms / 1000 * SHARE_LEFT):
+                self._refuse(write, _TOO_LATE)  # its timeout would make a whole batch uncertain
+            else:
+                size += len(request.content)
+                if writes and (size > limits.BATCH_GROUP_BYTES or not _may_share(writes[0], write)):
+                    break
+                self._end_wait(write)
+                writes.append(line.popleft())
+        return writes
+
+    def _send(self, line: _KeyLine, writes: list[_OrderedWrite]) -> None:
+        now, first = self._now(), writes[0].request
+        budget_ms = coarse_ms(min(it.deadline for it in writes) - now)
+        if len(writes) == 1:
+            request = first._replace(budget_ms=budget_ms)
+        else:
+            calls = [atomic.encode_call(it.request) for it in writes]
+            request = m.AtomicBatch(0, 0, budget_ms, first.names * len(calls), calls, [])
+        line.in_flight += 1
+        sent = _SentWrites(writes, now, self._on_end)
+        sent.ticket = self._submit(request, sent)
+
+    def _withdraw(self, sent: _SentWrites) -> None:
+        """Drop a request that is unsent, or whose calls are all cancelled."""
+        if not sent.done():
+            self._forget(sent.ticket)
+            self._on_end(sent, m.Failed.because(0, m.FailedCode.REGROUP, "it was not sent"))
+
+    # --- answers ----------------------------------------------------------------------------------
+
+    def _on_end(self, sent: _SentWrites, reply: Any) -> None:
+        writes, sent.writes = sent.writes, []
+        name = writes[0].request.names[0]
+        line = self._lines[name]
+        if type(reply) is m.AtomicDone:
+            self._answer(writes[0], reply)
+        else:
+            for write in reversed(self._answer_or_repeat(writes, reply)):
+                if write.ticket in self._writes:
+                    write.sent = None
+                    self._begin_wait(write)
+                    line.appendleft(write)
+        line.in_flight -= 1
+        if line:
+            line.seconds = 0.0 if type(reply) is m.Failed else self._now() - sent.began
+            # Not at once, because the core is in the middle of a step.
+            self._loop.call_soon(partial(self._advance, name))
+        elif not line.in_flight:
+            del self._lines[name]
+
+    def _answer_or_repeat(self, writes: list[_OrderedWrite], reply: Any) -> list[_OrderedWrite]:
+        """Answer the writes that have ended with this reply, and return the others."""
+        repeated, now = [], self._now()
+        if type(reply) is m.AtomicBatchDone:
+            outcomes = chain(reply.outcomes, repeat(atomic.ALONE))
+            for write, outcome in zip(writes, outcomes, strict=False):
+                if outcome:
+                    self._answer(write, atomic.decode_outcome(write.ticket, outcome))
+                else:
+                    write.is_alone = True
+                    repeated.append(write)
+            return repeated
+        # A batch may have failed for its size, or for the shortest timeout of its calls.
+        may_repeat = type(reply) is m.Failed and (len(writes) > 1 or reply.code in _SEND_AGAIN)
+        writes[0].is_alone = True  # only a single request can claim the key under a new term
+        for write in writes:
+            if may_repeat and write.deadline - now >= 0.001:
+                repeated.append(write)
+                if reply.code in _UNCERTAIN:
+                    write.request, write.is_alone = write.request._replace(again=True), True
+            else:
+                self._answer(write, reply)
+        return repeated
+
+    def _answer(self, write: _OrderedWrite, reply: Any) -> None:
+        if self._writes.pop(write.ticket, None) is None or write.waiter.done():
+            return
+        if type(reply) is m.AtomicDone:
+            write.waiter.set_result(reply)
+        elif isinstance(reply, Exception):
+            write.waiter.set_exception(reply)
+        elif write.request.again:  # an earlier attempt may have been applied
+            write.waiter.set_result(reply._replace(code=m.FailedCode(reply.code).if_uncertain))
+        else:
+            write.waiter.set_result(reply)
+
+
+def _may_share(first: _OrderedWrite, later: _OrderedWrite) -> bool:
+    """Whether two writes may be in one batch. It hands back an increment of what is no number, and
+    that must not be repeated after a later put."""
+    return first.request.action == later.request.action and not (first.is_alone or later.is_alone)
+
+
+def _is_repeated_increment(write: _OrderedWrite) -> bool:
+    return bool(write.request.again and write.request.action == atomic.INCREMENT)
