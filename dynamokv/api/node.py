@@ -26,7 +26,6 @@ from dynamokv.runtime.servers import uwsgi
 from dynamokv.runtime.shutdown.leaving import may_hand_over
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.runtime.startup.rejoin import rejoin
-from dynamokv.runtime.system import signals
 from dynamokv.types import RateLimit
 
 if TYPE_CHECKING:
@@ -221,8 +220,6 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
     @classmethod
     def _lazy(cls, config: NodeConfig, timeout: Duration, key: Hashable) -> Self:
         """A member that joins at its first use. Those with equal keys share a connection."""
-        if may_hand_over(config):
-            signals.wrap_handlers()  # its first use may be on a thread that cannot
         node = cls.__new__(cls)
         node.config, node._scope = config, calls.scope_of(config)
         seconds = calls.milliseconds("timeout", timeout) / 1000

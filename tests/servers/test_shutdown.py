@@ -99,10 +99,17 @@ async def app(scope, receive, send):
 """
 
 
-@pytest.mark.parametrize("workers", [1, 2])
-def test_the_member_leaves_while_a_request_goes_on_which_it_still_serves(workers, tmp_path):
+@pytest.mark.parametrize(
+    ("program", "workers"),
+    [
+        ("uvicorn --lifespan=off", 1),
+        ("uvicorn --lifespan=off", 2),
+        (f"{GUNICORN} --preload --graceful-timeout=600", 1),
+    ],
+)
+def test_the_member_leaves_during_a_request_which_it_still_serves(program, workers, tmp_path):
     """uvicorn waited for the request until it was killed, and only a close handed over."""
-    command = f"uvicorn --lifespan=off --workers={workers}"
+    command = f"{program} --workers={workers}"
     with dynamokv.join(data_dir=tmp_path / "first", durability="os") as first:
         url = f"dynamokv://{tmp_path}/host?address={free_addresses(1)[0]}&seeds={first.address}"
         with serving(tmp_path, STREAMS.format(url=f"{url}&leave_on_exit=on"), command) as server:
@@ -148,8 +155,9 @@ app = get_asgi_application()
         ("uvicorn --workers=1", JOINS_FOR_DJANGO),
         ("uvicorn", JOINS_IN_LIFESPAN),
         ("hypercorn", JOINS_IN_LIFESPAN),
+        ("granian --interface=asgi --workers=1", JOINS_IN_LIFESPAN),
     ],
-    ids=["gunicorn", "django", "uvicorn", "hypercorn"],
+    ids=["gunicorn", "django", "uvicorn", "hypercorn", "granian"],
 )
 def test_a_server_that_is_stopped_while_it_joins_leaves_and_ends(command, web, tmp_path):
     """It waited for the join until it was killed, and took its partitions with it."""

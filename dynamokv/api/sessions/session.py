@@ -41,7 +41,7 @@ from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
 from dynamokv.runtime.shutdown import stopping
-from dynamokv.runtime.system import signals, switch_interval
+from dynamokv.runtime.system import switch_interval
 from dynamokv.runtime.threads.greenlets import is_patched
 from dynamokv.runtime.threads.thread import CLOSED, LoopThread
 from dynamokv.threads import check_may_wait
@@ -66,7 +66,7 @@ class ProcessSession(BlockingAccess):
         hint: what to do if it was not opened.
         again: opens it again after it has lost its place in the ring. None: it stays as it is.
         switch_interval: Python's switch interval is lowered to this while the session is open.
-        hands_over: it is of a member that may have to hand over at a stop signal.
+        hands_over: it is of a member that may have to hand over when its server stops.
 
     Attributes:
         thread: runs the event loop for the blocking API; None for the asyncio API.
@@ -147,7 +147,6 @@ class ProcessSession(BlockingAccess):
     def _prepare_for_stop(self) -> None:
         """Before the join, because a stop may come in the middle of it."""
         if self._hands_over:
-            signals.listen(self)
             at_exit(_end_started)
 
     def _on_failed(self) -> None:
@@ -187,7 +186,6 @@ class ProcessSession(BlockingAccess):
                 return stopping.has_begun(thread.loop) or bool(first and first.takes_long())
 
             thread.end(self.close, patient=takes_long)
-        signals.forget(self)
         if thread is None or not thread.alive:
             # Otherwise it is still closing, and the end of the interpreter waits for that.
             _started.discard(self)
@@ -304,12 +302,7 @@ class ProcessSession(BlockingAccess):
                 self.note_loop()
                 if self.thread is None:
                     self._prepare_for_stop()
-                try:
-                    await self._run(self._open_runtime())
-                except BaseException:
-                    if self.opener.life is Life.NEW:  # otherwise the opener retries, or closes it
-                        signals.forget(self)
-                    raise
+                await self._run(self._open_runtime())
         return self.running()
 
     async def connect(self) -> None:
@@ -384,7 +377,6 @@ class ProcessSession(BlockingAccess):
         if self._closing_task is not None and not self._closing_task.done():
             # If this call is cancelled, the closing continues.
             await asyncio.shield(self._closing_task)
-        signals.forget(self)
 
     async def _close(self, runtime: Runtime) -> None:
         try:

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from dynamokv.runtime.servers import commands, granian, gunicorn, uvicorn, uwsgi
+from dynamokv.runtime.servers import celery, commands, granian, gunicorn, uvicorn, uwsgi
 from dynamokv.runtime.servers.base import DrainedServer, PreForkServer, Program, Role, spawned_by
 from dynamokv.runtime.servers.hypercorn import Hypercorn
 
@@ -49,9 +49,22 @@ def is_web_server() -> bool:
 
 def at_exit(end: Callable[[], None]) -> None:
     """Call ``end`` where a server would skip ``atexit``, also one that another program embeds. It
-    may be called several times."""
+    may be called several times. From here on, servers also report to ``is_ending``."""
     uvicorn.at_exit(end)
     granian.at_exit(end)
+    gunicorn.watch()
+    celery.watch()
+
+
+def is_ending() -> bool:
+    """Whether a server has begun a graceful stop that ends this process. The server is asked,
+    because a signal alone does not say what its handler does. Any thread may poll this."""
+    return (
+        uvicorn.is_ending(is_program=is_web_server)
+        or gunicorn.is_ending()
+        or granian.is_ending()
+        or celery.is_ending()
+    )
 
 
 def _guess() -> str:

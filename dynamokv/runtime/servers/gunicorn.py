@@ -18,6 +18,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterable
+from functools import wraps
 from types import MethodType
 from typing import Any, Final
 
@@ -49,6 +50,32 @@ _searched: Final = forks.PerProcess(
     lambda: [_own(sys.modules["gunicorn.workers.base"].Worker, gc.get_objects())]
 )
 """In a list, so that None is remembered too."""
+
+
+_ending_master: int | None = None
+
+
+def watch() -> None:
+    """Let the master report its shutdown. Under ``--preload`` it runs the member."""
+    arbiter = getattr(sys.modules.get("gunicorn.arbiter"), "Arbiter", None)
+    if arbiter is None or hasattr(stop := arbiter.stop, "is_watched"):
+        return
+
+    @wraps(stop)
+    def note_and_stop(*arguments: Any, **options: Any) -> None:
+        global _ending_master
+        _ending_master = os.getpid()
+        stop(*arguments, **options)
+
+    vars(note_and_stop)["is_watched"] = True
+    arbiter.stop = note_and_stop
+
+
+def is_ending() -> bool:
+    """Whether this is a master that shuts down, or a worker that was told to stop."""
+    if (found := worker()) is None:
+        return _ending_master == os.getpid()
+    return not found.alive and found.nr < found.max_requests
 
 
 def only_checks() -> bool:

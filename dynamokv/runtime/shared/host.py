@@ -161,7 +161,7 @@ class Host:
             member.on_ready()
 
     def _is_stop_due(self) -> bool:
-        return leaving.is_stop_due(self._directory.program, self._directory.config)
+        return leaving.is_stop_due(self._directory.program)
 
     def _note_leaving(self) -> None:
         """Pass on the knowledge that the member has left or is drained, from process to process."""

@@ -1,11 +1,13 @@
 """The stop of a member: it hands over as soon as its host is known to stop, in whatever phase.
 
-Four things tell it so, and the first one counts: the command ``drain``, a signal or a server that
-shuts down, the end of a join that has not succeeded, and ``close``. For all but the first,
-``servers/`` says whether the application ends. ``shared/leaving.py`` adds the rules for a shared
-member.
+Four things tell it so, and the first one counts: the command ``drain``, a server that shuts down,
+the end of a join that has not succeeded, and ``close``. For all but the first, ``servers/`` says
+whether the application ends. ``shared/leaving.py`` adds the rules for a shared member.
 
 Rules:
+    - Signals are the application's, and no handler is set or wrapped. One that is handled need not
+      end the process. One that kills it cannot be put off for a hand-over, because the application
+      would run on meanwhile, perhaps without its locks. The member then stops as in a crash.
     - It serves on afterwards, as a client if it has left (``forwarding``). A join that still waits
       returns, because a server shuts down only after its start-up.
     - A newcomer beside others leaves, even without ``leave_on_exit``. Together they may be a
@@ -29,12 +31,12 @@ from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.ring.record_plan import is_joining_beside_others, stepped_aside
 from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.servers import uvicorn
 from dynamokv.runtime.servers.base import PreForkServer, Program
-from dynamokv.runtime.servers.detection import detect
+from dynamokv.runtime.servers.detection import detect, is_ending
 from dynamokv.runtime.shutdown import hand_over, stopping
 from dynamokv.runtime.shutdown.drain_request import DrainRequest
 from dynamokv.runtime.shutdown.drained import GRACE_PERIODS
-from dynamokv.runtime.system import signals
 from dynamokv.storage.files import open_private, owner_of
 
 log = get_logger("dynamokv.ring")
@@ -49,7 +51,7 @@ ADMISSION_SECONDS: Final = 0.5
 """A process that has asked for a place waits this long for it, so that it can give it back."""
 
 BLOCKED_SECONDS: Final = 5.0
-"""A fatal signal does not wait for a member whose event loop has stood still for this long."""
+"""uvicorn does not wait for a member whose event loop has stood still for this long."""
 
 RETURNS: Final = "this host has handed over but has not stopped, so its member starts again"
 
@@ -59,11 +61,9 @@ def may_hand_over(config: NodeConfig) -> bool:
     return config.shared != "attach" and (config.leave_on_exit or has_files(config))
 
 
-def is_stop_due(program: Program, config: NodeConfig) -> bool:
+def is_stop_due(program: Program) -> bool:
     """Whether this process is about to end. The masters of some servers signal no workers."""
-    if signals.was_heard(within=GRACE_PERIODS * config.grace_period):
-        return True
-    return isinstance(program, PreForkServer) and bool(program.is_stopping())
+    return is_ending() or (isinstance(program, PreForkServer) and bool(program.is_stopping()))
 
 
 def watch_stop(member: Runtime, config: NodeConfig) -> None:
@@ -102,7 +102,7 @@ class MemberStop:
         member.member.state.topology_listeners.append(self._note_company)
         member.after_failed_start = self._after_failed_start
         member.background.every("stop", POLL_SECONDS, self._poll)
-        signals.delay_for(self)
+        uvicorn.delay_for(self)
 
     # --- the close --------------------------------------------------------------------------------
 
@@ -133,9 +133,9 @@ class MemberStop:
 
     # --- before the close -------------------------------------------------------------------------
 
-    def delays(self, heard_at: float) -> bool:
+    def delays(self, since: float) -> bool:
         is_running = time.monotonic() - self._polled_at < BLOCKED_SECONDS
-        has_finished = self._weighed_at >= heard_at and not self._is_handing_over()
+        has_finished = self._weighed_at >= since and not self._is_handing_over()
         return is_running and not self._member.closed and not has_finished
 
     def _poll(self) -> None:
@@ -147,8 +147,8 @@ class MemberStop:
             return
         if is_drained:
             self._task = asyncio.create_task(self._drain())
-        elif is_stop_due(self._program, self._config):
-            self._task = asyncio.create_task(self._at_signal())
+        elif is_stop_due(self._program):
+            self._task = asyncio.create_task(self._at_shutdown())
         else:
             self._has_acted = False
             self._go_on()
@@ -164,14 +164,13 @@ class MemberStop:
             self._end_join()
         self._request.answer(result)
 
-    async def _at_signal(self) -> None:
+    async def _at_shutdown(self) -> None:
         """Repeated until it has handed over: it may get a place, or its last user may end."""
         began = time.monotonic()
         if not self._has_acted:
             self._has_acted = await self.hand_over_if_it_ends()
         self._weighed_at = began
-        if not signals.is_fatal():
-            self._end_join()
+        self._end_join()
 
     def _end_join(self) -> None:
         life = self._member.member.life

@@ -1,1 +1,1 @@
-"""The operating system: clocks, signals, forks, and guards of files and directories."""
+"""The operating system: clocks, forks, and guards of files and directories."""
