@@ -298,3 +298,47 @@ def test_incr_takes_the_text_of_an_integer(both, delta):
     calls = [call("set", "number", 1), call("set", "text", "a")]
     calls += [call("incr", key, delta) for key in ("number", "text", "missing")]
     assert "incr" in compare(both(), calls)
+
+
+class Size(enum.StrEnum):
+    ONE = "1"
+
+
+class Number(int):
+    pass
+
+
+class Text(str):
+    pass
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["pickle.Pickle", "json.JSON", "msgpack.MSGPack"])
+def test_values_that_look_alike_are_one_member_exactly_if_they_are_in_redis(both, name):
+    """With JSON, an ``IntEnum`` could not be removed by the number that ``smembers`` returned."""
+    pytest.importorskip(name.partition(".")[0])
+    caches = both(SERIALIZER=f"django_redis.serializers.{name}Serializer")
+    alike = [1, Colour.RED, True, 1.0, "1", Size.ONE, Text("1"), Number(1)]
+    for first in alike:
+        calls = [call("delete_many", [*"sthz"]), call("sadd", "s", first), call("smembers", "s")]
+        calls += [call("set", "v", first), call("get", "v"), call("smismember", "s", *alike)]
+        calls += [call("sadd", "t", *alike), call("scard", "t"), call("sdiffstore", "t", "t", "s")]
+        calls += [call("smove", "s", "t", 1), call("srem", "t", 1), call("srem", "s", Colour.RED)]
+        calls += [call("hset", "h", first, first), call("hkeys", "h")]
+        calls += [call("hexists", "h", it) for it in alike]
+        # django-redis pickles a subclass of int in a sorted set, where it is a plain number here.
+        ranked = alike[:-1] if "pickle" in name else alike
+        if any(first is it for it in ranked):
+            calls += [call("zadd", "z", {first: 1}), *(call("zscore", "z", it) for it in ranked)]
+            calls += [call("zincrby", "z", 1, 1), call("zrange", "z", 0, -1, withscores=True)]
+            calls += [call("zrem", "z", Colour.RED), call("zcard", "z")]
+        assert "sadd" in compare(caches, calls)
+
+
+def test_members_keep_the_encodings_by_which_earlier_releases_find_them(both):
+    _, cache = both(SERIALIZER=JSON)
+    bucket, name = cache._bucket, cache.make_key("s")
+    bucket.put(name, ["set", dict.fromkeys([b"2", b"3", 3])])
+    assert (cache.sadd("s", 2, Colour.RED, 4), cache.scard("s")) == (2, 4)
+    assert set(bucket.get(name)[1]) == {b"1", b"2", b"3", 3, 4}
+    assert (cache.srem("s", *cache.smembers("s")), name in bucket) == (4, False)

@@ -15,7 +15,8 @@ from django.utils.module_loading import import_string
 from dynamokv.api.cached.parameters import UNEVALUATED
 from dynamokv.api.large.encoding import by_pickle
 from dynamokv.contrib.django.cache import _Encoding
-from dynamokv.contrib.django.redis_api.stored import wrong_type
+from dynamokv.contrib.django.redis_api.members import SerializedInteger
+from dynamokv.contrib.django.redis_api.stored import SORTED_SET, wrong_type
 from dynamokv.errors import ConfigError
 from dynamokv.interrupts import ignoring
 
@@ -39,6 +40,9 @@ with the name of its replacement."""
 
 PICKLE_PROTOCOL: Final = 5
 """Members are compared as bytes, so all hosts must pickle them alike, whatever their Python."""
+
+_BINARY_INTEGER_BYTES_MAX: Final = 9
+"""An integer in msgpack or CBOR. Longer members are not decoded to see whether they are one."""
 
 _PICKLE: Final = "django_redis.serializers.pickle.PickleSerializer"
 _PLAIN_CLIENTS: Final = ("DefaultClient", "ShardClient", "SentinelClient")
@@ -96,7 +100,26 @@ class RedisEncoding(_Encoding):
         """Decode a value or a member. Raises ``WrongType`` for a collection."""
         if type(data) is list:
             raise wrong_type(data, "value")
-        return super().load(data)
+        return int(data) if type(data) is SerializedInteger else super().load(data)
+
+    @property
+    def keeps_types(self) -> bool:
+        """Whether values of different types surely have different encodings, as with pickle."""
+        return type(self._serializer) is RedisSerializer
+
+    def identity(self, kind: str, data: Any) -> Any:
+        """An encoded member, as an integer if Redis would get the same bytes for both."""
+        text = data.encode() if type(data) is str else data
+        if type(text) is not bytes:
+            return data
+        is_short = kind == SORTED_SET and len(text) <= _BINARY_INTEGER_BYTES_MAX
+        if is_short or text.removeprefix(b"-").isdigit():
+            with ignoring(Exception):  # A member of another serializer must not fail the call.
+                if type(number := self.load(data)) is int and (
+                    self.serialized(number) == data if kind == SORTED_SET else int(text) == number
+                ):
+                    return SerializedInteger.of(number, data)
+        return data
 
     def serialized(self, value: Any) -> Any:
         """Encode a value, and serialize it even if it is an integer."""
@@ -107,4 +130,4 @@ class RedisEncoding(_Encoding):
     def rank(self, member: Any) -> Any:
         """What orders the encoded members of equal score. Redis compares their bytes, and has them
         serialized even if they are integers."""
-        return self.serialized(member) if type(member) is int else member
+        return self.serialized(int(member)) if isinstance(member, int) else member

@@ -1,4 +1,4 @@
-"""The sets of django-redis. Two members are the same if their encodings are."""
+"""The sets of django-redis. Two members are the same if Redis would get the same bytes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from dynamokv.contrib.django.redis_api.stored import (
     Members,
     at_least_one,
     packed,
-    unpacked,
     whole_number,
 )
 from dynamokv.errors import DynamoKVError, Indeterminate
@@ -192,7 +191,7 @@ class SetMethods(CollectionCache):
         found = {key: self._members(SET, key, version) for key in others}
 
         def replace(data: Any) -> tuple[Any, int]:
-            sets = (set(found[key] if key in found else unpacked(SET, data)) for key in keys)
+            sets = (set(found[key] if key in found else self._unpacked(SET, data)) for key in keys)
             members = dict.fromkeys(combine(*sets))
             return packed(SET, members), len(members)
 

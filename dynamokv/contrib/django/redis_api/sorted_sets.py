@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
 
 from dynamokv.contrib.django.redis_api.errors import command
-from dynamokv.contrib.django.redis_api.options import RedisEncoding
 from dynamokv.contrib.django.redis_api.stored import (
     SORTED_SET,
     CollectionCache,
@@ -26,8 +25,6 @@ Bound: TypeAlias = float | str
 
 class SortedSetMethods(CollectionCache):
     """The methods of ``DjangoRedisCache`` for sorted sets."""
-
-    _encoding: RedisEncoding
 
     @command
     def zadd(
@@ -58,7 +55,7 @@ class SortedSetMethods(CollectionCache):
                 "zadd() takes nx without xx, gt and lt, only one of gt and lt, and incr with only "
                 "one member"
             )
-        scores = {self._member(member): _score(score) for member, score in mapping.items()}
+        scores = {self._member(it, SORTED_SET): _score(score) for it, score in mapping.items()}
 
         def add(members: Members) -> int | float | None:
             count, stored = 0, None
@@ -78,7 +75,7 @@ class SortedSetMethods(CollectionCache):
     @command
     def zincrby(self, key: str, amount: float, value: Any, version: int | None = None) -> Any:
         """Add to the score of a member, which is 0 at first. Returns the sum."""
-        member, delta = self._member(value), _score(amount)
+        member, delta = self._member(value, SORTED_SET), _score(amount)
 
         def add(members: Members) -> float:
             members[member] = score = _score(members.get(member, 0.0) + delta)
@@ -91,7 +88,8 @@ class SortedSetMethods(CollectionCache):
     def zrem(self, key: str, *values: Any, version: int | None = None) -> int:
         """Remove members. Returns how many of them existed."""
         at_least_one(values, "zrem")
-        return self._remove(SORTED_SET, key, version, [*map(self._member, values)])
+        unwanted = [self._member(value, SORTED_SET) for value in values]
+        return self._remove(SORTED_SET, key, version, unwanted)
 
     @command
     def zremrangebyscore(self, key: str, min: Bound, max: Bound, version: int | None = None) -> int:
@@ -125,14 +123,14 @@ class SortedSetMethods(CollectionCache):
     @command
     def zscore(self, key: str, value: Any, version: int | None = None) -> float | None:
         """The score of a member, or None."""
-        return self._members(SORTED_SET, key, version).get(self._member(value))
+        return self._members(SORTED_SET, key, version).get(self._member(value, SORTED_SET))
 
     @command
     def zrank(
         self, key: str, value: Any, withscore: bool = False, version: int | None = None
     ) -> int | list[Any] | None:
         """The index of a member, lowest score first, or None. ``withscore``: ``[index, score]``."""
-        members, member = self._members(SORTED_SET, key, version), self._member(value)
+        members, member = self._members(SORTED_SET, key, version), self._member(value, SORTED_SET)
         if member not in members:
             return None
         index = list(members).index(member)

@@ -18,14 +18,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
-from typing import Any, Final, TypeAlias, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
 from dynamokv.api.values import Unencoded
 from dynamokv.contrib.django import process
 from dynamokv.contrib.django.cache import DynamoCache
 from dynamokv.contrib.django.redis_api.errors import WrongType
+from dynamokv.contrib.django.redis_api.members import as_stored, merged
 from dynamokv.errors import DynamoKVError, UsageError, ValueTooLarge
+
+if TYPE_CHECKING:
+    from dynamokv.contrib.django.redis_api.options import RedisEncoding
 
 T = TypeVar("T")
 
@@ -39,17 +44,7 @@ SORTED_SET: Final = "sorted set"
 
 def packed(kind: str, members: Members) -> Any:
     """What a key holds for a collection."""
-    return [kind, members] if members else NO_VALUE
-
-
-def unpacked(kind: str, data: Any) -> Members:
-    """The members in what a key holds. Raises ``WrongType``."""
-    if data is NO_VALUE:
-        return {}
-    if type(data) is not list or data[0] != kind:
-        raise wrong_type(data, kind)
-    members: Members = data[1]
-    return members
+    return [kind, as_stored(members)] if members else NO_VALUE
 
 
 def wrong_type(data: Any, wanted: str) -> WrongType:
@@ -79,16 +74,29 @@ def whole_number(name: str, given: Any, *, may_be_negative: bool = True) -> int:
 class CollectionCache(DynamoCache):
     """Reads and changes collections."""
 
-    def _member(self, value: Any) -> Any:
-        """The encoding by which a member is stored and compared."""
+    _encoding: RedisEncoding
+
+    def _member(self, value: Any, kind: str = SET) -> Any:
+        """The form in which a member is compared."""
         data = self._dump(value)
         if type(data) is Unencoded:
             raise ValueTooLarge(data.reason)
-        return data
+        return self._encoding.identity(kind, data)
+
+    def _unpacked(self, kind: str, data: Any) -> Members:
+        """The members in what a key holds. Raises ``WrongType``."""
+        if data is NO_VALUE:
+            return {}
+        if type(data) is not list or data[0] != kind:
+            raise wrong_type(data, kind)
+        members: Members = data[1]
+        if kind == HASH or self._encoding.keeps_types:
+            return members
+        return merged(members, partial(self._encoding.identity, kind))
 
     def _members(self, kind: str, key: str, version: int | None) -> Members:
         with self._migrating():
-            return unpacked(kind, self._bucket.look_up(self._key(key, version), NO_VALUE))
+            return self._unpacked(kind, self._bucket.look_up(self._key(key, version), NO_VALUE))
         return {}
 
     def _change(self, kind: str, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
@@ -96,7 +104,7 @@ class CollectionCache(DynamoCache):
         again if another write came first."""
 
         def change(data: Any) -> tuple[Any, T]:
-            before = unpacked(kind, data)
+            before = self._unpacked(kind, data)
             result = edit(members := dict(before))
             return UNCHANGED if members == before else packed(kind, members), result
 
