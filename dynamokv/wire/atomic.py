@@ -114,6 +114,9 @@ class AtomicRequest(NamedTuple):
     has the version ``expected``, 0 for no value. ``keeps_expiry``: the ``ttl_ms`` counts only if
     the key has no value yet. A request with the ``token`` of an earlier one is applied once;
     ``again`` says that there was an earlier one, which may have been applied.
+
+    For ``TOUCH``, ``expected`` counts only if the key holds the head of a large entry. Members of
+    version 0.4.0 and earlier ignore it.
     """
 
     id: int

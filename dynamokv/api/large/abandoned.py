@@ -1,7 +1,8 @@
 """Rollback of a large write that has failed or was cancelled: its parts go in the background.
 
 Rules:
-    - What failed the write may fail the deletes too. They are repeated until the parts expire.
+    - What failed the write may fail the deletes too. They are repeated until the parts expire, or
+      are left to a sweep.
     - A request of the write may still be under way. So the parts are deleted once more after its
       timeout.
     - A head that was sent may have been written. Then the parts go only after that timeout, and
@@ -28,7 +29,7 @@ class AbandonedParts:
 
     Args:
         scope: of the bucket of parts.
-        seconds: until they have expired.
+        seconds: until they, or the lease of their writer, have expired.
         are_used: finds out whether the key holds their head. None if it cannot.
     """
 

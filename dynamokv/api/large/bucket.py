@@ -23,7 +23,7 @@ from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries, log
 from dynamokv.api.large.clearing import clear_cache
-from dynamokv.api.large.heads import KINDS, NONE, head_in
+from dynamokv.api.large.heads import KINDS, NONE
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.replies import lacks_room
@@ -182,12 +182,7 @@ class LargeBucket(AtomicBucket[Any]):
     def expire(
         self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
     ) -> bool:
-        options = (Action.TOUCH, b"", ANY_VERSION, self._ttl_ms(ttl))
-        done = self._run(calls.ask(self._scope, key, timeout, *options))
-        if head := head_in(done.content):
-            self._run(self._large.renew(key, head, done.expires_ms))
-            return key in self
-        return done.applied
+        return self._run(self._large.expire(key, self._ttl_ms(ttl), timeout))
 
     touch = expire
 

@@ -3,13 +3,17 @@
 Rules:
     - Parts never change. So a reader gets the whole value of one write, or misses a part. It then
       follows the new head, or deletes the broken one, so that ``add`` finds the key free.
-    - Parts expire soon until their head is written, so those of a killed writer do not stay. Then
-      they get the expiry of the head. A reader repeats that step if it was left undone.
+    - Parts get a later expiry before their head does, and an earlier one after it. So a call that
+      stops at any step leaves a head whose parts last as long as it does. A reader extends parts
+      that would still expire too early, such as those of a killed writer of an earlier release.
+    - Parts expire soon until all are written, so most killed writers leave nothing. Before a writer
+      extends them, it takes a lease and writes a pending label, by which a sweep finds them.
     - A write that ends before its label is rolled back (``abandoned``).
     - If the head never expires, the parts do, unless they are read. A small write does not learn
       what it replaces, so nobody may know that they are garbage.
     - A label is written after its head, and names the key. So the parts of a label whose key holds
-      something else are garbage, whatever the clocks say, and a sweep deletes them.
+      something else are garbage, whatever the clocks say, and a sweep deletes them. A pending label
+      counts only once its lease has expired, because until then its head may still come.
     - A key is swept after each large write, and after a small write or a delete by a process that
       has seen it large. Small entries cost no request.
     - Parts and labels may be evicted if their head may. A read uses all but the label, whose loss
@@ -22,7 +26,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from math import inf
+from typing import Any, Final, TypeAlias, TypeVar
 from weakref import WeakKeyDictionary
 
 from xxhash import xxh3_64_hexdigest
@@ -40,6 +45,7 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.values import CBOR
+from dynamokv.durations import Duration
 from dynamokv.errors import (
     DynamoKVError,
     Indeterminate,
@@ -55,16 +61,21 @@ from dynamokv.wire.part_names import part_names, sized_token
 
 T = TypeVar("T")
 
+_NamedParts: TypeAlias = Sequence[tuple[str, memoryview]]
+
 log = get_logger("dynamokv.large")
 
 UNCOMMITTED_SECONDS: Final = 600.0
-"""How long parts wait for their head: far longer than the slowest write takes."""
+"""The first time to live of parts, and a writer's lease: far longer than the slowest write takes."""
 
 UNREAD_SECONDS: Final = 7 * 86400.0
 """How long the parts of a cache entry without an expiry stay after a read, at least half of it."""
 
 MARGIN_SECONDS: Final = 5.0
 """Parts outlast their head by this much, because they are written before it."""
+
+EXPIRE_ATTEMPTS_MAX: Final = 32
+"""Attempts to set the expiry of a large entry. One fails only if a whole write overtakes it."""
 
 SEEN_MAX: Final = 4096
 """The keys that one handle remembers as large. Forgetting one only postpones a sweep."""
@@ -117,20 +128,27 @@ class LargeEntries:
         head, parts = heads.split(data, gil.urandom(heads.TOKEN_BYTES), is_lasting=is_lasting)
         token = sized_token(sum(map(len, parts)), head.token)
         head = head._replace(token=token, is_evictable=self._scope.evict)
-        seconds = min(ttl + MARGIN_SECONDS, UNCOMMITTED_SECONDS) if ttl else UNCOMMITTED_SECONDS
-        until_ms = self._scope.clock.wall_ms() + seconds * 1000
+        named = list(zip(part_names(token, head.parts), parts, strict=True))
+        lifetime = _lifetime(head, ttl)
+        seconds = min(lifetime or UNCOMMITTED_SECONDS, UNCOMMITTED_SECONDS)
+        until_ms = self._scope.clock.wall_ms() + lifetime * 1000 if lifetime else 0
         self._note(key)
         sent: list[str] = []
         has_head = has_label = False
         try:
-            for group in _groups(list(zip(part_names(token, head.parts), parts, strict=True))):
+            for group in _groups(named):
                 sent += [name for name, _ in group]
                 yield from self._put_parts(group, seconds)
+            if needs_lease := seconds != lifetime:
+                sent += [self._label_name(key, head), _lease_name(token)]
+                yield from self._prepare(key, head, lifetime)
             has_head = True
             outcome = yield from commit(head.content(stand_in))
             with _tidying():
-                yield from self._label(key, head, _lifetime(head, ttl))
+                yield from self._label(key, head, lifetime)
                 has_label = True
+                if needs_lease:
+                    yield from self._release(token, named, lifetime)
         except DynamoKVError as error:
             if lacks_room(error) and not (has_head and isinstance(error, Indeterminate)):
                 with _tidying():  # The ring may be full of these parts, or of earlier ones.
@@ -141,24 +159,55 @@ class LargeEntries:
             if not has_label:
                 self._abandon(sent, seconds, partial(self._holds, key, token) if has_head else None)
         yield from self.sweep(key)
-        # Not always this head: a repeated ``request`` may have found that of its first attempt.
         found = yield from ask(self._scope, key, None, Action.READ)
-        if (held := head_in(found.content)) and (
-            held != head or self._is_due(held, found.expires_ms, until_ms)
-        ):
-            yield from self.renew(key, held, found.expires_ms)
+        if head_in(found.content) == head and self._is_due(head, found.expires_ms, until_ms):
+            yield from self.renew(key, head, found.expires_ms)  # The write was slow.
         return outcome
 
-    def renew(self, key: Key, head: Head, expires_ms: int) -> Call[None]:
-        """Let the parts stay for as long as a head with this expiry."""
-        left = max(expires_ms - self._scope.clock.wall_ms(), 1) / 1000
-        seconds = _lifetime(head, left if expires_ms else None)
+    def extend(self, head: Head, expires_ms: int) -> Call[bool]:
+        """Let the parts stay at least as long as a head with this expiry, before the head gets it.
+        Returns whether all of them exist."""
         for names in _groups(part_names(head.token, head.parts)):
-            touches = [atomic_calls.touch(self._parts, it, seconds, None) for it in names]
-            if not all((yield from together(touches))):
-                return
-        with _tidying():
-            yield from self._label(key, head, seconds)
+            found = yield from together([ask(self._parts, it, None, Action.READ) for it in names])
+            parts = zip(names, found, strict=True)
+            due = [name for name, it in parts if self._is_due(head, expires_ms, it.expires_ms)]
+            exist = all(part.applied for part in found)
+            if not (exist and (yield from self._touch(due, self._left(head, expires_ms)))):
+                return False
+        return True
+
+    def expire(self, key: Key, ttl_ms: int, timeout: Duration | None) -> Call[bool]:
+        """Set the expiry of an entry of any size. Returns whether it exists."""
+        scope, version, extended = self._scope, 0, None
+        for _ in range(EXPIRE_ATTEMPTS_MAX):
+            # The ring touches a head only if it has this version, and any other value at once.
+            done = yield from ask(scope, key, timeout, Action.TOUCH, b"", version, ttl_ms)
+            if not (head := head_in(done.content)):
+                return done.applied
+            if done.applied:
+                break
+            version, seconds = done.version, _lifetime(head, ttl_ms / 1000)
+            if (seconds or inf) > (self._left(head, done.expires_ms) or inf):
+                yield from self._label(key, head, seconds)
+                yield from self._touch(part_names(head.token, head.parts), seconds)
+                extended = head
+        else:
+            raise Overloaded(
+                f"other writers replaced a large entry during each of {EXPIRE_ATTEMPTS_MAX} "
+                "attempts to set its expiry: nothing was changed. Repeat the call"
+            )
+        if head != extended:
+            yield from self.renew(key, head, done.expires_ms)
+        # The read extends the parts again if a concurrent call has set a later expiry.
+        found = yield from ask(scope, key, timeout, Action.READ)
+        return (yield from self.whole(key, found)).applied
+
+    def renew(self, key: Key, head: Head, expires_ms: int) -> Call[None]:
+        """Let the parts stay for as long as a head that has this expiry."""
+        seconds = self._left(head, expires_ms)
+        if (yield from self._touch(part_names(head.token, head.parts), seconds)):
+            with _tidying():
+                yield from self._label(key, head, seconds)
 
     def sweep_seen(self, keys: Iterable[Key]) -> Call[None]:
         """After a small write or a delete: sweep those of the keys that were large."""
@@ -174,8 +223,11 @@ class LargeEntries:
             while not pages.over:
                 labels = yield from batches.page_of_items(self._session, self._parts, pages)
                 for label, (owner, token, parts) in labels:
+                    is_pending, lease = parts < 0, _lease_name(token)
+                    if is_pending and (yield from atomic_calls.exists(self._parts, lease)):
+                        continue
                     if not (yield from self._holds(owner, token)):
-                        yield from self._delete(part_names(token, parts))
+                        yield from self._delete(part_names(token, abs(parts)))
                         yield from self._delete([label])
 
     def are_more_than(self, count: int) -> Call[bool]:
@@ -185,7 +237,42 @@ class LargeEntries:
             count -= len((yield from pages.names(self._session)))
         return count < 0
 
-    def _put_parts(self, parts: Sequence[tuple[str, memoryview]], seconds: float) -> Call[None]:
+    def _prepare(self, key: Key, head: Head, seconds: float | None) -> Call[None]:
+        """Give the parts their full time to live, under a lease and a pending label."""
+        scope = self._parts.evicting(head.is_evictable)
+        yield from atomic_calls.write(scope, _lease_name(head.token), None, ttl=UNCOMMITTED_SECONDS)
+        # Earlier releases know no lease. With a negative count, their sweeps delete no part.
+        pending = [key, head.token, -head.parts]
+        yield from atomic_calls.write(scope, self._label_name(key, head), pending, ttl=seconds)
+        if not (yield from self._touch(part_names(head.token, head.parts), seconds)):
+            error = Overloaded(
+                "a part of a large entry expired or was evicted before all were stored: nothing "
+                "was written. Repeat the call"
+            )
+            error.no_room = head.is_evictable
+            raise error
+
+    def _release(self, token: bytes, parts: _NamedParts, seconds: float | None) -> Call[None]:
+        """End the lease of a write."""
+        if not (yield from atomic_calls.delete(self._parts, _lease_name(token))):
+            # This process was paused for longer than its lease, so a sweep may have taken them.
+            for group in _groups(parts):
+                yield from self._put_parts(group, seconds)
+
+    def _touch(self, names: Sequence[str], seconds: float | None) -> Call[bool]:
+        """Set the time to live of parts. Returns whether all of them exist."""
+        for group in _groups(names):
+            touches = [atomic_calls.touch(self._parts, it, seconds, None) for it in group]
+            if not all((yield from together(touches))):
+                return False
+        return True
+
+    def _left(self, head: Head, expires_ms: int) -> float | None:
+        """The time to live of the parts of a head that has this expiry."""
+        left = max(expires_ms - self._scope.clock.wall_ms(), 1) / 1000
+        return _lifetime(head, left if expires_ms else None)
+
+    def _put_parts(self, parts: _NamedParts, seconds: float | None) -> Call[None]:
         scope = self._parts.evicting(self._scope.evict)
         items = [(name, bytes(part)) for name, part in parts]
         try:
@@ -234,9 +321,12 @@ class LargeEntries:
         return part_expires_ms < (expires_ms or self._scope.clock.wall_ms() + UNREAD_SECONDS * 500)
 
     def _label(self, key: Key, head: Head, seconds: float | None) -> Call[Any]:
-        name = self._label_prefix(key) + head.token.hex()
+        name = self._label_name(key, head)
         scope = self._parts.evicting(head.is_evictable)
         return atomic_calls.write(scope, name, [key, head.token, head.parts], ttl=seconds)
+
+    def _label_name(self, key: Key, head: Head) -> str:
+        return self._label_prefix(key) + head.token.hex()
 
     def _label_prefix(self, key: Key | None) -> str:
         of_key = "" if key is None else f"{xxh3_64_hexdigest(self._scope.name(key))}:"
@@ -250,6 +340,10 @@ class LargeEntries:
         if len(self.seen) >= SEEN_MAX:
             self.seen.clear()
         self.seen.add(self._scope.name(key))
+
+
+def _lease_name(token: bytes) -> str:
+    return f"lease:{token.hex()}"
 
 
 def _lifetime(head: Head, ttl: float | None) -> float | None:

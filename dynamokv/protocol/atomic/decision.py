@@ -24,6 +24,7 @@ from dynamokv.causality.hlc import time_at
 from dynamokv.classes import NamedTuple
 from dynamokv.wire import atomic
 from dynamokv.wire.atomic import INCREMENT, READ, TOUCH, AtomicRequest, Register
+from dynamokv.wire.part_names import HEAD_KINDS
 
 REQUESTS_KEPT: Final = 64
 """Requests that a register remembers."""
@@ -91,6 +92,9 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
     expires_ms = wall_ms + request.ttl_ms if request.ttl_ms else 0
     if action in _HARMLESS:
         if action == TOUCH and held.content:
+            # The caller has to extend the parts of a large entry before its head.
+            if held.content.startswith(HEAD_KINDS) and not _fits(request, held):
+                return Decision(_shown(held, applied=False))
             held = unchanged = held._replace(expires_ms=expires_ms)
         return _new(Decision, (_shown(held, applied=bool(held.content)), unchanged))
     content, number, oldest = request.content, 0, time_at(wall_ms - KEPT_MS)

@@ -42,6 +42,14 @@ def test_a_read_changes_nothing() -> None:
     assert decide(held, read(), VERSION, NOW) == (Outcome(True, VERSION, b"\0v", NOW + 5), None)
 
 
+def test_only_the_touch_of_a_head_depends_on_its_version() -> None:
+    head, value = after(write(b"\2head", ttl_ms=5)), after(write(b"\0v", ttl_ms=5))
+    refused = Outcome(False, VERSION, b"\2head", NOW + 5)
+    assert decide(head, touch(expected=0), VERSION + 1, NOW) == (refused, None)
+    for held, expected in ((head, VERSION), (head, ANY_VERSION), (value, 0)):
+        assert told(held, touch(expected=expected, ttl_ms=9)).expires_ms == NOW + 9
+
+
 def test_a_write_replaces_what_is_there() -> None:
     held = after(write(b"\0v", ttl_ms=5), write(b"\0w"))
     assert told(held, read()) == Outcome(True, VERSION + 1, b"\0w", 0)
