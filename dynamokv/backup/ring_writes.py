@@ -22,6 +22,9 @@ Rules:
     - An atomic key gets a version above the one in the backup, because ``compare_and_set`` and
       fencing rely on versions that only grow. Versions are hybrid times, so a lower one means that
       this ring's clock is behind. The key is then written again when that clock has caught up.
+    - The heads of large entries are written after all other rows, and their labels last, in the
+      order of ``api/large``. A head whose parts are missing replaces no value. Parts never change,
+      so they are not replaced: that could only shorten their lives.
     - Locks and elections, which files of earlier releases contain, are never written. An old lease
       would take a lock from its holder, or bring back one that was released.
 """
@@ -31,6 +34,7 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Final
 
 from dynamokv import limits
@@ -38,6 +42,8 @@ from dynamokv.api import calls
 from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
+from dynamokv.api.large.calls import LargeEntries
+from dynamokv.api.large.heads import PARTS_BUCKET, head_in
 from dynamokv.api.listing import shown
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, put_error
@@ -57,7 +63,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire import record as records
 from dynamokv.wire.atomic import Action
 from dynamokv.wire.context import token_of
-from dynamokv.wire.keys import is_atomic_name, is_lease_name
+from dynamokv.wire.keys import atomic_name, is_atomic_name, is_lease_name
 
 WRITE_AT_ONCE: Final = 2048
 WRITE_BYTES_AT_ONCE: Final = 1 << 20
@@ -84,6 +90,9 @@ CATCH_UP_MARGIN_SECONDS: Final = 0.1
 
 IMPORTED_SET_BYTES_MAX: Final = limits.RECORD_BYTES_MAX - 64 * limits.KiB
 """A set, encoded. The rest of a record is for the dots and contexts of its siblings."""
+
+_PART: Final = atomic_name(PARTS_BUCKET.encode(), b"part:")
+_LABEL: Final = atomic_name(PARTS_BUCKET.encode(), b"label:")
 
 _NO_DOT: Final = Dot(NO_ACTOR, 0)
 
@@ -166,6 +175,8 @@ class RingWrites:
         self._at_once = min(FEWEST_AT_ONCE, WRITE_AT_ONCE)
         self._under_way: deque[_RowBatch] = deque()
         self._rows: dict[bytes, bytes] = {}
+        self._heads: dict[bytes, bytes] = {}
+        self._labels: dict[bytes, bytes] = {}
         self._bytes = self._singles = 0
         self._catch_up_seconds = CATCH_UP_SECONDS
         self._has_warned = False
@@ -175,6 +186,15 @@ class RingWrites:
         """Write this record under this storage name, now or with later ones."""
         if is_lease_name(name):
             return
+        if name.startswith(_LABEL):
+            self._labels[name] = record
+        elif is_atomic_name(name) and head_in(records.decode(record).versions[0].value):
+            self._heads[name] = record
+        else:
+            self._heads.pop(name, None)
+            self._queue(name, record)
+
+    def _queue(self, name: bytes, record: bytes) -> None:
         self._rows[name] = record
         self._bytes += len(record)
         self._singles += records.is_passing(record) or is_atomic_name(name)
@@ -185,6 +205,11 @@ class RingWrites:
     def flush(self) -> None:
         """Write the rows that wait, and wait until all are written."""
         self._begin()
+        for held_back in (self._heads, self._labels):
+            if held_back:
+                while held_back:
+                    self._queue(*held_back.popitem())
+                self._begin()  # It returns once its atomic keys are written.
         while self._under_way:
             self._count(self._under_way.popleft())
 
@@ -340,9 +365,25 @@ class RingWrites:
             for part in parts
         ]
 
+    def _may_replace(self, name: bytes, saved: Version) -> bool:
+        """Whether an atomic row may replace a value. The parts of a head are extended to its
+        expiry, because a backup may have copied them before their writer did that."""
+        if not (head := head_in(saved.value)):
+            return not name.startswith(_PART)
+        large = LargeEntries(self._session, self._scope)
+        if not (is_whole := self._pace.run(partial(large.extend, head, saved.expires_ms))):
+            _log.warning(
+                "%s is a large entry whose parts are missing, so it replaces no value: restore "
+                "another backup, or import the bucket %s first",
+                _described(name),
+                PARTS_BUCKET,
+            )
+        return is_whole
+
     def _restore_atomic(self, rows: dict[bytes, Version], replaced: set[bytes]) -> list[bytes]:
         """``_write`` for atomic keys, which get versions above those that they had."""
         scope, run = self._scope, self._pace.run
+        replaced = replaced & {name for name, it in rows.items() if self._may_replace(name, it)}
         written, lag = run(lambda: _write_atomic(scope, rows, replaced))
         while 0 < lag <= self._catch_up_seconds:
             self._catch_up_seconds -= lag + CATCH_UP_MARGIN_SECONDS

@@ -1,13 +1,16 @@
 """Large entries in virtual time: whole values or misses, and no parts that stay."""
 
 import hashlib
+import io
 import tracemalloc
 import zlib
 from dataclasses import dataclass
 
+import cbor2
 import pytest
 
 import dynamokv
+from dynamokv import backup
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.large import calls, heads
 from dynamokv.api.large.bucket import LargeBucket
@@ -17,6 +20,7 @@ from dynamokv.testing import Ring
 from dynamokv.wire.atomic import Action
 from tests.documents import ROOT
 from tests.support.handles import scope_of, session_of
+from tests.support.interruptions import skip_time
 
 pytestmark = pytest.mark.slow
 
@@ -98,12 +102,41 @@ def test_a_reader_that_is_overtaken_follows_the_new_head(ring, monkeypatch):
     assert bucket_at(ring[2]).get("key") == B
 
 
-@pytest.mark.parametrize("step", ["_label", "sweep", "renew"])
+@pytest.mark.parametrize("step", ["_label", "sweep", "_release"])
 def test_of_two_writers_one_entry_stays(ring, monkeypatch, step):
     before(monkeypatch, step, lambda: bucket_at(ring[1]).put("key", B))
     bucket_at(ring[0]).put("key", A)
     assert bucket_at(ring[2]).get("key") == B
     assert len(list(parts_of(ring).keys("part:"))) == 3
+
+
+@pytest.mark.parametrize("seconds", [0, 3600], ids=["overtaken", "paused"])
+def test_a_write_survives_a_sweep_just_before_its_head(ring, seconds):
+    def commit(head):
+        skip_time(ring[0], seconds)
+        bucket_at(ring[1]).put("key", TEXT)
+        assert len(list(parts_of(ring).keys("part:"))) == (1 if seconds else 4)
+        return atomic_calls.ask(scope_of(bucket), "key", None, Action.WRITE, head)
+
+    bucket = bucket_at(ring[0])
+    bucket._run(bucket._large.write("key", cbor2.dumps(A), None, commit, heads.NONE))
+    assert (bucket.get("key") == A, len(ttls(ring))) == (True, OF_ONE_ENTRY)
+
+
+def test_a_write_whose_parts_have_expired_keeps_the_old_value(ring, monkeypatch):
+    bucket_at(ring[0]).put("key", "old")
+    before(monkeypatch, "_prepare", lambda: skip_time(ring[0], 3600))
+    with pytest.raises(dynamokv.Overloaded, match="nothing was written"):
+        bucket_at(ring[0]).put("key", TEXT)
+    assert bucket_at(ring[1]).get("key") == "old"
+
+
+def test_an_imported_head_without_its_parts_replaces_no_value(ring, caplog):
+    bucket_at(ring[0]).put("key", TEXT)
+    backup.export_to(ring[0], file := io.BytesIO(), bucket="cache", share=1)
+    bucket_at(ring[0]).put("key", "newer")
+    assert backup.import_from(ring[0], io.BytesIO(file.getvalue()), overwrite=True).kept == 1
+    assert (bucket_at(ring[0]).get("key"), heads.PARTS_BUCKET in caplog.text) == ("newer", True)
 
 
 def test_add_keeps_the_entry_and_leaves_no_parts(ring):
@@ -162,12 +195,11 @@ def test_without_an_expiry_parts_stay_while_they_are_read_or_if_they_are_no_cach
     assert ("unread" in bucket, "lasting" in bucket, len(ttls(ring))) == (False, True, 4)
 
 
-def test_the_parts_of_a_killed_writer_expire_unless_a_reader_finds_its_head(ring, monkeypatch):
-    bucket = bucket_at(ring[0], is_lasting=True)
-    before(monkeypatch, "_label", kill)
-    with pytest.raises(Killed):
-        bucket.put("key", TEXT)
-    assert ttls(ring) == [pytest.approx(calls.UNCOMMITTED_SECONDS, abs=1)]
+def test_a_reader_extends_the_parts_that_a_killed_writer_of_an_earlier_release_has_left(ring):
+    bucket_at(ring[0], is_lasting=True).put("key", TEXT)
+    parts = parts_of(ring)
+    parts.delete(next(parts.keys("label:")))
+    parts.touch(next(parts.keys("part:")), calls.UNCOMMITTED_SECONDS)
     assert (bucket_at(ring[1]).get("key") == TEXT, ttls(ring)) == (True, [None, None])
 
 
@@ -195,7 +227,7 @@ def test_the_parts_of_a_write_that_an_outage_has_failed_go_when_it_ends(ring):
     with pytest.raises(dynamokv.QuorumError):
         bucket._run(bucket._large.write("key", A, None, commit, heads.NONE))
     ring.advance(12)
-    assert len(list(ring[1].atomic(heads.PARTS_BUCKET))) == 3
+    assert len(list(ring[1].atomic(heads.PARTS_BUCKET).keys("part:"))) == 3
     ring.heal()
     ring.advance(8)
     assert ttls(ring) == []
