@@ -123,6 +123,19 @@ def test_a_union_into_one_of_its_sets_keeps_a_concurrent_member(cache, other, mo
     assert (cache.sunionstore("all", "all", "new"), cache.smembers("all")) == (3, {1, 2, 3})
 
 
+def test_smove_keeps_a_member_that_is_added_again_while_it_is_claimed(cache, other, monkeypatch):
+    def add_again():
+        golden = GOLDEN.with_name("django-claimed-member-v1.txt").read_text().strip()
+        assert content(other, "from").hex() == golden
+        other.sadd("from", 7)
+
+    cache.sadd("from", 7)
+    monkeypatch.setattr("dynamokv.contrib.django.redis_api.sets._random.randbytes", bytes)
+    before_next_write(monkeypatch, cache, lambda: before_next_write(monkeypatch, cache, add_again))
+    assert cache.smove("from", "to", 7)
+    assert cache.smembers("from") == cache.smembers("to") == {7}
+
+
 def test_smove_puts_a_member_back_that_the_destination_refuses(cache, other, monkeypatch):
     cache.sadd("from", "job")
     before_next_write(monkeypatch, cache, lambda: other.set("to", "no set"))

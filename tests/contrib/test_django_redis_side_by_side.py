@@ -318,6 +318,7 @@ def test_values_that_look_alike_are_one_member_exactly_if_they_are_in_redis(both
     """With JSON, an ``IntEnum`` could not be removed by the number that ``smembers`` returned."""
     pytest.importorskip(name.partition(".")[0])
     caches = both(SERIALIZER=f"django_redis.serializers.{name}Serializer")
+    caches[1].clear()  # The cases share a KEY_PREFIX.
     alike = [1, Colour.RED, True, 1.0, "1", Size.ONE, Text("1"), Number(1)]
     for first in alike:
         calls = [call("delete_many", [*"sthz"]), call("sadd", "s", first), call("smembers", "s")]

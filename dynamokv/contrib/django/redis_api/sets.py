@@ -1,11 +1,21 @@
-"""The sets of django-redis. Two members are the same if Redis would get the same bytes."""
+"""The sets of django-redis. Two members are the same if Redis would get the same bytes.
+
+``smove`` writes two keys. It claims the member in its source, adds it to the destination, and then
+removes it from the source. So a process that dies in between loses no member.
+
+Rules:
+    - A call that would remove or claim a claimed member waits. So only one caller gets the member.
+    - A claim that stays for ``CLAIM_SECONDS`` is overridden, because its process may be dead.
+    - Adding the member again ends its claim, so that the move does not remove what was added.
+"""
 
 from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias, TypeVar
 
+from dynamokv.api.calls import Call
 from dynamokv.api.large.updates import change_entry
 from dynamokv.contrib.django.patterns import Pattern
 from dynamokv.contrib.django.redis_api.errors import command
@@ -17,13 +27,29 @@ from dynamokv.contrib.django.redis_api.stored import (
     packed,
     whole_number,
 )
-from dynamokv.errors import DynamoKVError, Indeterminate
+from dynamokv.errors import DynamoKVError
 from dynamokv.interrupts import ignoring
+
+T = TypeVar("T")
 
 Combine: TypeAlias = Callable[..., set[Any]]
 
+CLAIM_BYTES: Final = 8
+CLAIM_SECONDS: Final = 5.0
+"""How long a call waits for the claim of an ``smove``: the default timeout of a write."""
+
+POLL_SECONDS: Final = 0.02
+
 _random = random.SystemRandom()
 """Forked workers and seeded tests would otherwise all choose the same members."""
+
+
+class _MembersClaimed(Exception):
+    """A change has to wait for the claims that are its arguments."""
+
+
+def _pause() -> Call[None]:
+    yield POLL_SECONDS
 
 
 class SetMethods(CollectionCache):
@@ -39,7 +65,12 @@ class SetMethods(CollectionCache):
     def srem(self, key: str, *members: Any, version: int | None = None) -> int:
         """Remove members from a set. Returns how many of them it had."""
         at_least_one(members, "srem")
-        return self._remove(SET, key, version, [*map(self._member, members)])
+        unwanted = {*map(self._member, members)}
+
+        def remove(found: Members) -> int:
+            return len([found.pop(member) for member in unwanted if member in found])
+
+        return self._take(key, version, remove)
 
     @command
     def spop(self, key: str, count: int | None = None, version: int | None = None) -> Any:
@@ -55,7 +86,7 @@ class SetMethods(CollectionCache):
                 return self._encoding.load(chosen[0]) if chosen else None
             return self._loaded(chosen)
 
-        return self._change(SET, key, version, pop)
+        return self._take(key, version, pop)
 
     @command
     def smove(self, source: str, destination: str, member: Any, version: int | None = None) -> bool:
@@ -63,23 +94,37 @@ class SetMethods(CollectionCache):
         several concurrent callers learns. As in django-redis, ``version`` is that of ``source``
         alone.
 
-        The member is removed and then added. So it is briefly in neither set, and is lost if the
-        process or the ring fails between the two writes."""
-        data = self._member(member)
+        The member is added and then removed. So it is briefly in both sets, and stays in both if
+        the process or the ring fails between the two writes. Repeat the call then."""
+        data, token = self._member(member), _random.randbytes(CLAIM_BYTES)
+
+        def claim(members: Members) -> bool:
+            if data in members:
+                members[data] = token
+            return data in members
+
+        def release(members: Members) -> None:
+            if members.get(data) == token:
+                members[data] = None
+
+        def remove(members: Members) -> None:
+            if members.get(data) == token:
+                del members[data]
+
         if not (members := self._members(SET, source, version)):
             return False
         self._members(SET, destination, None)  # It may have the wrong type.
         if self._key(source, version) == self._key(destination, None):
             return data in members
-        if not self._remove(SET, source, version, [data]):
+        if not self._take(source, version, claim):
             return False
         try:
             self._put(SET, destination, None, {data: None})
-        except DynamoKVError as error:
-            if not isinstance(error, Indeterminate):
-                with ignoring(DynamoKVError):  # The first error is raised.
-                    self._put(SET, source, version, {data: None})
+        except DynamoKVError:
+            with ignoring(DynamoKVError):  # The first error is raised.
+                self._change(SET, source, version, release)
             raise
+        self._change(SET, source, version, remove)
         return True
 
     @command
@@ -172,6 +217,28 @@ class SetMethods(CollectionCache):
         """Replace ``destination`` by the result of ``sunion``. Returns its size."""
         return self._store("sunionstore", set.union, self._key(destination, version), keys, version)
 
+    def _take(self, key: str, version: int | None, edit: Callable[[Members], T]) -> T:
+        """``_change`` for an edit that removes or claims members. It waits for their claims."""
+        since: dict[bytes, float] = {}
+        overdue: set[bytes] = set()
+
+        def checked(members: Members) -> T:
+            claims = {it: token for it, token in members.items() if token and token not in overdue}
+            result = edit(members)
+            if broken := [token for it, token in claims.items() if members.get(it) != token]:
+                raise _MembersClaimed(*broken)
+            return result
+
+        while True:
+            try:
+                return self._change(SET, key, version, checked)
+            except _MembersClaimed as claimed:
+                now = self._bucket._scope.clock.monotonic()
+                for token in claimed.args:
+                    if now - since.setdefault(token, now) >= CLAIM_SECONDS:
+                        overdue.add(token)
+            self._bucket._run(_pause())
+
     def _loaded(self, members: Iterable[Any]) -> set[Any]:
         return set(map(self._encoding.load, members))
 
@@ -191,8 +258,10 @@ class SetMethods(CollectionCache):
         found = {key: self._members(SET, key, version) for key in others}
 
         def replace(data: Any) -> tuple[Any, int]:
-            sets = (set(found[key] if key in found else self._unpacked(SET, data)) for key in keys)
-            members = dict.fromkeys(combine(*sets))
+            own = self._unpacked(SET, data) if len(others) < len(keys) else {}
+            members = {it: own.get(it) for it in combine(*(set(found.get(k, own)) for k in keys))}
+            if combine is set.union:  # Claims stay, unless their members are added again.
+                members |= dict.fromkeys(it for other in found.values() for it in other)
             return packed(SET, members), len(members)
 
         with self._migrating():

@@ -35,7 +35,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 Members: TypeAlias = dict[Any, Any]
-"""Each member of a set with None, each field with its value, or each member with its score."""
+"""Each member of a set with None or the claim of an ``smove``, each field with its value, or each
+member with its score."""
 
 SET: Final = "set"
 HASH: Final = "hash"
