@@ -11,7 +11,7 @@ Rules:
     - Beginning, sizing and finishing a chord happen under its lock. Parts are logged without it.
     - Finishing deletes the keys. A part that comes later finds no chord, and changes nothing.
     - The counter stays for ``expires`` after each part. Renewing all slots each time would take
-      quadratic time, so they live twice as long, and are renewed at most twice in ``expires``.
+      quadratic time, so they live twice as long, and are renewed about twice in ``expires``.
     - One small key outlives an unfinished chord, so that its next part fails the body. With Redis,
       the caller would wait for ever.
     - Workers of version 1 of the format count a part without filling its slot, and the one that
@@ -207,8 +207,6 @@ class Chord:
             self._call(self._bucket.touch, self._slot(number), self._ttl)
 
     def _renew(self, count: int) -> None:
-        if not self._write(self._bucket.add, self._renewed, 1, ttl=self._expires / 2):
-            return
         touch = partial(self._call, self._bucket.touch)
         touch(self._group, self._result_ttl)
         touch(self._sent, self._sent_ttl)
@@ -218,6 +216,8 @@ class Chord:
         if not all(filled):  # Perhaps parts of version 1, whose results would expire.
             for task_id in self._unlogged(self._header(), self._read(count)):
                 touch(self._backend.get_key_for_task(task_id), self._result_ttl)
+        # Last, so that the next part repeats a renewal whose worker has died.
+        self._write(self._bucket.add, self._renewed, 1, ttl=self._expires / 2)
 
     # --- the last part ----------------------------------------------------------------------------
 
@@ -303,9 +303,10 @@ class Chord:
         counter, version = self._backend.mget([self._counter, self._sent])
         count = (counter or 0) % SIZE_UNIT
         self._backend.delete(self._sent)
+        # Before the header, without which the next delivery would flatten nested results.
+        self._backend.delete(self._counter)
         if version:
             self._call(self._bucket.delete, self._group, version=version)
-        self._backend.delete(self._counter)
         keys = [self._added, self._renewed, *self._slots(count), *map(self._receipt, self._logged)]
         self._call(lambda: self._bucket.batch_delete(keys).raise_for_errors())
         self._keep_results(self._logged, self._backend.expires)
