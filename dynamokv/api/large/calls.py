@@ -66,7 +66,7 @@ _NamedParts: TypeAlias = Sequence[tuple[str, memoryview]]
 log = get_logger("dynamokv.large")
 
 UNCOMMITTED_SECONDS: Final = 600.0
-"""The first time to live of parts, and a writer's lease: far longer than the slowest write takes."""
+"""The first time to live of parts, and a writer's lease: far longer than any write takes."""
 
 UNREAD_SECONDS: Final = 7 * 86400.0
 """How long the parts of a cache entry without an expiry stay after a read, at least half of it."""
