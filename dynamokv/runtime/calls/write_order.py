@@ -160,7 +160,8 @@ class WriteOrder:
         holds them for its next member."""
         for line in [*self._lines.values()]:
             while writes := self._take(line, 1):
-                self._send(line, writes)
+                line.in_flight += 1
+                self._send(writes)
 
     # --- waiting ----------------------------------------------------------------------------------
 
@@ -195,8 +196,9 @@ class WriteOrder:
             if (write := line.popleft()).timer is not None:
                 self._end_wait(write)
                 requests.append([write])
+        line.in_flight = len(requests)  # first, because one may be answered at once
         for writes in requests:
-            self._send(line, writes)
+            self._send(writes)
 
     def _take(self, line: _KeyLine, most: int) -> list[_OrderedWrite]:
         """Remove the first writes that can share a request."""
@@ -215,7 +217,7 @@ class WriteOrder:
                 writes.append(line.popleft())
         return writes
 
-    def _send(self, line: _KeyLine, writes: list[_OrderedWrite]) -> None:
+    def _send(self, writes: list[_OrderedWrite]) -> None:
         now, first = self._now(), writes[0].request
         budget_ms = coarse_ms(min(it.deadline for it in writes) - now)
         if len(writes) == 1:
@@ -223,7 +225,6 @@ class WriteOrder:
         else:
             calls = [atomic.encode_call(it.request) for it in writes]
             request = m.AtomicBatch(0, 0, budget_ms, first.names * len(calls), calls, [])
-        line.in_flight += 1
         sent = _SentWrites(writes, now, self._on_end)
         sent.ticket = self._submit(request, sent)
 

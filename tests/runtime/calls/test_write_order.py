@@ -107,6 +107,14 @@ def test_increments_of_a_failed_batch_are_repeated_at_once_and_stay_uncertain(se
     assert sender.in_flight() == [[2]]
 
 
+def test_repetitions_may_be_answered_at_once(sender):
+    futures = [sender.write(number, like=increment(1)) for number in range(3)]
+    sender.answer()
+    sender.request = lambda ticket, _: sender.calls.on_reply(ticket, DONE)
+    sender.answer(m.FailedCode.REPEAT)
+    assert all(future.result(0).applied for future in futures)
+
+
 @pytest.mark.parametrize("is_answered", [True, False])
 def test_a_cancelled_write_is_awaited_if_it_was_sent_and_otherwise_dropped(is_answered, sender):
     for future in sender.write(0), sender.write(1), sender.write(2, b"in an open batch"):
