@@ -41,7 +41,7 @@ from dynamokv.errors import (
 )
 from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.ring.record import named
-from dynamokv.runtime.calls.pending import ReplyFuture
+from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.process import management
 from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.reports import status

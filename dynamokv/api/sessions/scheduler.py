@@ -26,7 +26,7 @@ from dynamokv.errors import ClosedError
 from dynamokv.interrupts import ignoring
 from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
-from dynamokv.runtime.calls.pending import ReplyFuture
+from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.greenlets import is_beside
 from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from dynamokv.gil import HAS_GIL
 from dynamokv.ports import CopyReader
-from dynamokv.runtime.calls.pending import ReplyFuture
+from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.calls.sampling import KeySample, Taps
 from dynamokv.runtime.latency import KEY_CALLS, Latencies
 from dynamokv.wire import messages as m

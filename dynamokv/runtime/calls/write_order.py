@@ -21,18 +21,16 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from itertools import chain, repeat
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.atomic.decision import REQUESTS_KEPT
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.calls.call_queue import SHARE_LEFT, coarse_ms
+from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-
-if TYPE_CHECKING:
-    from dynamokv.runtime.calls.pending import ReplyFuture
 
 WRITES_MAX: Final = REQUESTS_KEPT
 """Writes in one request. If they have to be repeated, their key remembers all their tokens."""
