@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.protocol.membership import lifecycle
 from tests.simulation.platform.advice import Advice, Remedy, read_advice
 from tests.simulation.platform.disasters.plan import Blow, Disaster, DisasterPlan
 from tests.simulation.platform.disasters.run import play
@@ -35,6 +36,23 @@ def test_the_messages_lead_to_a_whole_ring_and_lose_nothing(name: str) -> None:
 @pytest.mark.slow
 def test_a_run_repeats_itself() -> None:
     assert play(PLANS["dropped"]).trace == play(PLANS["dropped"]).trace
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("advice", "finding"),
+    [("start with an empty data directory", "the last copies"), ("wipe it", "lacks the advice")],
+)
+def test_bad_advice_is_found(monkeypatch: pytest.MonkeyPatch, advice: str, finding: str) -> None:
+    monkeypatch.setattr(lifecycle, "AS_NEW", advice)
+    assert finding in play(PLANS["dropped, and refused"]).findings[0].text
+
+
+@pytest.mark.slow
+def test_an_only_copy_without_keep_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    always = property(lambda _: True, lambda *_: None)
+    monkeypatch.setattr(lifecycle.Lifecycle, "has_handed_over", always, raising=False)
+    assert "the last copies" in play(PLANS["dropped"]).findings[0].text
 
 
 def test_advice_is_understood_only_with_its_condition() -> None:
