@@ -94,7 +94,7 @@ def leave(arguments: argparse.Namespace) -> int:
 
     name = member if arguments.member or connection.addresses_in([member]) else "the member"
     return _change(
-        arguments, request, f"{name} has left the ring: stop it, and delete its data directory"
+        arguments, request, f"{name} has left the ring: stop it, and move its directory aside"
     )
 
 
@@ -156,7 +156,7 @@ def drop_region_arguments(parser: argparse.ArgumentParser) -> None:
 def drop_region(arguments: argparse.Namespace) -> int:
     name, accept_loss = arguments.name, arguments.accept_loss
     # Another command may give the region up while this one waits.
-    rest = "stop its members, and delete their data directories unless --accept-loss was used"
+    rest = "stop its members, move their data directories aside, and keep them"
     if accept_loss:
         rest = (
             "never start its members again on their data directories, but keep any that are "

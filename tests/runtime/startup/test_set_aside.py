@@ -12,7 +12,7 @@ from dynamokv import NodeConfig
 from dynamokv.protocol.effects import Send
 from dynamokv.ring.record import MemberState
 from dynamokv.runtime.startup.member import open_engine
-from dynamokv.runtime.startup.set_aside import former_ring, set_aside
+from dynamokv.runtime.startup.set_aside import claim_former_ring, former_ring, set_aside
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire.messages import ChangeRequest
@@ -78,6 +78,19 @@ def test_a_ring_that_was_founded_in_an_outage_gives_way_and_keeps_its_writes(tmp
         assert (kept.get("session"), kept.get("visit")) == (None, 1)
 
 
+def test_the_former_ring_is_asked_only_from_the_first_address(tmp_path):
+    config = NodeConfig(data_dir=tmp_path)
+    set_aside(config, ["a:1"])
+    assert [claim_former_ring(config, at) for at in ("b:1", "copy:1", "b:1")] == [True, False, True]
+    assert (tmp_path / "removed/HOME").read_bytes() == b"b:1"
+
+
+def test_a_store_is_kept_if_a_crash_came_before_the_decision(tmp_path):
+    (tmp_path / "removed.tmp").mkdir()
+    set_aside(NodeConfig(data_dir=tmp_path))
+    assert (tmp_path / "removed/KEEP").exists()
+
+
 def test_the_next_start_finishes_an_interrupted_move(tmp_path, monkeypatch):
     store_with(tmp_path, b"old")
     moved, replace = [], RealFiles.replace
@@ -122,6 +135,7 @@ def test_a_member_is_removed_without_an_operator_and_returns_as_a_new_one(first,
             until(lambda: back.status()["healthy"], "it has its links")
             assert back.get("key", timeout=30) == "value"
     assert (tmp_path / "c" / "removed" / "CURRENT").exists()
+    assert (tmp_path / "c" / "removed" / "KEEP").exists()
 
 
 @pytest.mark.slow

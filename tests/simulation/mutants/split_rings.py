@@ -119,6 +119,16 @@ SPLIT_RINGS = (
         "test_a_silent_ring_is_waited_for_until_empty_hosts_have_its_addresses",
     ),
     Mutant(
+        "a copy uses the addresses that it remembers",
+        Edit(
+            "dynamokv.protocol.membership.joining.remembered:RememberedAddresses.load",
+            "home != here",
+            "False",
+        ),
+        "protocol/membership/joining/test_remembered.py::"
+        "test_copies_stay_out_of_a_ring_that_their_seeds_do_not_name",
+    ),
+    Mutant(
         "the verdict STOP is TELL",
         Edit(
             "dynamokv.protocol.membership.joining.verdicts:meet",

@@ -61,7 +61,7 @@ def test_a_host_that_has_left_asks_its_former_ring_and_says_what_to_do():
     host.after(10 * GONE_SECONDS)
     host.receive(LINK, NO_RING)
     assert [(it.peer, type(it.message)) for it in host.after(0.5)] == [(LINK, m.JoinRequest)]
-    assert "empty the data directories" in host.node.why_not_ready()
+    assert "aside, keep them" in host.node.why_not_ready()
 
 
 @pytest.mark.unmeasured

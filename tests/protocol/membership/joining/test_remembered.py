@@ -14,6 +14,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.joining import request
+from tests.protocol.membership.changing_ring import ChangingRing
 from tests.protocol.single_node import Bench, of, sent
 from tests.ring import rings
 from tests.ring.records import ring_record
@@ -89,6 +90,24 @@ def test_a_member_that_has_moved_returns_if_the_settings_lead_to_its_ring(way):
     assert values(cluster, moved, "banner") == ["live"]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "index"), [(2, 0), (4, 0), (4, 3)])
+def test_a_member_that_has_left_remembers_its_hand_over_and_its_copy_asks_nobody(count, index):
+    ring = ChangingRing(count, leave_on_exit=True)
+    cluster, host = ring.cluster, ring.members[index]
+    ticket = ring.call(host, m.Management.HAND_OVER, host.address)
+    cluster.run_until(lambda: ticket in host.replies, 30)
+    cluster.run(0.5)
+    assert host.engine.get(b"\xff\xff\x00last address") == host.address.encode()
+    assert host.engine.get(b"\xff\xff\x00handed over") == b"1"
+    machine = cluster.stop(host)
+    copy = cluster.start(cluster.clone(machine, "d1"), seeds=DRILL)
+    life = cluster.start(machine, seeds=()).core.life
+    assert life.has_handed_over
+    assert ring.members[1].address in life.ring_addresses
+    assert copy.core.life.ring_addresses == ("d1:1",)
+
+
 # --- one member, by hand --------------------------------------------------------------------------
 
 RING = ring_record(3, partitions=8)
@@ -139,7 +158,7 @@ def test_the_addresses_in_a_later_snapshot_are_unconfirmed_too():
 def test_an_address_is_stored_until_the_same_record_is_found_there():
     bench = moved_member()
     bench.learn(RING.with_member(replace(RING.member(bench.me), address="moved:1")))
-    assert OTHER.address.encode() in bench.state.reader.newest(row_keys.UNCONFIRMED_ROW)
+    assert OTHER.address.encode() in bench.state.reader.newest(b"\xff\xff\x00unconfirmed")
     for number in (1, 2):
         bench.receive(b"seed " + rings.member(number).address.encode(), other(bench))
     assert DIAL in bench.after(1.0)
