@@ -31,7 +31,9 @@ def _waits_for(life: Lifecycle) -> str:
     if mine is not None and mine.address != state.settings.address:
         return (
             f"this member has moved from {mine.address} to {state.settings.address}, and a "
-            f"majority of the voters must be up to record the new address: {', '.join(voters)}"
+            f"majority of the voters must be up to record the new address: {', '.join(voters)}. "
+            "Start them, or most other members of its region, and name one in seeds; or start "
+            "this member at its old address"
         )
     if state.node_id in state.full:
         return "the disk of this member refuses writes: its log has the cause, such as a full disk"
