@@ -14,6 +14,7 @@ from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from tests.protocol.cluster import plain_cluster
+from tests.protocol.membership.joining.test_moves_in_a_cut import cut_region
 from tests.protocol.membership.joining.test_shared_seeds import assert_one_ring
 from tests.protocol.single_node import get_request, put_request
 from tests.testing.simulation.clusters import put, values
@@ -138,6 +139,26 @@ def test_a_forgotten_disk_is_refused_by_a_site_that_is_no_longer_provisional(mon
         cluster.run(0.25)
     assert "cannot merge" in old.refused[0]
     assert not any(gave_way(old, *new))
+
+
+@pytest.mark.slow
+@pytest.mark.unmeasured
+def test_a_surviving_region_outranks_a_younger_ring_that_has_run_for_hours(monkeypatch):
+    """Both served, and after an hour the one with the data stopped."""
+    monkeypatch.setattr(ring_id, "PROVISIONAL_MS", 1000)
+    cluster, us = cut_region()
+    cluster.ask(us[0], put_request(level=1))
+    machines = [cluster.kill(it) for it in [*cluster.running.values()] if it not in us]
+    for machine in machines:
+        machine.wipe()
+    eu = [cluster.start(machine, expect_members=3) for machine in machines]
+    cluster.run_until(lambda: all(ready(*eu)), 30)
+    put(cluster, eu[0], "visit", "bob")
+    cluster.run(2.0)
+    cluster.network.heal()
+    cluster.run(10.0)
+    assert [bool(host.state.refusal) for host in (*us, *eu)] == [False] * 3 + [True] * 3
+    assert not any(gave_way(*us, *eu))
 
 
 @pytest.mark.slow
