@@ -27,8 +27,8 @@ class Remedy(Enum):
     """Delete this host's directory, and restart it."""
     EMPTY_RING = auto()
     """The same for all hosts of this ring."""
-    EMPTY_IF_GONE = auto()
-    """The same for this host, if no other has the ring's data."""
+    START_OVER = auto()
+    """Move this host's directory aside, if no host has the ring's data."""
     REMOVE = auto()
     """Run ``remove``, if the missing members are given up."""
     RECOVER = auto()
@@ -58,10 +58,11 @@ PHRASES = {
     Remedy.MOVE_RING_ASIDE: (
         "move this ring's data directories aside, keep them, and restart its hosts",
     ),
-    Remedy.EMPTY_IF_GONE: (
-        "if they are gone with their disks, empty the data directories of the hosts that wait, "
-        "and restart them",
-        "if it is permanently gone, restart the other seeds with empty data directories",
+    Remedy.START_OVER: (
+        "if they are gone with their disks, move the data directories of the hosts that wait "
+        "aside, keep them, and restart these hosts",
+        "if it is permanently gone, move the data directories of the other seeds aside, keep them, "
+        "and restart these seeds",
         "if the whole ring is gone, restart (?:this process|the waiting processes)",
         "set expect_members=1, but only if this ring never had data",
     ),
@@ -71,19 +72,21 @@ PHRASES = {
         "start the members (?:that are down|that are not reached|of that ring)",
         "start (?:the other (?:members|seeds)|its other hosts|that seed|another lost member)",
         r"start (?:at least one of )?[\w.]+:\d+",
-        "restore the link or start them",
+        "restore the link(?: or start them)?",
         "start it(?=;)",
         "start that member with its data directory, or choose another address",
         "start each of these members",
         "start (?:them|its members), or mend the link",
         "start the others with the same seeds, or lower expect_members",
+        "start them, or most other members of its region",
+        "start this member at its old address",
         "add a member",
     ),
     Remedy.NOTHING: (
         "(?:check|see|wait) ",
         "keep (?:this one|its data directory)",
         "correct the (?:seeds|cluster setting)",
-        "name current hosts in seeds",
+        "name (?:current hosts|one) in seeds",
         "raise the timeout",
         "call another member",
         "resolve what its answer names",

@@ -68,7 +68,8 @@ class Operator:
                 self._empty([host])
             case Remedy.EMPTY_RING:
                 self._empty(fellows)
-            case Remedy.EMPTY_IF_GONE if site.ring and all(it.ring != site.ring for it in group):
+            case Remedy.START_OVER if site.ring and all(it.ring != site.ring for it in group):
+                self._save([host])
                 self._empty([host])
             case remedy if remedy in COMMANDS and not self.command:
                 # A host that has not joined takes no command.
