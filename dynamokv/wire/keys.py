@@ -62,6 +62,7 @@ LENDING_ROW: Final = b"\xff\xff\x00lending"
 LONG_LEASES_ROW: Final = b"\xff\xff\x00long leases"
 SUCCESSOR_ROW: Final = b"\xff\xff\x00successor"
 UNCONFIRMED_ROW: Final = b"\xff\xff\x00unconfirmed"
+FORMER_SEEDS_ROW: Final = b"\xff\xff\x00former seeds"
 LAST_ADDRESS_ROW: Final = b"\xff\xff\x00last address"
 HANDED_OVER_ROW: Final = b"\xff\xff\x00handed over"
 

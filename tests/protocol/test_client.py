@@ -385,7 +385,7 @@ def test_it_finds_its_ring_after_every_member_has_moved() -> None:
     client = cluster.client("c", "n1:1", "n2:1", "n3:1")
     cluster.run(1.0)
     for number, member in enumerate(members):
-        moved = cluster.start(cluster.power_cut(member), address=f"moved{number}:1", seeds=())
+        moved = cluster.start(cluster.power_cut(member), address=f"moved{number}:1")
         cluster.run(3.0)
         assert moved.ready
     assert type(cluster.ask(client, put_request())) is m.PutDone

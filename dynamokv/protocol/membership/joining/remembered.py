@@ -7,7 +7,8 @@ nothing in it says which. The addresses in a copy are those of the original ring
 Rules:
     - At an unconfirmed address, a member only asks who is there, and does not give its node id
       (``meetings.py``). Otherwise a copy would get the messages for an original that is down.
-    - All addresses are confirmed if a seed is one of them.
+    - All addresses are confirmed if a seed is one of them, or was a member's address earlier. The
+      settings then name this ring, even if all its members have moved since.
     - One address is confirmed if the process there calls this member, or has the same record as a
       ring that the settings lead to. Copies that have recorded their addresses have another record.
     - Unconfirmed addresses are stored with the record. Copies of some members may start while the
@@ -42,6 +43,7 @@ class RememberedAddresses:
         self.unconfirmed: set[str] = set()
         self.sightings: dict[str, Introduction] = {}
         self._met: set[str] = set()
+        self._former_seeds: set[str] = set()
         self._has_row = False
 
     def load(self, stored: RingRecord | None, successors: Iterable[str]) -> None:
@@ -52,7 +54,8 @@ class RememberedAddresses:
         last = words_in(state, row_keys.LAST_ADDRESS_ROW) or [here]
         home = members.get(state.node_id, last[0])
         self._has_row = bool(noted)
-        if home != here:
+        self._former_seeds = state.seeds.keys() & words_in(state, row_keys.FORMER_SEEDS_ROW)
+        if home != here and not self._former_seeds:
             self.unconfirmed = {home, *members.values(), *successors, *noted} - {here}
         else:
             self.unconfirmed = set() if here in noted else {*noted}
@@ -87,9 +90,10 @@ class RememberedAddresses:
             self.sightings[address] = it
 
     def before_adopting(self, newer: RingRecord) -> None:
-        """Note the addresses that a newer record adds."""
+        """Note the addresses that a newer record adds, and the seeds that it drops."""
         state, new = self._state, addresses_of(newer)
         here, old = state.settings.address, addresses_of(state.topology)
+        self._former_seeds |= (state.seeds.keys() & old.values()) - {*new.values()}
         if self.unconfirmed and new.get(state.node_id) != here:
             # The record may come from a later snapshot, and name more of the original ring.
             self.unconfirmed |= {*new.values()} - {*old.values(), *self._met, here}
@@ -101,8 +105,10 @@ class RememberedAddresses:
     def rows(self) -> list[Row]:
         """What has to be stored in one batch with a record."""
         self._has_row |= bool(self.unconfirmed)
-        value = " ".join(sorted(self.unconfirmed)).encode()
-        return [(row_keys.UNCONFIRMED_ROW, value or None)] if self._has_row else []
+        rows = [_row(row_keys.UNCONFIRMED_ROW, self.unconfirmed)] if self._has_row else []
+        if self._former_seeds:
+            rows.append(_row(row_keys.FORMER_SEEDS_ROW, self._former_seeds))
+        return rows
 
     def upkeep(self) -> list[Effect]:
         """Delete the row once all addresses are confirmed."""
@@ -114,6 +120,10 @@ class RememberedAddresses:
     def _keep(self, unconfirmed: Iterable[str]) -> None:
         self.unconfirmed = {*unconfirmed}
         self.sightings = {at: it for at, it in self.sightings.items() if at in self.unconfirmed}
+
+
+def _row(key: bytes, addresses: set[str]) -> Row:
+    return key, " ".join(sorted(addresses)).encode() or None
 
 
 def words_in(state: NodeState, key: bytes) -> list[str]:

@@ -108,6 +108,16 @@ def test_a_member_that_has_left_remembers_its_hand_over_and_its_copy_asks_nobody
     assert copy.core.life.ring_addresses == ("d1:1",)
 
 
+@pytest.mark.slow
+def test_seeds_go_on_naming_the_ring_after_their_members_have_moved():
+    cluster, hosts, _ = production()
+    for number, at in enumerate((0, 1, 2, 0)):
+        hosts[at] = cluster.start(cluster.stop(hosts[at]), address=f"moved:{number + 1}")
+        cluster.run(3.0)
+        assert hosts[at].ready
+    assert hosts[0].engine.get(b"\xff\xff\x00former seeds") == b"n1:1 n2:1 n3:1"
+
+
 # --- one member, by hand --------------------------------------------------------------------------
 
 RING = ring_record(3, partitions=8)
