@@ -82,7 +82,7 @@ def _was_signalled(server: Any) -> bool:
     if not isinstance(server, getattr(sys.modules["uvicorn.server"], "Server", ())):
         return False
     # Before 0.29, uvicorn keeps no list of its signals.
-    return bool(getattr(server, "_captured_signals", server.should_exit))
+    return bool(getattr(server, "_captured_signals", getattr(server, "should_exit", False)))
 
 
 def _kills(server: Any) -> bool:
