@@ -78,7 +78,9 @@ def put_all(kv, values):
 
 def assert_has(kv, values):
     for bucket in (kv, kv.atomic("sessions")):
-        assert bucket.batch_get(values, timeout=SECONDS) == values
+        found = bucket.batch_get(values, timeout=SECONDS)
+        found.raise_for_errors()
+        assert found == values
 
 
 def membership(kv):
