@@ -5,8 +5,8 @@ Rules:
       that has no value, 1 for other errors.
     - Results go to stdout, which may be a pipe that the reader closes early.
     - Commands act on a ring only through public names of the library, so that an application can do
-      the same. The exceptions are ``inspect`` and ``abandon``, which open a member's files,
-      ``drain``, which does what a close would do, and ``buckets`` and ``top``.
+      the same. The exceptions are ``inspect``, ``abandon`` and ``rescue``, which open a member's
+      files, ``drain``, which does what a close would do, and ``buckets`` and ``top``.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from dynamokv.cli import (
     keys,
     member,
     members,
+    rescue,
     status,
     watch,
 )
@@ -125,8 +126,10 @@ COMMANDS: Final = (
             "generate a secret that encrypts a ring's traffic and authenticates its peers"),
     Command("inspect", data_files.inspect_arguments, data_files.inspect,
             "print a write-ahead log, SSTable or manifest of a data directory as text"),
-    Command("abandon", data_files.abandon_arguments, data_files.abandon,
+    Command("abandon", data_files.add_directory, data_files.abandon,
             "permanently discard a stopped member's damaged rows that have no other copy"),
+    Command("rescue", rescue.add_arguments, rescue.run,
+            "back up the keys of a stopped member's directory, also if it was set aside"),
 )  # fmt: skip
 
 

@@ -46,16 +46,14 @@ def inspect(arguments: argparse.Namespace) -> int:
     return EXIT_DAMAGED if damaged else 0
 
 
-def abandon_arguments(parser: argparse.ArgumentParser) -> None:
+def add_directory(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "directory", type=Path, metavar="DIRECTORY", help="data directory of a stopped member"
     )
 
 
-def abandon(arguments: argparse.Namespace) -> int:
-    """Lift the quarantine of the partitions that only this member owns, and print the lost
-    ranges."""
-    directory: Path = arguments.directory
+def open_store(directory: Path, command: str) -> LSMEngine:
+    """Open the store of a stopped member for this command. It never creates one."""
     try:
         ours = any(parse_name(path.name) for path in directory.iterdir())
     except OSError as error:
@@ -66,8 +64,16 @@ def abandon(arguments: argparse.Namespace) -> int:
             f"{directory} is not a data directory of dynamokv's default (lsm) storage engine"
         )
     if (marked := read_mark(directory)) not in (None, LSM):
-        raise UsageError(f"{directory} belongs to the engine {marked!r}: abandon only opens 'lsm'")
-    engine = LSMEngine(directory, background=False)
+        raise UsageError(
+            f"{directory} belongs to the engine {marked!r}: {command} only opens 'lsm'"
+        )
+    return LSMEngine(directory, background=False)
+
+
+def abandon(arguments: argparse.Namespace) -> int:
+    """Lift the quarantine of the partitions that only this member owns, and print the lost
+    ranges."""
+    engine = open_store(arguments.directory, "abandon")
     try:
         lines = _abandon(engine)
         show(arguments, "\n".join(lines), lines)

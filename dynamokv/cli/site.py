@@ -33,6 +33,7 @@ _WITHOUT_RING: Final = (
     "keygen",
     "inspect",
     "abandon",
+    "rescue",
 )
 _OF_KEYS: Final = ("get", "watch", "put", "delete", "keys", "explain")
 

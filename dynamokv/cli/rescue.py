@@ -1,0 +1,93 @@
+"""``dynamokv rescue``: back up the keys in a store on which no member can start.
+
+A store that was set aside may have the only copies of some writes, but its member has no place in
+the ring. So its rows are copied into a temporary ring of one member, which a backup then reads.
+
+Rules:
+    - The temporary ring has its own id and secret, no seeds, and no settings from the environment.
+      So it cannot meet the ring that serves.
+    - The store keeps its rows, including those that say that its member was removed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import dynamokv
+from dynamokv import backup
+from dynamokv.cli.backups import TARGET, reporting
+from dynamokv.cli.data_files import add_directory, open_store
+from dynamokv.cli.text import show
+from dynamokv.ports import Row
+from dynamokv.ring.record import RingRecord
+from dynamokv.ring.record_codec import encode
+from dynamokv.runtime.startup.boot import remembered
+from dynamokv.runtime.system.clocks import SystemRng
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.wire import codec
+from dynamokv.wire import keys as row_keys
+
+BATCH_BYTES: Final = 1 << 20
+"""Rows are copied in batches of about this size, so that a store of any size fits in memory."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_directory(parser)
+    parser.add_argument("target", metavar="TARGET", help=TARGET)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    with TemporaryDirectory(prefix="dynamokv-rescue-") as folder:
+        with closing(open_store(arguments.directory, "rescue")) as store:
+            config = _found_ring_with(store, Path(folder))
+        with dynamokv.join(config=config) as member, reporting(sys.stderr) as report:
+            made = backup.create(member, arguments.target, share=1.0, progress=report)
+    show(arguments, f"{made.name}: {made.keys:,} keys", made._asdict())
+    return 0
+
+
+def _found_ring_with(store: LSMEngine, directory: Path) -> dynamokv.NodeConfig:
+    """Found a ring with the data of this store, and return the settings of its stopped member."""
+    old = _record_in(store)
+    config = dynamokv.NodeConfig(
+        address="127.0.0.1:0",
+        data_dir=directory,
+        cluster=old.cluster,
+        partitions=old.partitions,
+        n=1,
+        secret=dynamokv.new_secret(),
+    )
+    dynamokv.join(config=config).close()
+    with closing(LSMEngine(directory)) as copy:
+        # The seed of the hashes decides in which partition a key is looked for.
+        record = replace(_record_in(copy), seed=old.seed, level=old.level)
+        # An atomic key can only be read in a later term than that of its last write.
+        epoch = old.epoch + 1
+        record = replace(record, epoch=epoch, versions=(epoch,) * old.partitions)
+        batch: list[Row] = [(row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))]
+        # The stored Merkle trees describe an empty store.
+        batch += [(key, None) for key, _ in copy.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)]
+        size = 0
+        for key, value in store.scan(b"", row_keys.END_OF_DATA):
+            batch.append((key, value))
+            size += len(key) + len(value)
+            if size >= BATCH_BYTES:
+                copy.apply(batch, sync=False)
+                batch, size = [], 0
+        copy.apply(batch, sync=True)
+    return config
+
+
+def _record_in(store: LSMEngine) -> RingRecord:
+    if (record := remembered(store, SystemRng()).topology) is None:
+        raise dynamokv.UsageError(
+            f"{store.directory} has no record of a ring, so its keys cannot be read: use the "
+            "directory of another member"
+        )
+    return record

@@ -1,0 +1,70 @@
+"""``rescue`` reads the keys of a store whose member has lost its place."""
+
+from itertools import count
+
+import pytest
+
+import dynamokv
+from dynamokv import backup
+from dynamokv.api.large import clearing
+from dynamokv.cli import rescue
+from dynamokv.cli.commands import main
+from tests.support.ports import free_addresses
+from tests.waiting import SECONDS, until
+
+pytestmark = pytest.mark.slow
+
+
+def test_the_writes_that_only_a_dropped_region_had_are_restored(tmp_path, monkeypatch):
+    """Its store was kept, but no member would start on it, so nothing could read its keys."""
+    addresses = dict(zip(("eu", "us"), free_addresses(2), strict=True))
+    monkeypatch.setenv("DYNAMOKV_SEEDS", addresses["eu"])
+    monkeypatch.setattr(rescue, "BATCH_BYTES", 200)
+    orders = {f"order {number}": number for number in range(20)}
+
+    def join(region):
+        settings = {"n": 1, "partitions": 4, "consistency": "local_quorum", "region": region}
+        return dynamokv.join(addresses[region], data_dir=tmp_path / region, **settings)
+
+    with join("eu") as eu, join("us") as us:
+        until(lambda: us.status()["ready"] and not us.status()["changes"], "both regions serve")
+        us.atomic("counters").incr("orders", timeout=SECONDS)
+        eu.close()
+        us.batch_put(orders).raise_for_errors()
+    with join("eu") as eu:
+        eu.drop_region("us", accept_loss=True, timeout=SECONDS)
+        with pytest.raises(dynamokv.JoinRefused):
+            join("us")
+        assert eu.batch_get(orders) == dict.fromkeys(orders)
+        assert main(["rescue", str(tmp_path / "us"), str(tmp_path / "saved")]) == 0
+        backup.restore(eu, tmp_path / "saved")
+        assert eu.batch_get(orders) == orders
+        assert len(eu.status()["members"]) == 1
+
+
+def test_all_kinds_of_keys_are_saved_except_deleted_and_cleared_ones(tmp_path, monkeypatch):
+    monkeypatch.setattr(clearing, "SMALL_KEYS", 0)
+    command, misses = ["rescue", str(tmp_path / "old"), str(tmp_path / "saved")], count()
+
+    def cache_in(kv):
+        return kv.cached(ttl=600, name="page")(lambda _path: next(misses))
+
+    with dynamokv.join("127.0.0.1:0", data_dir=tmp_path / "old") as old:
+        old.atomic("counters").incr("visits", 5)
+        old.sets("carts").add("ada", "tea")
+        old.put("deleted", 1)
+        old.delete("deleted")
+        page = cache_in(old)
+        cleared = page("cleared")
+        page.invalidate_all()
+        kept = page("kept")
+        assert main(command) == 1, "the directory is in use"
+    assert main(command) == 0
+    with dynamokv.join("127.0.0.1:0") as new:
+        backup.restore(new, tmp_path / "saved")
+        assert new.atomic("counters").incr("visits") == 6
+        assert new.sets("carts").get("ada") == {"tea"}
+        assert new.get("deleted") is None
+        page = cache_in(new)
+        assert page("kept") == kept
+        assert page("cleared") != cleared
