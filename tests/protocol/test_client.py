@@ -409,7 +409,7 @@ def test_a_client_asks_a_member_that_kept_its_address() -> None:
     for number, member in enumerate(members):
         if member.state.node_id in owners:
             machine = cluster.power_cut(member)
-            moved = cluster.start(machine, address=f"moved{number}:1", seeds=())
+            moved = cluster.start(machine, address=f"moved{number}:1")
             cluster.run(3.0)
             assert moved.ready
     assert type(cluster.ask(client, get_request())) is m.GetDone
