@@ -28,6 +28,15 @@ class NoRedisClient(DynamoKVError, NotImplementedError):
     """The code has asked for the client of redis-py behind the cache, and a ring has none."""
 
 
+def wrong_type(data: Any, wanted: str) -> WrongType:
+    """The error for a key that holds this. It begins with the word by which code knows Redis's."""
+    found = data[0] if type(data) is list else "value"
+    return WrongType(
+        f"WRONGTYPE: the key holds a {found}, and this call needs a {wanted}: use another key, or "
+        "delete this one first"
+    )
+
+
 def refuse_client(client: object) -> None:
     """Check the argument ``client``, which names a connection or a pipeline in django-redis."""
     if client is not None:

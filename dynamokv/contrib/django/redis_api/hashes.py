@@ -7,7 +7,8 @@ from functools import wraps
 from typing import Any, TypeAlias, cast
 
 from dynamokv.contrib.django.redis_api.errors import F, command
-from dynamokv.contrib.django.redis_api.stored import HASH, CollectionCache, at_least_one
+from dynamokv.contrib.django.redis_api.members import HASH
+from dynamokv.contrib.django.redis_api.stored import CollectionCache, at_least_one
 from dynamokv.errors import UsageError
 
 HashField: TypeAlias = str | bytes | int | float

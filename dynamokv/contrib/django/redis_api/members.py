@@ -10,7 +10,11 @@ compare the encodings, and would not find a member that was rewritten.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
+
+SET: Final = "set"
+HASH: Final = "hash"
+SORTED_SET: Final = "sorted set"
 
 
 class SerializedInteger(int):

@@ -15,8 +15,8 @@ from django.utils.module_loading import import_string
 from dynamokv.api.cached.parameters import UNEVALUATED
 from dynamokv.api.large.encoding import by_pickle
 from dynamokv.contrib.django.cache import _Encoding
-from dynamokv.contrib.django.redis_api.members import SerializedInteger
-from dynamokv.contrib.django.redis_api.stored import SORTED_SET, wrong_type
+from dynamokv.contrib.django.redis_api.errors import wrong_type
+from dynamokv.contrib.django.redis_api.members import SORTED_SET, SerializedInteger
 from dynamokv.errors import ConfigError
 from dynamokv.interrupts import ignoring
 

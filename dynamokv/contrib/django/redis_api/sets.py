@@ -19,8 +19,8 @@ from dynamokv.api.calls import Call
 from dynamokv.api.large.updates import change_entry
 from dynamokv.contrib.django.patterns import Pattern
 from dynamokv.contrib.django.redis_api.errors import command
+from dynamokv.contrib.django.redis_api.members import SET
 from dynamokv.contrib.django.redis_api.stored import (
-    SET,
     CollectionCache,
     Members,
     at_least_one,

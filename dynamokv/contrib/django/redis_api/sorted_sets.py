@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
 
 from dynamokv.contrib.django.redis_api.errors import command
+from dynamokv.contrib.django.redis_api.members import SORTED_SET
 from dynamokv.contrib.django.redis_api.stored import (
-    SORTED_SET,
     CollectionCache,
     Members,
     at_least_one,

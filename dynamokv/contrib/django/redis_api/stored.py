@@ -19,18 +19,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
 from dynamokv.api.values import Unencoded
 from dynamokv.contrib.django import process
 from dynamokv.contrib.django.cache import DynamoCache
-from dynamokv.contrib.django.redis_api.errors import WrongType
-from dynamokv.contrib.django.redis_api.members import as_stored, merged
+from dynamokv.contrib.django.redis_api.errors import wrong_type
+from dynamokv.contrib.django.redis_api.members import HASH, SET, as_stored, merged
+from dynamokv.contrib.django.redis_api.options import RedisEncoding
 from dynamokv.errors import DynamoKVError, UsageError, ValueTooLarge
-
-if TYPE_CHECKING:
-    from dynamokv.contrib.django.redis_api.options import RedisEncoding
 
 T = TypeVar("T")
 
@@ -38,23 +36,10 @@ Members: TypeAlias = dict[Any, Any]
 """Each member of a set with None or the claim of an ``smove``, each field with its value, or each
 member with its score."""
 
-SET: Final = "set"
-HASH: Final = "hash"
-SORTED_SET: Final = "sorted set"
-
 
 def packed(kind: str, members: Members) -> Any:
     """What a key holds for a collection."""
     return [kind, as_stored(members)] if members else NO_VALUE
-
-
-def wrong_type(data: Any, wanted: str) -> WrongType:
-    """The error for a key that holds this. It begins with the word by which code knows Redis's."""
-    found = data[0] if type(data) is list else "value"
-    return WrongType(
-        f"WRONGTYPE: the key holds a {found}, and this call needs a {wanted}: use another key, or "
-        "delete this one first"
-    )
 
 
 def at_least_one(given: Any, method: str, what: str = "member") -> None:
