@@ -269,6 +269,8 @@ def test_a_region_that_was_lost_a_moment_ago_is_given_up_too(name, caller):
     """Its members still counted as up, so the call waited for them forever."""
     site = Site("eu", "us")
     site.cut(*site.members[2:], seconds=0)
+    first = site.manage(site.members[caller], drop_request(name, accept_loss=True))
+    assert first.code == m.FailedCode.INDETERMINATE, "a refusal would deny the drop that has begun"
     assert site.drop(site.members[caller], name, accept_loss=True) == ""
     site.cluster.run(10)
     assert name not in site.members[caller].state.topology.regions

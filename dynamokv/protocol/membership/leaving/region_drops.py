@@ -22,7 +22,7 @@ from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Origin, Send
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
-from dynamokv.protocol.membership.replies import done, not_here, refused
+from dynamokv.protocol.membership.replies import done, not_here, refused, undecided
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.regions import is_cut_off
@@ -53,7 +53,7 @@ class RegionDrops:
         self._state, self._changes, self._recover = state, changes, recover
         self._waiting: dict[Origin, DropRegion] = {}
         # The waiting calls that accept a loss, and when each looks at its region again.
-        self._rechecks: dict[Origin, tuple[float, ManageRequest]] = {}
+        self._rechecks: dict[Origin, float] = {}
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         state, record, (name, *_) = self._state, self._state.topology, [*request.members, ""]
@@ -80,7 +80,7 @@ class RegionDrops:
         state.calls[asked.id] = lambda _, answer: self._on_answer(origin, answer)
         self.due = now = state.clock.monotonic()
         if request.accept_loss:
-            self._rechecks[origin] = now + NOTICE_SECONDS, request
+            self._rechecks[origin] = now + NOTICE_SECONDS
         return self.tick(now)
 
     def tick(self, now: float) -> list[Effect]:
@@ -93,7 +93,7 @@ class RegionDrops:
             if request.region not in record.region_of.values():
                 self.forget(origin)
                 effects.append(done(origin, {}))
-            elif origin in self._rechecks and now >= self._rechecks[origin][0]:
+            elif origin in self._rechecks and now >= self._rechecks[origin]:
                 effects += self._recheck(origin, record, request.region)
             elif not _is_leaving(record, request.region) and (leader := state.leader()):
                 is_here = leader == state.node_id
@@ -102,12 +102,13 @@ class RegionDrops:
         return effects
 
     def _recheck(self, origin: Origin, record: RingRecord, region: str) -> list[Effect]:
-        """Turn an orderly drop into a recovery if no member of the region answers."""
-        _, request = self._rechecks.pop(origin)
+        """If no member of the region answers, have the call repeated, which makes it a recovery."""
+        del self._rechecks[origin]
         if region in map(record.region_of.get, self._state.up - self._state.displaced):
             return []
         self.forget(origin)
-        return self.begin(origin, request)
+        # The recovery may be refused, so the caller has to know that a drop may have begun.
+        return undecided(origin, f"the region {region!r} has stopped answering during its drop")
 
     def on_request(self, peer: bytes, request: DropRegion) -> list[Effect]:
         """As the leader: have the members of the region marked as leaving."""
