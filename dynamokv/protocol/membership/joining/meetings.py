@@ -47,8 +47,9 @@ from dynamokv.protocol.membership.joining.verdicts import (
 )
 from dynamokv.protocol.membership.replies import alive
 from dynamokv.ring.record import addresses_of
+from dynamokv.ring.ring_id import founded_ms
 from dynamokv.wire import messages as m
-from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Introduction, Reach
+from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Introduction, Reach, Stake
 
 OBJECTION_SECONDS: Final = 1.0
 """How long a member is outranked before it gives way. Its fellows answer within milliseconds."""
@@ -318,11 +319,13 @@ def described(me: Introduction, rival: Introduction, *, is_stronger: bool) -> st
     """Names a rival, and what the operator should do."""
     if not is_stronger:
         cure = "keep this one" if me.reach else "start the other members of this one"
+        if rival.stake == Stake.WRITES and founded_ms(rival.ring) < founded_ms(me.ring):
+            cure = "keep its data directory, because that ring is older, and see its status"
         return f"another ring, or a copy of this member, runs at {rival.address}: {cure}"
     if rival.member == me.member:
         return alive(rival.address, rival.member)
     return (
         f"another ring at {rival.address} serves in place of this one: rings cannot merge, so "
         "correct the seeds, or move this ring's data directories aside, keep them, and restart its "
-        "hosts; without seeds, the kept directories run for a backup"
+        "hosts; the command rescue makes a backup of a kept directory"
     )
