@@ -43,7 +43,7 @@ from dynamokv.protocol.pings import Pings
 from dynamokv.protocol.process_state import ProcessState
 from dynamokv.protocol.read_leases.borrower import Borrower
 from dynamokv.protocol.read_leases.replies import READS, may_be_local
-from dynamokv.ring.record import RingRecord, addresses_of
+from dynamokv.ring.record import RingRecord, addresses_of, is_withheld
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -306,7 +306,12 @@ class ClientNode:
         if state.topology is not None and topology.cluster_id != state.topology.cluster_id:
             return self._on_stranger(peer) + self._follow(topology, fields)
         self._end_doubt()
-        return self._adopt(topology, fields) if topology.epoch > state.epoch else []
+        # A member may confirm an address without a new epoch.
+        is_better = topology.epoch > state.epoch or (
+            topology.epoch == state.epoch
+            and _callable(topology).keys() > _callable(state.topology).keys()
+        )
+        return self._adopt(topology, fields) if is_better else []
 
     def _on_stranger(self, peer: bytes) -> list[Effect]:
         """A process of another ring answers at the address of a member or a seed."""
@@ -344,7 +349,7 @@ class ClientNode:
         if self.borrower:
             self.borrower.on_topology_changed()
         self._former.add(peer for peer in old if peer not in new)
-        changed = {peer: address for peer, address in new.items() if old.get(peer) != address}
+        changed = {peer: at for peer, at in _callable(topology).items() if old.get(peer) != at}
         until = state.clock.monotonic() + LINK_SECONDS
         state.connecting.update(dict.fromkeys(changed, until))
         effects: list[Effect] = [e.Connect(peer, address) for peer, address in changed.items()]
@@ -462,3 +467,8 @@ class ClientNode:
             # address.
             effects.append(Send(up[int(state.rng.random() * len(up))], request))
         return effects
+
+
+def _callable(record: RingRecord | None) -> dict[NodeId, str]:
+    """The addresses of the members, without placeholders."""
+    return {peer: at for peer, at in addresses_of(record).items() if not is_withheld(at)}

@@ -147,11 +147,22 @@ def replicas_of(owners: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
     return tuple(dict.fromkeys((*owners, *owners.next_owners)))
 
 
+def withheld(address: str) -> str:
+    """The placeholder for an address that its receiver must not call. No name under ``.invalid``
+    resolves (RFC 6761), so earlier releases cannot call it either."""
+    host, _, port = address.rpartition(":")
+    return f"{host.strip('[]').replace(':', '-')}.unconfirmed.invalid:{port}"
+
+
+def is_withheld(address: str) -> bool:
+    return ".unconfirmed.invalid:" in address
+
+
 def named(record: RingRecord, name: str, *, lost: bool = False) -> RingMember | None:
     """The member with this address, or the only one whose id begins so; ``lost``: also one that is
     lost, if there is no other."""
     members = [m for m in record.members if (m.state is MemberState.LOST) == lost]
-    found = [m for m in members if name in (m.address, m.node_id.hex())]
+    found = [m for m in members if name in (m.address, withheld(m.address), m.node_id.hex())]
     found = found or [m for m in members if name and m.node_id.hex().startswith(name.lower())]
     if lost and (member := named(record, name)) is not None:
         return member

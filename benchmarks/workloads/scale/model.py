@@ -168,7 +168,7 @@ def _spread_seconds(record: RingRecord, newer: RingRecord, random: Random) -> fl
         state.rng = random
         state.topology, state.epoch, state.member_ids = record, record.epoch, tuple(ids)
         state.linked = state.greeted_by = everyone
-        members[node_id] = gossip = TopologyGossip(state, lambda _: [])
+        members[node_id] = gossip = TopologyGossip(state, lambda _: [], lambda it: it)
         # The first call only sets the time of the second one.
         schedule.after(nanoseconds(GOSSIP_SECONDS * random.random()), partial(tick, gossip))
     schedule.run_until(nanoseconds(GOSSIP_SECONDS))

@@ -67,7 +67,7 @@ from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.protocol.membership.replies import AS_NEW, no, turn_away
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.range_transfer.copies import PartitionCopies
-from dynamokv.ring.record import MemberState, RingRecord, addresses_of
+from dynamokv.ring.record import MemberState, RingRecord, addresses_of, withheld
 from dynamokv.ring.record_codec import decode, encode, is_known
 from dynamokv.ring.record_plan import has_share, newcomers, stepped_aside
 from dynamokv.types import NodeId
@@ -183,9 +183,9 @@ class Lifecycle(Mechanism):
         self.manager = Manager(state, self.join_server, self.recovery, self.transfers)
         self.hand_over = self.manager.hand_over
         self.former = FormerMembers(state)
-        self.gossip = TopologyGossip(state, greet)
         self.profile = Profile(state, stored_topology)
         self.remembered = RememberedAddresses(state)
+        self.gossip = TopologyGossip(state, greet, self.remembered.for_strangers)
         self.meetings = Meetings(
             self.profile, self.remembered, self.gossip.topology_for, self._give_way
         )
@@ -546,6 +546,8 @@ class Lifecycle(Mechanism):
         if self.meetings.may_be_copy and not self.state.is_member(message.node_id):
             return no(origin, m.JoinReason.BUSY, MAY_BE_COPY)
         self.remembered.on_caller(message.address)
+        if text := self.remembered.why_not_admitted(message):
+            return no(origin, m.JoinReason.BUSY, text)
         return self.join_server.on_join_request(origin, message)
 
     def on_join_answer(self, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
@@ -630,7 +632,8 @@ def _is_of_a_copy(state: NodeState, newer: RingRecord) -> bool:
     """Whether another process has run as this member. An only member chooses each record itself,
     so it knows all addresses that it has had."""
     known = state.settings.address, state.address_of(state.node_id)
-    return len(state.member_ids) == 1 and addresses_of(newer)[state.node_id] not in known
+    recorded = addresses_of(newer)[state.node_id]
+    return len(state.member_ids) == 1 and recorded not in (*known, *map(withheld, known))
 
 
 def _may_lack(newer: RingRecord, mine: RingRecord) -> bool:

@@ -2,7 +2,8 @@
 newer topology.
 
 Rules:
-    - Only members get the ring's secrets and its clear marks.
+    - Only members get the ring's secrets and its clear marks, and the addresses that are
+      unconfirmed (``joining/remembered.py``).
     - A client or worker gets the record in a format that its release reads.
 """
 
@@ -16,6 +17,7 @@ from dynamokv import limits
 from dynamokv.protocol.effects import Effect, Send
 from dynamokv.protocol.features import needed_level
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.regions import without_regions
 from dynamokv.types import NodeId
@@ -28,11 +30,17 @@ class TopologyGossip:
 
     Args:
         greet: returns what a member that greets for the first time has to know besides.
+        for_strangers: returns a record without the addresses that only members may know.
     """
 
-    def __init__(self, state: NodeState, greet: Callable[[NodeId], list[Effect]]) -> None:
+    def __init__(
+        self,
+        state: NodeState,
+        greet: Callable[[NodeId], list[Effect]],
+        for_strangers: Callable[[RingRecord], RingRecord],
+    ) -> None:
         self.state = state
-        self._greet = greet
+        self._greet, self._for_strangers = greet, for_strangers
         self._next_at = 0.0
 
     def tick(self, now: float) -> list[Effect]:
@@ -55,6 +63,7 @@ class TopologyGossip:
         assert topology is not None
         if self.state.is_member(peer):
             return encode(topology)
+        topology = self._for_strangers(topology)
         if level < Feature.REGIONS:
             topology = without_regions(topology)
         # With the level, a client passes over the members that the ring refuses.

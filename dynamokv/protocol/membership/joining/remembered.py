@@ -11,6 +11,8 @@ Rules:
       settings then name this ring, even if all its members have moved since.
     - One address is confirmed if the process there calls this member, or has the same record as a
       ring that the settings lead to. Copies that have recorded their addresses have another record.
+    - No unconfirmed address is passed on, because its receiver would call it. Clients get a
+      placeholder. A new member needs the true record, so it waits until that has no such address.
     - Unconfirmed addresses are stored with the record. Copies of some members may start while the
       original ring is down, and must not call its other members after their next restart.
 """
@@ -19,15 +21,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import replace
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.effects import Effect, Write
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import RingRecord, addresses_of
+from dynamokv.ring.record import RingRecord, addresses_of, named, withheld
+from dynamokv.types import NodeId
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire.introductions import Introduction
+from dynamokv.wire.messages import AnyJoinRequest
 
 
 class RememberedAddresses:
@@ -64,6 +69,32 @@ class RememberedAddresses:
     def usable(self, addresses: Iterable[str]) -> list[str]:
         """These addresses without the unconfirmed ones."""
         return [address for address in addresses if address not in self.unconfirmed]
+
+    def for_strangers(self, record: RingRecord) -> RingRecord:
+        """The record with placeholders for the unconfirmed addresses."""
+        if not self.unconfirmed:
+            return record
+        members = [
+            replace(it, address=withheld(it.address)) if it.address in self.unconfirmed else it
+            for it in record.members
+        ]
+        return replace(record, members=tuple(members))
+
+    def why_not_admitted(self, request: AnyJoinRequest) -> str:
+        """Why a new member may not have the record yet; empty if it may."""
+        record = self._state.topology
+        if record is None or record.member(NodeId(request.node_id)):
+            return ""
+        absent = self.unconfirmed.intersection(addresses_of(record).values())
+        replaced = named(record, request.replace)
+        absent -= {replaced.address} if replaced else set()
+        if not absent:
+            return ""
+        return (
+            f"this ring has new addresses, and may be a copy of the one at {min(absent)}, so no "
+            "member joins while that one is missing: start it; remove it from the ring if it is "
+            "permanently gone"
+        )
 
     def on_seeds(self, addresses: Iterable[str]) -> None:
         """The seeds lead to the processes that have these addresses."""

@@ -64,7 +64,7 @@ from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet
 from dynamokv.protocol.membership.own_rows import topology_row
 from dynamokv.protocol.membership.replies import AS_NEW, as_newcomer, join_request, member_of, no
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.ring.record import RingMember, RingRecord
+from dynamokv.ring.record import RingMember, RingRecord, is_withheld
 from dynamokv.types import NodeId
 from dynamokv.wire.introductions import ASKS_INTRODUCTION, Introduction, newcomer
 from dynamokv.wire.messages import (
@@ -291,7 +291,7 @@ class Seeker:
         self._heard(peer, "a ring exists")
         self._told_of_ring(state, peer)
         voters = [m.address for m in topology.members if m.node_id in topology.voters]
-        return self.also_ask(state, voters)
+        return self.also_ask(state, [at for at in voters if not is_withheld(at)])
 
     def on_identified(self, state: NodeState, peer: bytes, message: Identified) -> list[Effect]:
         """A seed turns out to be this process under another address, such as a host name. If that

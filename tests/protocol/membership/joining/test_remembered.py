@@ -8,7 +8,7 @@ import pytest
 
 from dynamokv.protocol import effects as e
 from dynamokv.protocol.membership.lifecycle import MAY_BE_COPY
-from dynamokv.ring.record import RingMember
+from dynamokv.ring.record import RingMember, named
 from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent
@@ -118,6 +118,44 @@ def test_seeds_go_on_naming_the_ring_after_their_members_have_moved():
     assert hosts[0].engine.get(b"\xff\xff\x00former seeds") == b"n1:1 n2:1 n3:1"
 
 
+def two_copies_of_three():
+    """They have begun while the ring was down, so their record has its third member's address."""
+    cluster, hosts, images = production()
+    record, machines = hosts[0].state.topology, [*map(cluster.kill, hosts)]
+    copies = [cluster.start(image, seeds=DRILL) for image in images[:2]]
+    cluster.run_until(lambda: all(copy.ready for copy in copies), 20)
+    return cluster, record, machines, copies
+
+
+@pytest.mark.slow
+@pytest.mark.unmeasured
+def test_copies_lead_no_client_and_no_new_member_to_the_original_ring():
+    """The client wrote to it, and the new member gave it the record of the copies."""
+    cluster, record, machines, _ = two_copies_of_three()
+    client, new = cluster.client("app", *DRILL), cluster.member("new", seeds=DRILL)
+    cluster.run(3.0)
+    assert "remove it from the ring" in new.core.why_not_ready()
+    hosts = [*map(cluster.start, machines)]
+    cluster.run(3.0)
+    put(cluster, client, "banner", "test")
+    assert hosts[2].state.node_id not in client.state.up
+    assert_untouched(cluster, hosts, record)
+    removal = m.ManageRequest(0, 0, 9000, m.Management.REMOVE, [hosts[2].address], 0, False)
+    client.do(lambda: client.executor.step(e.Manage(-1, removal)))
+    cluster.run_until(lambda: new.ready, 30)
+    assert_untouched(cluster, hosts, record)
+
+
+@pytest.mark.slow
+@pytest.mark.unmeasured
+def test_a_client_gets_an_address_once_it_is_confirmed():
+    cluster, _, machines, _ = two_copies_of_three()
+    client = cluster.client("app", *DRILL)
+    cluster.run(2.0)
+    cluster.start(machines[2], seeds=DRILL)
+    cluster.run_until(lambda: len(client.state.up) == 3, 20)
+
+
 # --- one member, by hand --------------------------------------------------------------------------
 
 RING = ring_record(3, partitions=8)
@@ -173,3 +211,15 @@ def test_an_address_is_stored_until_the_same_record_is_found_there():
         bench.receive(b"seed " + rings.member(number).address.encode(), other(bench))
     assert DIAL in bench.after(1.0)
     assert not bench.state.reader.newest(row_keys.UNCONFIRMED_ROW)
+
+
+def test_unconfirmed_addresses_are_not_passed_on():
+    bench = moved_member()
+    bench.after(20.0)
+    remembered = bench.node.life.remembered
+    placeholder = remembered.for_strangers(RING).member(OTHER.node_id).address
+    assert ".invalid:" in placeholder
+    assert named(RING, placeholder).node_id == OTHER.node_id
+    assert "is missing" in sent(m.JoinAnswer, bench.receive(b"new", request(7)))[b"new"].detail
+    remembered.unconfirmed = {OTHER.address}
+    assert not remembered.why_not_admitted(request(7, replace=OTHER.address))
