@@ -4,8 +4,8 @@ join again as a new member. The old store is kept in the folder ``removed``, for
 Rules:
     - A store may have the only copies of acknowledged writes. So it gets the file ``KEEP``, and a
       later store does not replace it: it moves on to ``removed.1``.
-    - The exception is a member that has handed all its partitions over. Only the latest such store
-      stays, so that a host which leaves at every shutdown does not fill its disk.
+    - The exception is a member that has handed all its partitions over (``HANDED_OVER``). Only the
+      latest such store stays, so that a host which leaves at every shutdown does not fill its disk.
     - The files move to ``removed.tmp`` first. While that folder exists, the store is not opened:
       the next start finishes what a crash has interrupted.
     - Of the built-in engine, only its own files move. A custom engine owns its whole directory,
@@ -36,6 +36,7 @@ from dynamokv.storage.lsm.file_names import DAMAGED, UNNUMBERED, is_ours
 REMOVED: Final = "removed"
 UNFINISHED: Final = "removed.tmp"
 ADDRESSES: Final = "ADDRESSES"
+HANDED_OVER: Final = "HANDED_OVER"
 HOME: Final = "HOME"
 KEEP: Final = "KEEP"
 REPLACES: Final = "REPLACES"
@@ -117,8 +118,7 @@ def forget_replacement(config: NodeConfig) -> bool:
 def _begin(files: RealFiles, target: Path, addresses: Iterable[str], *, keep: bool) -> None:
     _vacate(files, target.with_name(REMOVED))  # first, to make room
     files.make_dir(target)
-    if keep:
-        write_file(files, target / KEEP, [])
+    write_file(files, target / (KEEP if keep else HANDED_OVER), [])
     with closing(files.open_append(target / ADDRESSES)) as file:
         file.append_synced("".join(f"{address}\n" for address in addresses).encode())
 
@@ -141,7 +141,8 @@ def _finish(files: RealFiles, directory: Path, config: NodeConfig) -> None:
 
 
 def _vacate(files: RealFiles, path: Path) -> None:
-    if (path / KEEP).exists():
+    # Earlier releases left out ``KEEP`` for stores with only copies, so its absence proves nothing.
+    if (path / KEEP).exists() or (path.is_dir() and not (path / HANDED_OVER).exists()):
         names = (path.with_suffix(f".{number}") for number in count(1))
         files.replace(path, next(name for name in names if not name.exists()))
     elif path.is_dir() and not path.is_symlink():

@@ -49,6 +49,13 @@ def test_only_the_latest_store_is_kept_and_other_files_stay(tmp_path):
     assert former_ring(config) == ["a:1", "b:1"]
 
 
+def test_a_store_that_an_earlier_release_left_without_a_mark_is_kept(tmp_path):
+    store_with(tmp_path / "removed", b"only copy")
+    set_aside(NodeConfig(data_dir=tmp_path), ["a:1"])
+    assert value_in(tmp_path / "removed.1") == b"only copy"
+    assert (tmp_path / "removed/HANDED_OVER").exists()
+
+
 @pytest.mark.parametrize("engine", [None, LSMEngine])
 def test_the_store_of_a_history_that_gave_way_is_never_replaced(tmp_path, engine):
     config = NodeConfig(data_dir=tmp_path, engine=engine)
