@@ -56,7 +56,8 @@ def why_no_majority(state: NodeState) -> str:
 
 def with_cure(state: NodeState, text: str) -> str:
     """This text, followed by ``why_no_majority`` unless it has the advice already."""
-    cure = "" if RECOVER_ADVICE in text else why_no_majority(state)
+    # A refusal has its own cure. The others may be running, and a recovery would split their ring.
+    cure = "" if RECOVER_ADVICE in text or text == state.refusal else why_no_majority(state)
     return f"{text}; {cure}" if cure not in text else text
 
 

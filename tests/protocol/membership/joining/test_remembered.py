@@ -183,6 +183,7 @@ def test_it_gives_no_id_at_an_unconfirmed_address_and_its_record_to_no_stranger(
     effects = bench.after(1.0)
     assert [it for it in effects if LINK in it or it == DIAL] == [hello]
     assert OTHER.address in bench.node.why_not_ready()
+    assert "--accept-loss" not in bench.node.why_not_ready()
     for question in (m.TopologyRequest(0, "test"), request(7)):
         assert sent(m.JoinAnswer, bench.receive(b"new", question))[b"new"].detail == MAY_BE_COPY
     assert bench.node.life.ring_addresses == ("moved:1",)
