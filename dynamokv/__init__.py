@@ -5,7 +5,6 @@ import sys as _sys
 import typing as _typing
 
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.durations import Duration
 from dynamokv.errors import (
     AddressInUse,
     AuthenticationError,
@@ -47,8 +46,9 @@ from dynamokv.errors import (
     ValueTooLarge,
 )
 from dynamokv.ports import Checkpoints, DropsRanges, Quarantines, ReportsLoss, Row, StorageEngine
-from dynamokv.resources import explained as _explained
 from dynamokv.types import Consistency, Durability, Level, RateLimit
+from dynamokv.util.durations import Duration
+from dynamokv.util.resources import explained as _explained
 from dynamokv.version import VERSION as _VERSION
 
 # The package imports what a client needs, so that no import delays the first call. The core and the
@@ -103,9 +103,9 @@ else:
         import shlex as _shlex  # noqa: F401
         import zlib as _zlib  # noqa: F401
 
-        from dynamokv import libc as _libc  # noqa: F401  # It makes ``ctypes`` load a module.
         from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
         from dynamokv.api.url import from_url
+        from dynamokv.util import libc as _libc  # noqa: F401  # It makes ``ctypes`` load a module.
 
         if _sys.flags.dev_mode:
             # In dev mode, asyncio warns of a slow import on an event loop: import the rest now.

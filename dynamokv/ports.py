@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol, TypeAlias, runtime_checkable
 
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import DiskFull
+from dynamokv.util.classes import NamedTuple
 
 Row: TypeAlias = tuple[bytes, bytes | None]
 """A key and its new value; ``None`` deletes the row from the store. (A deleted key of the ring is

@@ -9,8 +9,8 @@ from __future__ import annotations
 from enum import Enum, IntEnum
 from typing import Final, Literal, NewType, TypeAlias
 
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import UsageError
+from dynamokv.util.classes import NamedTuple
 
 NodeId = NewType("NodeId", bytes)
 """16 random bytes, created once and stored in the data directory. A member may change its address,

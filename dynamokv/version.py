@@ -5,7 +5,7 @@ import sys
 VERSION = "0.4.0"
 
 PREVIOUS_RELEASE = "0.3.0"
-"""The release to which a ring can go back. ``wire/features.py`` has its feature level."""
+"""The release to which a ring can go back. ``wire/messages/features.py`` has its feature level."""
 
 IS_KNOWN_PYTHON = sys.implementation.name == "cpython" and sys.hexversion < 0x03_10_0000
 """CPython up to 3.15, on which the tests run. Any other Python gets the standard library's named

@@ -107,7 +107,7 @@ def test_changed_files_are_edited_moved_or_new(tmp_path):
         (["dynamokv/api/untested/new.py"], ["tests/api"]),
         (["dynamokv/api/sessions/lazy.py", "tests/api/conftest.py"], ["tests/api"]),
         (["examples/cart/app.py"], ["tests/examples"]),
-        (["docs/start.md", "dynamokv/logs.py"], ["tests/test_docs.py"]),
+        (["docs/start.md", "dynamokv/util/logs.py"], ["tests/test_docs.py"]),
         ([], []),
     ],
 )

@@ -140,7 +140,7 @@ def test_a_member_needs_nothing_more_of_python_after_the_import() -> None:
 
 def test_the_import_compiles_little() -> None:
     """``typing.NamedTuple`` and ``dataclass`` compile source text for each class and field: 500
-    pieces, and a third of the import, before ``dynamokv.classes`` was there."""
+    pieces, and a third of the import, before ``dynamokv.util.classes`` was there."""
     script = """
 import asyncio, zmq, cbor2, xxhash, sys
 pieces = []

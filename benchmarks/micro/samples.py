@@ -11,18 +11,18 @@ from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.ports import Clock, CopyTable, Reader, Staged
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.legacy.conversion import convert
 from dynamokv.ring.legacy.topology import Member, Topology
 from dynamokv.ring.record import RingRecord
 from dynamokv.runtime.system.clocks import SystemClock, SystemRng
 from dynamokv.types import Actor, ClusterId, NodeId
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -12,7 +12,7 @@ from dynamokv.protocol.coordinator.batch import group
 from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.types import NodeId
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 
 
 def ids(count: int) -> list[NodeId]:

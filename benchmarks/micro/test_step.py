@@ -16,8 +16,8 @@ from benchmarks.micro.samples import (
     put_request,
     replicate,
 )
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 

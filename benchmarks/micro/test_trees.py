@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from benchmarks.micro.samples import NEWER, PLAIN, Benchmark
 from dynamokv.merkle.tree import Tree
-from dynamokv.protocol.effects import Write
-from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
+from dynamokv.protocol.base.effects import Write
+from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
-from dynamokv.wire.keys import name_of, row_key
+from dynamokv.wire.stored.keys import name_of, row_key
 
 KEY = row_key(0, name_of(b"", b"user:4711"))
 

@@ -14,15 +14,15 @@ from typing import Final, cast
 
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Event, Received, Send
 from dynamokv.protocol.client import ClientNode
-from dynamokv.protocol.effects import Effect, Event, Received, Send
-from dynamokv.protocol.read_leases.holder import RENEWALS
-from dynamokv.protocol.read_leases.lender import BORROWERS_MAX, REFUSAL_MS
+from dynamokv.protocol.extensions.leases.holder import RENEWALS
+from dynamokv.protocol.extensions.leases.lender import BORROWERS_MAX, REFUSAL_MS
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire import loans, read_leases
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.messages import loans, read_leases
 from dynamokv.wire.schema import TAG_OF
+from dynamokv.wire.stored.keys import name_of
 
 STEP_SECONDS: Final = 0.05
 

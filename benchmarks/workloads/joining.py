@@ -35,7 +35,7 @@ from benchmarks.workloads import peers
 from dynamokv import AsyncNode
 from dynamokv.limits import MiB
 from dynamokv.ring.consistent_hashing import partition_of
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 
 MEMORY_SECONDS: Final = 0.5
 """Interval between two readings of the memory. Each takes some milliseconds of a core."""

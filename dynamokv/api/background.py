@@ -18,10 +18,10 @@ from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.opener import Life, Opener, StillJoining
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config import NodeConfig
-from dynamokv.durations import Duration
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.reports import metrics, owners
 from dynamokv.runtime.reports.status import node_status
+from dynamokv.util.durations import Duration
 
 STARTUP_WAIT_SECONDS: Final = 3.0
 """How long a start waits for the join. A ring refuses wrong settings sooner, and a liveness probe

@@ -24,10 +24,10 @@ from dynamokv.api.receipts import BatchResult, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.values import encode_value, evictable_value
-from dynamokv.durations import Duration
-from dynamokv.interrupts import raise_interrupt
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
-from dynamokv.wire.context import SEAL_BYTES
+from dynamokv.wire.stored.context import SEAL_BYTES
 
 T = TypeVar("T")
 

@@ -15,8 +15,8 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.sessions.access import Access
-from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
+from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
     from typing_extensions import TypeForm

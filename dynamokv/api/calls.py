@@ -14,7 +14,7 @@ from datetime import timedelta
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
-from dynamokv import errors, forks, limits
+from dynamokv import errors, limits
 from dynamokv.api.generics import V
 from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.api.replies import error_of, hex_of, receipt_in
@@ -28,17 +28,18 @@ from dynamokv.api.resolvers import (
     union,
 )
 from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value, evictable_value
-from dynamokv.classes import NamedTuple
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.durations import Duration
 from dynamokv.ports import Clock, Serializer
 from dynamokv.runtime.system.clocks import SystemClock
 from dynamokv.types import REGIONAL, Consistency
 from dynamokv.types import Level as Level
-from dynamokv.wire import keys as row_keys
+from dynamokv.util import forks
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.context import SEAL_BYTES, token_of
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import SEAL_BYTES, token_of
 
 Key: TypeAlias = str | bytes
 Items: TypeAlias = Mapping[str, V] | Mapping[bytes, V] | Mapping[Key, V] | Iterable[tuple[Key, V]]

@@ -17,9 +17,9 @@ from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.api.views import ClientView
 from dynamokv.config import ClientConfig
 from dynamokv.config.url import BOTH_TIMEOUTS
-from dynamokv.durations import Duration
 from dynamokv.errors import ConfigError
 from dynamokv.runtime.startup.client import open_client
+from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.config.keywords import ClientOverrides

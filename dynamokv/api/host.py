@@ -20,7 +20,6 @@ from functools import cached_property, partial
 from threading import Timer
 from typing import Any, Final, Literal
 
-from dynamokv.addresses import is_auto, is_loopback, split_address
 from dynamokv.api.client import Client
 from dynamokv.api.node import THREAD_NAME, Node
 from dynamokv.api.sessions.lazy import LazySession
@@ -36,6 +35,7 @@ from dynamokv.runtime.shutdown.leaving import may_hand_over
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.other_site import check_command
 from dynamokv.types import RateLimit
+from dynamokv.util.addresses import is_auto, is_loopback, split_address
 
 JOIN_SECONDS: Final = 3600.0
 """Timeout of one attempt to start the member. The timeout is long, because the other hosts may be

@@ -23,9 +23,9 @@ from dynamokv.api import batches
 from dynamokv.api.calls import Call, Key, Scope, is_shown, writing
 from dynamokv.api.read_ahead import ReadAhead
 from dynamokv.api.sessions.access import Access
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
 
 COUNTED: Final = 4096
 """Keys from which the number of all keys is estimated. Its standard error is then 1.6 %."""

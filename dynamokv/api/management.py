@@ -19,13 +19,13 @@ from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.sessions.access import BlockingAccess
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config.parsing import member, region
-from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime.process.management import manage
 from dynamokv.runtime.reports import owners
 from dynamokv.runtime.reports.local_reads import with_own_reads
 from dynamokv.types import RateLimit
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire.messages import Management
 
 PLAN_SECONDS = 10.0

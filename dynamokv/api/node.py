@@ -18,7 +18,6 @@ from dynamokv.api.views import NodeView
 from dynamokv.config import NodeConfig
 from dynamokv.config.parsing import rate_limit
 from dynamokv.config.url import load_member
-from dynamokv.durations import Duration
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.process.rate_limits import apply_limits, changed
 from dynamokv.runtime.reports import metrics, status
@@ -27,6 +26,7 @@ from dynamokv.runtime.shutdown.leaving import may_hand_over
 from dynamokv.runtime.startup.member import open_node
 from dynamokv.runtime.startup.rejoin import rejoin
 from dynamokv.types import RateLimit
+from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.config.keywords import NodeOverrides

@@ -23,7 +23,7 @@ from dynamokv import limits
 from dynamokv.api.calls import Call
 from dynamokv.api.replies import error_of
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import partition_of, partition_range
+from dynamokv.wire.stored.keys import partition_of, partition_range
 
 LANES: Final = 4
 """Requests under way: enough to keep the members of a small ring busy."""

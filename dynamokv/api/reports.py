@@ -14,8 +14,8 @@ from typing import Any, Final
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.access import Access
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.types import REGIONAL, Consistency
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 

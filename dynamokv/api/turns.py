@@ -27,12 +27,12 @@ from itertools import count
 from threading import get_ident
 from typing import Final
 
-from dynamokv import forks
 from dynamokv.api.calls import Call
 from dynamokv.api.waiting import Wait, settle
-from dynamokv.classes import NamedTuple
-from dynamokv.interrupts import ignoring, raise_interrupt
-from dynamokv.threads import check_may_wait
+from dynamokv.util import forks
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.util.threads import check_may_wait
 
 TURN_SECONDS: Final = 0.25
 """Far longer than a write with a quick function takes, and a small part of the default timeout."""

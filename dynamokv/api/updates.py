@@ -34,9 +34,9 @@ from dynamokv.api.replies import error_of, is_shed
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.turns import TURN_SECONDS, Turn
 from dynamokv.api.values import PLAIN, decode_value, encode_value
-from dynamokv.durations import Duration
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
 
 

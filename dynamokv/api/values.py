@@ -12,7 +12,7 @@ Layout of a stored value::
     ... with tuples in it   CBOR item | shape | length of the shape u32 | trailer 8 bytes
     application's own       header 8 bytes | what its ``dumps`` returned
     a set of ``kv.sets``    header 9 bytes | CBOR item (``sets/stored.py``) | trailer 8 bytes
-    one that may be evicted header 8 bytes (``wire/evictable.py``) | one of the first three
+    one that may be evicted header 8 bytes (``wire/stored/evictable.py``) | one of the first three
 
 Rules:
     - A mark (the trailer or the header) identifies the serializer that wrote a value. Without it
@@ -42,10 +42,10 @@ import cbor2
 from dynamokv import limits
 from dynamokv.api.value_size import REPEATS_MAX, check_repeats, check_size, out_of_memory, too_large
 from dynamokv.errors import SerializationError, ValueTooLarge
-from dynamokv.interrupts import ignoring, raise_interrupt
 from dynamokv.ports import Serializer
-from dynamokv.wire.evictable import HEADER as EVICTABLE
-from dynamokv.wire.set_values import SET_HEADER
+from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.wire.stored.evictable import HEADER as EVICTABLE
+from dynamokv.wire.stored.set_values import SET_HEADER
 
 if TYPE_CHECKING:
     from dynamokv.api.typed.value_type import ValueType

@@ -18,10 +18,10 @@ from dynamokv.api.management import (
 )
 from dynamokv.api.sessions.requests import STUCK, VIEW_SECONDS
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.durations import Duration
 from dynamokv.errors import ReadFailed
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.types import RateLimit
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire.messages import Management
 
 

@@ -26,11 +26,11 @@ from typing import Any, Protocol, TypeVar
 from dynamokv.api.calls import Call
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import UsageError
-from dynamokv.interrupts import ignoring
 from dynamokv.runtime.threads.thread import ThreadFuture
-from dynamokv.threads import check_may_wait
+from dynamokv.util.durations import Duration, in_seconds
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.threads import check_may_wait
 
 T = TypeVar("T")
 

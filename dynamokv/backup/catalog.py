@@ -34,9 +34,9 @@ from dynamokv.backup.frames import BackupFileKind
 from dynamokv.backup.lists import ListedKey
 from dynamokv.backup.partitions import Partition, partitions_in
 from dynamokv.backup.targets import FILE_NAME, Target
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, BackupError
-from dynamokv.logs import get_logger
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
 
 MANIFEST: Final = "manifest"
 

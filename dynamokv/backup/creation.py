@@ -24,10 +24,10 @@ from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
 from dynamokv.backup.writer import BackupWriter
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, UsageError
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name, partition_of
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name, partition_of
 
 SHARE: Final = 0.5
 """Default part of the time in which a backup sends requests while the ring is busy."""

@@ -22,9 +22,9 @@ from dynamokv.api.calls import Call
 from dynamokv.api.sessions.access import BlockingAccess
 from dynamokv.backup.background import in_background
 from dynamokv.errors import Overloaded, QuorumError, UsageError
-from dynamokv.interrupts import ignoring
-from dynamokv.logs import get_logger
 from dynamokv.runtime.threads.thread import ThreadFuture
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
 

@@ -13,8 +13,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from dynamokv.classes import NamedTuple
-from dynamokv.wire.pages import UNKNOWN
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.pages import UNKNOWN
 
 
 class Extent(NamedTuple):

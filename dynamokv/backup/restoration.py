@@ -24,10 +24,10 @@ from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
 from dynamokv.causality.vector_clock import KeyState
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import BackupDamaged, BackupError
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name
 
 KEYS_A_REPORT = 1024
 

@@ -33,9 +33,10 @@ from dynamokv.backup.pace import Pacer
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import ACTOR_BYTES, Actor, ClusterId, Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.atomic import ANY_VERSION, Action
-from dynamokv.wire.keys import (
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action
+from dynamokv.wire.messages.pages import UNKNOWN, Content
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import (
     ROW_PREFIX_BYTES,
     atomic_name,
     is_atomic_name,
@@ -43,7 +44,6 @@ from dynamokv.wire.keys import (
     partition_of,
     partition_range,
 )
-from dynamokv.wire.pages import UNKNOWN, Content
 
 T = TypeVar("T")
 

@@ -55,15 +55,15 @@ from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, single_version, spli
 from dynamokv.backup.written_names import WrittenNames
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import Dot, Version
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import Indeterminate, TooManySiblings
-from dynamokv.logs import get_logger
 from dynamokv.types import Consistency
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Action
-from dynamokv.wire.context import token_of
-from dynamokv.wire.keys import atomic_name, is_atomic_name, is_lease_name
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import token_of
+from dynamokv.wire.stored.keys import atomic_name, is_atomic_name, is_lease_name
 
 WRITE_AT_ONCE: Final = 2048
 WRITE_BYTES_AT_ONCE: Final = 1 << 20

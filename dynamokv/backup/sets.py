@@ -21,7 +21,7 @@ from dynamokv.causality.add_wins_set import SetState
 from dynamokv.causality.vector_clock import Context
 from dynamokv.errors import SerializationError
 from dynamokv.ports import Serializer
-from dynamokv.wire import record as records
+from dynamokv.wire.stored import record as records
 
 _ITEM_HEAD_BYTES: Final = 5
 """At most this much precedes an item in CBOR."""

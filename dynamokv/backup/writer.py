@@ -28,8 +28,8 @@ from dynamokv.backup.partitions import Extent, Partition, table_of
 from dynamokv.backup.targets import Target
 from dynamokv.errors import BackupDamaged
 from dynamokv.limits import KiB, MiB
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
 
 FRAME_BYTES: Final = 512 * KiB
 """Bytes of records in a data frame. A restore decompresses the whole frame for one record."""

@@ -25,8 +25,8 @@ from itertools import chain, zip_longest
 from typing import Final
 
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, covers, join_contexts
-from dynamokv.classes import NamedTuple
 from dynamokv.types import Actor
+from dynamokv.util.classes import NamedTuple
 
 RECENT_ADDS_MAX: Final = 32
 """Ids that a sibling lists. The two copies of a repeated write meet within a few later writes, and

@@ -34,8 +34,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, TypeAlias
 
-from dynamokv.classes import NamedTuple
 from dynamokv.types import Actor
+from dynamokv.util.classes import NamedTuple
 
 Context: TypeAlias = Mapping[Actor, int]
 """Version vector: actor -> the time up to which all its writes to the key are known. Immutable."""

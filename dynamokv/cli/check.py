@@ -13,7 +13,7 @@ import dynamokv
 from dynamokv.cli import connection
 from dynamokv.runtime.reports.regions import region_notices
 from dynamokv.runtime.reports.status import health, member_faults, why_degraded
-from dynamokv.wire.features import Feature
+from dynamokv.wire.messages.features import Feature
 
 
 def verdict(status: dict[str, Any]) -> list[str]:

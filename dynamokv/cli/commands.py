@@ -21,7 +21,6 @@ from dataclasses import fields
 from typing import Any, Final, NoReturn
 
 from dynamokv import DynamoKVError, NodeConfig, UsageError, __version__
-from dynamokv.classes import NamedTuple
 from dynamokv.cli import (
     backups,
     data_files,
@@ -39,7 +38,8 @@ from dynamokv.cli import (
 )
 from dynamokv.cli.text import printable
 from dynamokv.security.secret import masked
-from dynamokv.system import require_posix
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.system import require_posix
 
 PROGRAM = "dynamokv"
 EXIT_FAILED = 1

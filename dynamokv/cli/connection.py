@@ -23,11 +23,11 @@ from typing import Any, Final, TypeAlias
 from urllib.parse import quote
 
 import dynamokv
-from dynamokv.addresses import split_address
 from dynamokv.api.client import CONNECT_SECONDS
 from dynamokv.config import client_of, parsing, ring_addresses, setting
 from dynamokv.config.url import is_url, load, parse
 from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.util.addresses import split_address
 
 Store: TypeAlias = "dynamokv.Client | dynamokv.Node"
 """A client, or a process that is attached to a shared member."""

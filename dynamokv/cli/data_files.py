@@ -16,7 +16,7 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.file_names import parse_name
 from dynamokv.storage.lsm.inspect import DAMAGE
 from dynamokv.storage.lsm.inspect import inspect as describe
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 
 EXIT_DAMAGED = 1
 

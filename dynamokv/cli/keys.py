@@ -30,7 +30,7 @@ from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, v
 from dynamokv.cli import connection
 from dynamokv.cli.other_buckets import explain_miss
 from dynamokv.cli.text import printable, quoted
-from dynamokv.wire.record import dots_of
+from dynamokv.wire.stored.record import dots_of
 
 EXIT_ABSENT = 3
 """Exit status for a missing key, so that a script can tell it from an error."""

@@ -19,7 +19,6 @@ from dataclasses import fields
 from typing import Any
 
 import dynamokv
-from dynamokv.addresses import is_auto, split_address
 from dynamokv.api.background import BackgroundAsyncNode
 from dynamokv.api.node import JOIN_SECONDS, refresh
 from dynamokv.cli.connection import add_consistency, seconds
@@ -30,7 +29,8 @@ from dynamokv.config.parsing import unquoted
 from dynamokv.config.sources import advice_for
 from dynamokv.config.url import load_member
 from dynamokv.limits import CLOSE_SECONDS_MAX
-from dynamokv.logs import get_logger
+from dynamokv.util.addresses import is_auto, split_address
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.cli")
 

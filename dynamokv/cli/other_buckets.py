@@ -17,7 +17,7 @@ from dynamokv.api.listing import bucket_prefixes
 from dynamokv.backup.exchange.entries import bucket_scope
 from dynamokv.cli.connection import Store
 from dynamokv.cli.text import printable
-from dynamokv.wire.keys import atomic_name
+from dynamokv.wire.stored.keys import atomic_name
 
 SAMPLE_KEYS: Final = 4096
 """Buckets are looked for among this many keys, so that a miss stays quick in a large ring."""

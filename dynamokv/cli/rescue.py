@@ -31,7 +31,7 @@ from dynamokv.runtime.startup.boot import remembered
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 
 BATCH_BYTES: Final = 1 << 20
 """Rows are copied in batches of about this size, so that a store of any size fits in memory."""

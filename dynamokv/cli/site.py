@@ -17,12 +17,12 @@ from os import fsencode
 from typing import Any, Final, TypeAlias
 from urllib.parse import quote
 
-from dynamokv.classes import NamedTuple
 from dynamokv.cli import connection
 from dynamokv.cli.commands import COMMANDS, _Parser, run_parsed
 from dynamokv.cli.text import printable, quoted
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import UsageError
+from dynamokv.util.classes import NamedTuple
 
 _WITHOUT_RING: Final = (
     "demo",

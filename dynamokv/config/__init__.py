@@ -15,15 +15,6 @@ from pathlib import Path
 from typing import Any, Final, Literal, Self
 
 from dynamokv import limits
-from dynamokv.addresses import (
-    AUTO,
-    DEFAULT_PORT,
-    FREE_PORT,
-    is_auto,
-    is_loopback,
-    is_only_for_binding,
-)
-from dynamokv.addresses import split_address as split_address
 from dynamokv.config.engines import LSM, MEMORY, EngineSetting, engine, imported_engine
 from dynamokv.config.parsing import (
     Parser,
@@ -66,10 +57,19 @@ from dynamokv.config.sources import (
     refuse_unknown,
 )
 from dynamokv.errors import ConfigError
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer
 from dynamokv.security.secret import Secret, masked
 from dynamokv.types import MAJORITIES, Consistency, Durability, RateLimit
+from dynamokv.util.addresses import (
+    AUTO,
+    DEFAULT_PORT,
+    FREE_PORT,
+    is_auto,
+    is_loopback,
+    is_only_for_binding,
+)
+from dynamokv.util.addresses import split_address as split_address
+from dynamokv.util.interrupts import raise_interrupt
 
 CLUSTER_WIDE = ("partitions", "n")
 """Settings that are fixed at founding. A joining process with other values is refused."""

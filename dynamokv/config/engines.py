@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 from dynamokv.config.parsing import accepts, text, unquoted
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import StorageEngine
+from dynamokv.util.interrupts import raise_interrupt
 
 EngineSetting: TypeAlias = Callable[[Path], StorageEngine] | str | None
 

@@ -13,10 +13,10 @@ from typing import Literal, TypeAlias, TypedDict
 
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.engines import EngineSetting
-from dynamokv.durations import Duration
 from dynamokv.ports import Serializer
 from dynamokv.security.secret import Secret
 from dynamokv.types import Durability, Level, RateLimit
+from dynamokv.util.durations import Duration
 
 _Seconds: TypeAlias = Duration | str
 _Bytes: TypeAlias = int | str

@@ -23,12 +23,12 @@ from types import ModuleType
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.addresses import is_only_for_binding, spelled, split_address, with_port
-from dynamokv.durations import in_seconds
 from dynamokv.errors import UsageError
-from dynamokv.interrupts import ignoring, raise_interrupt
 from dynamokv.security.secret import NOT_OURS, SECRET_PREFIX, Secret
 from dynamokv.types import Consistency, Durability, RateLimit
+from dynamokv.util.addresses import is_only_for_binding, spelled, split_address, with_port
+from dynamokv.util.durations import in_seconds
+from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.version import PREVIOUS_RELEASE
 
 Parser: TypeAlias = Callable[[Any], Any]

@@ -19,7 +19,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from dynamokv.classes import NamedTuple
 from dynamokv.config.parsing import (
     NO_DATABASES,
     REMARK_ADVICE,
@@ -29,9 +28,10 @@ from dynamokv.config.parsing import (
     unquoted,
 )
 from dynamokv.errors import ConfigError
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.logs import warn_once
 from dynamokv.security.secret import masked
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import warn_once
 
 ENV_PREFIX: Final = "DYNAMOKV_"
 ENV_CONFIG_FILE: Final = "DYNAMOKV_CONFIG"

@@ -18,14 +18,14 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
-from dynamokv.classes import NamedTuple
 from dynamokv.config import ClientConfig, NodeConfig, parsing
 from dynamokv.config.parsing import NO_DATABASES, QUOTES
 from dynamokv.config.sources import holds_ring, refuse_unknown
 from dynamokv.errors import ConfigError
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.logs import warn_once
 from dynamokv.security.secret import SECRET_PREFIX
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import warn_once
 
 FORMS: Final = (
     "write dynamokv://host:port,host:port for a client, or dynamokv:///absolute/data/dir for the "

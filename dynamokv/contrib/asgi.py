@@ -25,8 +25,8 @@ from dynamokv.api.node import AsyncNode, refresh
 from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
-from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError, UsageError
+from dynamokv.util.durations import Duration
 
 Message: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[Message]]

@@ -18,15 +18,15 @@ import threading
 from typing import Any, Final
 
 import dynamokv
-from dynamokv import resources
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.config import NodeConfig
 from dynamokv.config.url import load
 from dynamokv.errors import DynamoKVError
-from dynamokv.interrupts import ignoring
 from dynamokv.runtime.servers import gunicorn, uwsgi
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect, is_web_server
+from dynamokv.util import resources
+from dynamokv.util.interrupts import ignoring
 
 UNKNOWN_SECONDS: Final = 5.0
 """An unknown program that runs for longer is taken for a server."""

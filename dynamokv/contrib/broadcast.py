@@ -27,7 +27,7 @@ from dynamokv import limits
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.waiting import settle
 from dynamokv.errors import ClosedError, HandleError, Overloaded, SerializationError
-from dynamokv.logs import get_logger
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.websockets")
 

@@ -32,8 +32,8 @@ from dynamokv.api.large.heads import BYTES_MAX
 from dynamokv.api.value_size import check_repeats, check_size
 from dynamokv.contrib.boot import is_late, serve, store_of
 from dynamokv.contrib.extras import extra
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.logs import get_logger
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
 
 with extra("celery"):
     from celery import states

@@ -36,7 +36,7 @@ from celery.result import ResultSet, result_from_tuple
 from kombu.exceptions import EncodeError
 
 import dynamokv
-from dynamokv.logs import get_logger
+from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
 

@@ -30,8 +30,8 @@ from dynamokv.contrib.local_channels import (
     is_named,
 )
 from dynamokv.errors import ConfigError, DynamoKVError, HandleError
-from dynamokv.forks import PerProcess
-from dynamokv.interrupts import ignoring
+from dynamokv.util.forks import PerProcess
+from dynamokv.util.interrupts import ignoring
 
 with extra("channels"):
     from channels.layers import BaseChannelLayer

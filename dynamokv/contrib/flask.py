@@ -35,7 +35,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.values import check_text
 from dynamokv.contrib import boot
 from dynamokv.contrib.flask_store import Edit, Entries, Record, SessionStore
-from dynamokv.interrupts import raise_interrupt
+from dynamokv.util.interrupts import raise_interrupt
 
 FLASK_LOGIN_USER: Final = "_user_id"
 FLASK_LOGIN_FRESH: Final = "_fresh"

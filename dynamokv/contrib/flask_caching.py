@@ -12,7 +12,7 @@ from typing import Any, Self
 import dynamokv
 from dynamokv.contrib import cachelib
 from dynamokv.contrib.extras import extra
-from dynamokv.logs import warn_once
+from dynamokv.util.logs import warn_once
 
 with extra("flask-caching"):
     from flask import Flask

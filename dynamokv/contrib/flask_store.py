@@ -28,7 +28,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
-from dynamokv.logs import get_logger
+from dynamokv.util.logs import get_logger
 
 Entries: TypeAlias = dict[str, Any]
 """The entries of a session by name, each in its stored form (``docs/formats/flask-session.md``)."""

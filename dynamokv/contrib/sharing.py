@@ -12,10 +12,10 @@ from collections.abc import Hashable
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from dynamokv.addresses import is_auto, spelled, split_address
 from dynamokv.errors import DynamoKVError
-from dynamokv.interrupts import ignoring
-from dynamokv.logs import warn_once
+from dynamokv.util.addresses import is_auto, spelled, split_address
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.logs import warn_once
 
 
 class Adapters:

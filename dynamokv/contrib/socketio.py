@@ -31,7 +31,7 @@ from dynamokv.contrib import boot
 from dynamokv.contrib.broadcast import MISSED, Mailbox, Publisher, Receiver, StoreGetter, log
 from dynamokv.contrib.extras import extra
 from dynamokv.errors import ConfigError, DynamoKVError, HandleError, UsageError
-from dynamokv.forks import PerProcess
+from dynamokv.util.forks import PerProcess
 
 with extra("socketio"):
     from socketio.async_pubsub_manager import AsyncPubSubManager

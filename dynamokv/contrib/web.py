@@ -20,8 +20,8 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from dynamokv.api.background import join_error
-from dynamokv.classes import NamedTuple
 from dynamokv.runtime.reports.status import why_degraded
+from dynamokv.util.classes import NamedTuple
 
 JSON: Final = "application/json"
 PAGE_FILE: Final = "page.html"

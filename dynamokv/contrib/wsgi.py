@@ -20,8 +20,8 @@ from dynamokv.api.node import Node
 from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
-from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError
+from dynamokv.util.durations import Duration
 
 
 class Monitor:

@@ -27,7 +27,6 @@ from typing import Final, TypeAlias
 from xxhash import xxh3_64_intdigest
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 from dynamokv.merkle.messages import (
     EDGE,
     Answer,
@@ -40,6 +39,7 @@ from dynamokv.merkle.messages import (
     Question,
 )
 from dynamokv.merkle.tree import FAN_OUT, LEAVES, Sums, differing
+from dynamokv.util.classes import NamedTuple
 
 Rows: TypeAlias = Iterable[tuple[bytes, bytes]]
 """Keys and records in key order, as a scan of the store returns them."""

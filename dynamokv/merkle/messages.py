@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Annotated, Final, TypeAlias
 
-from dynamokv.classes import NamedTuple
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT, LEAVES, SUM_BYTES
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, ParallelOrEmpty, Trait, message
 from dynamokv.wire.fields import (
     Bulk,

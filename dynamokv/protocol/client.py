@@ -25,32 +25,32 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.ports import CopyTable
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.channels.publisher import ChannelPublisher
-from dynamokv.protocol.clearing.forward import ClearForward
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event, Origin, Send
+from dynamokv.protocol.base.features import why_too_old
+from dynamokv.protocol.base.pings import Pings
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.forward import ForwardOp, route
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.effects import Effect, Event, Origin, Send
-from dynamokv.protocol.features import why_too_old
-from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
-from dynamokv.protocol.feeds.page_forward import PAGE_REQUESTS, PageForward
-from dynamokv.protocol.feeds.relay import PollRelay
-from dynamokv.protocol.lease_state.gate import TableGate
+from dynamokv.protocol.extensions.clearing.forward import ClearForward
+from dynamokv.protocol.extensions.feeds.channels.publisher import ChannelPublisher
+from dynamokv.protocol.extensions.feeds.client import FEED_REQUESTS, FeedClient
+from dynamokv.protocol.extensions.feeds.page_forward import PAGE_REQUESTS, PageForward
+from dynamokv.protocol.extensions.feeds.relay import PollRelay
+from dynamokv.protocol.extensions.leases.borrower import Borrower
+from dynamokv.protocol.extensions.leases.replies import READS, may_be_local
+from dynamokv.protocol.extensions.leases.state.gate import TableGate
 from dynamokv.protocol.membership.agreeing.former_members import FormerMembers
 from dynamokv.protocol.membership.joining import seeds
-from dynamokv.protocol.pings import Pings
-from dynamokv.protocol.process_state import ProcessState
-from dynamokv.protocol.read_leases.borrower import Borrower
-from dynamokv.protocol.read_leases.replies import READS, may_be_local
 from dynamokv.ring.record import RingRecord, addresses_of, is_withheld
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.clears import ClearRequest
-from dynamokv.wire.features import ASKS_FEATURES
-from dynamokv.wire.inspection import Inspect, SampleReads
 from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.features import ASKS_FEATURES
+from dynamokv.wire.messages.inspection import Inspect, SampleReads
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_regional
 
 _new: Final = tuple.__new__

@@ -21,14 +21,10 @@ from typing import Any, Final, get_args
 
 from dynamokv import limits
 from dynamokv.merkle.messages import SameRoots
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
-from dynamokv.protocol.anti_entropy.tree_builder import TreeBuilder
-from dynamokv.protocol.atomic.dispatch import REQUESTS, AtomicCoordinator
-from dynamokv.protocol.atomic.operation import AtomicState
-from dynamokv.protocol.atomic.replica import on_claim_stored
-from dynamokv.protocol.clearing.dispatch import Clearing
-from dynamokv.protocol.coordinator.fast_path import FastHandler, FastPath
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event, Origin, Send
+from dynamokv.protocol.base.mechanism import Mechanism, MessageHandler
+from dynamokv.protocol.base.pings import Pings
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
@@ -40,18 +36,21 @@ from dynamokv.protocol.coordinator.retries import FailedCall
 from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
 from dynamokv.protocol.coordinator.write_path import admit
-from dynamokv.protocol.doubt.catching_up import CatchingUp
-from dynamokv.protocol.doubt.marks import MarkTable
-from dynamokv.protocol.doubt.witnesses import Witnesses
-from dynamokv.protocol.effects import Effect, Event, Origin, Send
-from dynamokv.protocol.eviction.dispatch import Eviction
-from dynamokv.protocol.eviction.removal import Remover
-from dynamokv.protocol.failure_detector.reachability import Reachability
-from dynamokv.protocol.feed_server import FeedServer
-from dynamokv.protocol.hinted_handoff.delivery import HintDelivery
-from dynamokv.protocol.mechanism import Mechanism, MessageHandler
+from dynamokv.protocol.extensions.clearing.dispatch import Clearing
+from dynamokv.protocol.extensions.eviction.dispatch import Eviction
+from dynamokv.protocol.extensions.eviction.removal import Remover
+from dynamokv.protocol.extensions.feeds.server import FeedServer
+from dynamokv.protocol.extensions.leases import confirmations
+from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
+from dynamokv.protocol.extensions.leases.replies import is_nearer
+from dynamokv.protocol.extensions.paxos.dispatch import REQUESTS, AtomicCoordinator
+from dynamokv.protocol.extensions.paxos.operation import AtomicState
+from dynamokv.protocol.extensions.paxos.replica import on_claim_stored
+from dynamokv.protocol.fast_path.reads import FastHandler, FastPath
+from dynamokv.protocol.fast_path.roles import ShortPath
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health import readiness
 from dynamokv.protocol.membership.health.health_log import HealthLog
 from dynamokv.protocol.membership.leaving import shutdown
@@ -59,30 +58,31 @@ from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import ENDED, SERVING, Phase
 from dynamokv.protocol.membership.request_gate import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.pings import Pings
-from dynamokv.protocol.range_transfer.backpressure import adapt_rate, on_slow_down
-from dynamokv.protocol.range_transfer.stream_source import StreamSource
-from dynamokv.protocol.range_transfer.streams import StreamReceiver
-from dynamokv.protocol.read_leases import confirmations
-from dynamokv.protocol.read_leases.dispatch import ReadLeases
-from dynamokv.protocol.read_leases.replies import is_nearer
-from dynamokv.protocol.replica import serve_fetch, serve_replicate
-from dynamokv.protocol.short_path.roles import ShortPath
-from dynamokv.protocol.stored.doubt import Cause
-from dynamokv.protocol.tombstone_gc.collector import TombstoneCollector
+from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
+from dynamokv.protocol.repair.anti_entropy.tree_builder import TreeBuilder
+from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
+from dynamokv.protocol.repair.range_transfer.backpressure import adapt_rate, on_slow_down
+from dynamokv.protocol.repair.range_transfer.stream_source import StreamSource
+from dynamokv.protocol.repair.range_transfer.streams import StreamReceiver
+from dynamokv.protocol.repair.recovery.catching_up import CatchingUp
+from dynamokv.protocol.repair.recovery.marks import MarkTable
+from dynamokv.protocol.repair.recovery.witnesses import Witnesses
+from dynamokv.protocol.repair.tombstone_gc.collector import TombstoneCollector
+from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import REGIONAL, NodeId
-from dynamokv.wire import blocks, marks
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import READ
-from dynamokv.wire.clears import ClearRequest
-from dynamokv.wire.features import ASKS_FEATURES
-from dynamokv.wire.inspection import Inspect, ReadSample, SlowCall
-from dynamokv.wire.probes import PROBES
-from dynamokv.wire.regions import AnyRelay, write_of
+from dynamokv.wire.messages import blocks, marks
+from dynamokv.wire.messages.atomic import READ
+from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.features import ASKS_FEATURES
+from dynamokv.wire.messages.inspection import Inspect, ReadSample, SlowCall
+from dynamokv.wire.messages.probes import PROBES
+from dynamokv.wire.messages.regions import AnyRelay, write_of
+from dynamokv.wire.messages.submissions import Proposal, Submit, propose_of, request_of
+from dynamokv.wire.messages.votes import VoteRequest
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
-from dynamokv.wire.submissions import Proposal, Submit, propose_of, request_of
-from dynamokv.wire.votes import VoteRequest
 
 ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
 """Requests whose senders must be told if they were never sent or served."""

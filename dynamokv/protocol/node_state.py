@@ -13,29 +13,29 @@ from math import inf
 from typing import Any, TypeAlias
 
 from dynamokv import limits
-from dynamokv.beats import next_beat
 from dynamokv.causality.hlc import HybridClock, time_at, wall_ms_of
 from dynamokv.causality.vector_clock import Context, dominates, known_until
 from dynamokv.errors import StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
-from dynamokv.protocol import standing
-from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.identity import new_actor
-from dynamokv.protocol.lease_state.leases import Leases
-from dynamokv.protocol.process_state import ProcessState, Settings
-from dynamokv.protocol.stored.doubt import Cause, PartitionsInDoubt
-from dynamokv.protocol.stored.hint_store import HintStore
-from dynamokv.protocol.stored.horizons import HorizonTable, KeptOut, has_ended
-from dynamokv.protocol.stored.terms import NodeTerms
-from dynamokv.protocol.stored.trees import MerkleTrees
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.process_state import ProcessState, Settings
+from dynamokv.protocol.extensions.leases.state.leases import Leases
+from dynamokv.protocol.extensions.paxos.terms import NodeTerms
+from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.doubt import Cause, PartitionsInDoubt
+from dynamokv.protocol.replica.hint_store import HintStore
+from dynamokv.protocol.replica.horizons import HorizonTable, KeptOut, has_ended
+from dynamokv.protocol.replica.identity import new_actor
+from dynamokv.protocol.replica.trees import MerkleTrees
 from dynamokv.ring.consistent_hashing import position_of
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import home_of
 from dynamokv.types import Actor, NodeId
-from dynamokv.wire import keys as row_keys
-from dynamokv.wire import record as records
-from dynamokv.wire.atomic import READ, AtomicDone
-from dynamokv.wire.features import Feature
+from dynamokv.util.beats import next_beat
+from dynamokv.wire.messages.atomic import READ, AtomicDone
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
 
 Answered: TypeAlias = Callable[[bytes, Any], list[Effect]]
 """Handles a peer's answer or refusal."""
@@ -60,7 +60,7 @@ class NodeState(ProcessState):
         note_reads: tells eviction which keys were read; ``None`` while no member is near its bound.
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
         store_damaged: it may have lost synced writes, and does not know of which keys.
-        doubt: the partitions for which this member counts in no quorum (``doubt/``).
+        doubt: the partitions for which this member counts in no quorum (``repair/recovery/``).
         peers_in_doubt: members that have said that they have such partitions.
         unheard: witnesses that have not said yet what they remember of this member's earlier runs.
         in_grace: this member has just started, and waits for all of them.
@@ -220,8 +220,8 @@ class NodeState(ProcessState):
         key, cannot read it, or is in doubt or may soon be. Any thread may call."""
         # ``locate``, inlined: such a read takes only some microseconds in total.
         partition = position_of(name, self._seed) >> self._shift
-        if self.node_id not in self._owners[partition] or standing.why_not(
-            self, standing.READ_ALONE
+        if self.node_id not in self._owners[partition] or eligibility.why_not(
+            self, eligibility.READ_ALONE
         ):
             return None
         if self.note_reads is not None:

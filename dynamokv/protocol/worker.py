@@ -25,22 +25,22 @@ from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
-from dynamokv.classes import NamedTuple
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.channels.publisher import WorkerPublisher
-from dynamokv.protocol.clearing.forward import EARLIER_RELEASE
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event, Send
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.lost_write import LostPutLookup, Next, is_lost_put
 from dynamokv.protocol.coordinator.retries import NOT_SERVED, is_recent
-from dynamokv.protocol.effects import Effect, Event, Send
-from dynamokv.protocol.feed_client import FEED_REQUESTS, FeedClient
-from dynamokv.protocol.feeds.relay import PollRelay
-from dynamokv.protocol.lost_write import LostPutLookup, Next, is_lost_put
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.extensions.clearing.forward import EARLIER_RELEASE
+from dynamokv.protocol.extensions.feeds.channels.publisher import WorkerPublisher
+from dynamokv.protocol.extensions.feeds.client import FEED_REQUESTS, FeedClient
+from dynamokv.protocol.extensions.feeds.relay import PollRelay
 from dynamokv.ring.record_codec import decode
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
-from dynamokv.wire.clears import ClearRequest
-from dynamokv.wire.features import Feature
-from dynamokv.wire.inspection import Inspect, SampleReads
+from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.inspection import Inspect, SampleReads
 from dynamokv.wire.schema import CALL_ANSWERS, code_if_applied, code_without_answer, is_write
 
 MEMBER: Final = b"member"

@@ -33,9 +33,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum
 
-from dynamokv.classes import NamedTuple
 from dynamokv.ring.owner_table import COPY, OwnerTable
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 
 
 class PlannedState(Enum):

@@ -23,7 +23,7 @@ from math import ceil, floor
 from typing import Final, Protocol
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
+from dynamokv.util.classes import NamedTuple
 
 _LOAD_FACTOR: Final = Fraction(str(limits.LOAD_FACTOR))
 """Exactly 1.10, which a float cannot represent."""

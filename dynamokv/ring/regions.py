@@ -24,9 +24,9 @@ from dataclasses import replace
 from enum import Enum
 from typing import Final, TypeAlias
 
-from dynamokv.classes import NamedTuple
 from dynamokv.ring.record import MemberState, PartitionMove, RingMember, RingRecord
 from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.util.classes import NamedTuple
 
 Owners: TypeAlias = tuple[NodeId, ...]
 

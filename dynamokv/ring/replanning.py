@@ -24,12 +24,12 @@ from __future__ import annotations
 
 from collections.abc import Set
 
-from dynamokv.classes import NamedTuple
 from dynamokv.ring.planner import PlannedState
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_plan import in_each_region, plan_region, residents_of
 from dynamokv.ring.regions import Owners, Region
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 
 
 class Presence(NamedTuple):

@@ -20,8 +20,8 @@ from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Final
 
-from dynamokv.classes import NamedTuple
 from dynamokv.security.secret import PUBLIC_PREFIX, Secret, decoded, encoded
+from dynamokv.util.classes import NamedTuple
 
 _CURVE: Final = b"dynamokv curve"
 

@@ -24,11 +24,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from dynamokv import forks
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
-from dynamokv.libc import write_through
-from dynamokv.resources import NO_DESCRIPTOR
-from dynamokv.system import fcntl, pwd
+from dynamokv.util import forks
+from dynamokv.util.libc import write_through
+from dynamokv.util.resources import NO_DESCRIPTOR
+from dynamokv.util.system import fcntl, pwd
 
 LOCK_NAME: Final = "LOCK"
 

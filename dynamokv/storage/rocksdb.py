@@ -41,11 +41,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from dynamokv.errors import ConfigError, CorruptionError, DataDirLocked, DiskFull, StorageError
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.limits import KiB, MiB
-from dynamokv.logs import get_logger
 from dynamokv.ports import Row
 from dynamokv.storage.files import FULL, RealFiles
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
 
 if TYPE_CHECKING:
     import rocksdict

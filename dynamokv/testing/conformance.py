@@ -27,7 +27,7 @@ from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.startup.opening import create_engine
 from dynamokv.testing.crash_images import crash_image, crash_images_during, files_limited_to
 from dynamokv.types import NODE_ID_BYTES
-from dynamokv.wire.keys import HINTS, ROW_KEY_BYTES_MAX
+from dynamokv.wire.stored.keys import HINTS, ROW_KEY_BYTES_MAX
 
 KEY_BYTES_MAX: Final = len(HINTS) + NODE_ID_BYTES + ROW_KEY_BYTES_MAX
 """The longest key of a store: that of a hint."""

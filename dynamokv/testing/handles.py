@@ -28,7 +28,6 @@ from dynamokv.api.management import (
 )
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.durations import Duration
 from dynamokv.protocol.membership.health.judgement import phase_of
 from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.process.rate_limits import changed, limit_core
@@ -36,6 +35,7 @@ from dynamokv.runtime.reports import metrics, status
 from dynamokv.testing.session import SimulatedCaller, SimulatedSession
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import RateLimit
+from dynamokv.util.durations import Duration
 from dynamokv.wire.messages import Management
 
 

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Final, TypeAlias
 
-from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import UsageError
 from dynamokv.testing.simulation.network import Network, Place
+from dynamokv.util.durations import Duration, in_seconds
 
 RoundTrips: TypeAlias = Duration | Mapping[tuple[str, str], Duration]
 """One round trip between any two places, or one for each pair of names."""

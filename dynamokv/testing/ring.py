@@ -23,7 +23,6 @@ from dynamokv import limits
 from dynamokv.api import calls
 from dynamokv.api.handles import Closing
 from dynamokv.config import ClientConfig, NodeConfig
-from dynamokv.durations import Duration, in_seconds
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
 from dynamokv.ring.record_plan import due_regions
 from dynamokv.ring.regions import Stage, stage_of
@@ -36,7 +35,8 @@ from dynamokv.testing.session import LockedCluster, SimulatedSession
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.network import Place
-from dynamokv.wire.keys import partition_of
+from dynamokv.util.durations import Duration, in_seconds
+from dynamokv.wire.stored.keys import partition_of
 
 HEAL_SECONDS: Final = 60.0
 """Timeout in virtual time. A member that is not up by then never will be."""

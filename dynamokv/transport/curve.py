@@ -17,13 +17,13 @@ from typing import Final
 
 import zmq
 
-from dynamokv.logs import get_logger
 from dynamokv.ports import ROUTE_BYTES
 from dynamokv.security.keyring import Keyring, KeyRole
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.links import Owner, Router
 from dynamokv.transport.nonblocking import NOBLOCK
 from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT, Watched
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.transport")
 

@@ -23,8 +23,8 @@ from collections.abc import Callable, Iterable
 from typing import TypeAlias
 
 from dynamokv import limits
-from dynamokv.logs import get_logger
-from dynamokv.threads import OwnThread
+from dynamokv.util.logs import get_logger
+from dynamokv.util.threads import OwnThread
 
 log = get_logger("dynamokv.transport")
 

@@ -26,15 +26,15 @@ from typing import TYPE_CHECKING, Final
 
 import zmq
 
-from dynamokv import forks
-from dynamokv.resources import NO_DESCRIPTOR
-from dynamokv.system import resource
-from dynamokv.threads import OwnThread
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.links import DESCRIPTORS, close_monitored, endpoint
 from dynamokv.transport.monitor import LINK_EVENTS
 from dynamokv.transport.sockets import encrypt
 from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.util import forks
+from dynamokv.util.resources import NO_DESCRIPTOR
+from dynamokv.util.system import resource
+from dynamokv.util.threads import OwnThread
 from dynamokv.wire.frame import FrameReader
 
 if TYPE_CHECKING:

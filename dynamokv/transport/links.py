@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Final, Protocol
 import zmq
 
 from dynamokv.config import split_address
-from dynamokv.logs import get_logger
-from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.host_names import HostNames, literal
 from dynamokv.transport.monitor import ATTEMPT_EVENTS, LINK_EVENTS, LinkChange, LinkMonitor
 from dynamokv.transport.reserve import Reserve
 from dynamokv.transport.sockets import Watched, encrypt
+from dynamokv.util.logs import get_logger
+from dynamokv.util.resources import NO_DESCRIPTOR
 
 if TYPE_CHECKING:
     from dynamokv.security.keyring import Door

@@ -1,8 +1,8 @@
 """Sending and receiving on ZeroMQ sockets without waiting, and without releasing the GIL.
 
 pyzmq releases the GIL for each part that it sends or receives, even if the call cannot block. So
-these functions call the libzmq that pyzmq has loaded directly (``dynamokv.gil``). Where that is not
-possible, they use pyzmq.
+these functions call the libzmq that pyzmq has loaded directly (``dynamokv.util.gil``). Where that
+is not possible, they use pyzmq.
 
 Rules:
     - Both ways have the same results and raise the same errors: ``zmq.Again`` in place of a wait,
@@ -22,7 +22,7 @@ from typing import Any, Final
 
 import zmq
 
-from dynamokv.gil import c_function
+from dynamokv.util.gil import c_function
 
 NOBLOCK: Final = int(zmq.NOBLOCK)
 _NOBLOCK_MORE: Final = NOBLOCK | int(zmq.SNDMORE)

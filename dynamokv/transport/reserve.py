@@ -16,8 +16,8 @@ from __future__ import annotations
 import select
 from typing import Final
 
-from dynamokv import resources
-from dynamokv.logs import get_logger
+from dynamokv.util import resources
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.transport")
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from struct import pack, unpack, unpack_from
 from typing import Final, TypeAlias
 
-from dynamokv.resources import NO_DESCRIPTOR
+from dynamokv.util.resources import NO_DESCRIPTOR
 
 SocketAddress: TypeAlias = tuple[str, int]
 

@@ -25,11 +25,11 @@ from contextlib import closing, suppress
 
 import zmq
 
-from dynamokv.logs import get_logger
 from dynamokv.transport import nonblocking
 from dynamokv.transport.monitor import ConnectionMonitor
 from dynamokv.transport.socket_users import SocketAddress, user_of
 from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT, Watched
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.transport")
 

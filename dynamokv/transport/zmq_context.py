@@ -28,10 +28,10 @@ from typing import Any, Final
 
 import zmq
 
-from dynamokv import resources
 from dynamokv.errors import ResourceExhausted
 from dynamokv.limits import MiB
-from dynamokv.threads import is_refused_at_exit
+from dynamokv.util import resources
+from dynamokv.util.threads import is_refused_at_exit
 
 _close: Callable[[int], object] = os.close
 """``close`` that keeps the GIL, unless this Python was built without ``ctypes``."""

@@ -32,7 +32,7 @@ from enum import Flag, auto
 from typing import Annotated, Any, Final, TypeAlias, TypeVar, get_args, get_origin, get_type_hints
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
+from dynamokv.util.classes import NamedTuple
 
 U64_MAX: Final = (1 << 64) - 1
 

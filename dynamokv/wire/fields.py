@@ -6,8 +6,8 @@ from typing import Annotated, Any, Final, TypeAlias
 
 from dynamokv import limits
 from dynamokv.types import NODE_ID_BYTES, Consistency
-from dynamokv.wire import keys
 from dynamokv.wire.declaration import Bounds
+from dynamokv.wire.stored import keys
 
 ONE: Final = Bounds(1, 1)
 NOT_EMPTY: Final = Bounds(least=1)

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
 from typing import Any, Final, TypeAlias
 
-from dynamokv.interrupts import raise_interrupt
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import codec
 from dynamokv.wire.declaration import U64_MAX, Bounds, WireField, fields_of
 from dynamokv.wire.implied_fields import PACK, RESERVED_VALUES, UNPACK

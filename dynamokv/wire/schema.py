@@ -17,7 +17,11 @@ from typing import Any, Final
 
 from dynamokv.merkle import messages as trees  # noqa: F401
 from dynamokv.types import REGIONAL
-from dynamokv.wire import (  # noqa: F401
+from dynamokv.wire import messages as m
+from dynamokv.wire.declaration import TAG_OF as TAG_OF
+from dynamokv.wire.declaration import TRAITS
+from dynamokv.wire.declaration import Trait as Trait
+from dynamokv.wire.messages import (  # noqa: F401
     blocks,
     loans,
     marks,
@@ -31,12 +35,8 @@ from dynamokv.wire import (  # noqa: F401
     uses,
     vitals,
 )
-from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import ANY_VERSION, Action
-from dynamokv.wire.declaration import TAG_OF as TAG_OF
-from dynamokv.wire.declaration import TRAITS
-from dynamokv.wire.declaration import Trait as Trait
-from dynamokv.wire.keys import is_lease_name
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action
+from dynamokv.wire.stored.keys import is_lease_name
 
 
 def having(trait: Trait) -> frozenset[type[Any]]:

@@ -10,12 +10,12 @@ import pytest
 import dynamokv
 from dynamokv import Message
 from dynamokv.api.feeds import inbox
-from dynamokv.protocol.channels import owner
-from dynamokv.protocol.channels.publisher import owners_in_order
+from dynamokv.protocol.extensions.feeds.channels import owner
+from dynamokv.protocol.extensions.feeds.channels.publisher import owners_in_order
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.wire import codec
-from dynamokv.wire.channels import Publish
+from dynamokv.wire.messages.channels import Publish
 from tests.support.handles import scope_of, session_of
 
 

@@ -13,9 +13,9 @@ from dynamokv.errors import Indeterminate
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
-from dynamokv.wire.clears import ClearReply
 from dynamokv.wire.messages import Failed, FailedCode
-from dynamokv.wire.registers import latest
+from dynamokv.wire.messages.clears import ClearReply
+from dynamokv.wire.stored.registers import latest
 from tests.support.handles import runtime_of, scope_of
 
 

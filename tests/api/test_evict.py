@@ -14,11 +14,11 @@ from dynamokv.api.calls import Scope
 from dynamokv.api.large import heads
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.causality.vector_clock import KeyState
-from dynamokv.protocol.effects import Received
+from dynamokv.protocol.base.effects import Received
 from dynamokv.testing import Ring
-from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
+from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored import record as records
 from tests.api.conftest import siblings
 from tests.api.simulated_stores import FACES, face_of
 from tests.documents import ROOT

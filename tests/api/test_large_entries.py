@@ -17,7 +17,7 @@ from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.testing import Ring
-from dynamokv.wire.atomic import Action
+from dynamokv.wire.messages.atomic import Action
 from tests.documents import ROOT
 from tests.support.handles import scope_of, session_of
 from tests.support.interruptions import skip_time

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 import dynamokv
-from dynamokv.protocol.lease_state import loans
-from dynamokv.protocol.read_leases import borrower, lender
+from dynamokv.protocol.extensions.leases import borrower, lender
+from dynamokv.protocol.extensions.leases.state import loans
 from dynamokv.runtime.shared.settings import described, differences
 from tests.api.test_secrets import secret_file
 from tests.documents import ROOT

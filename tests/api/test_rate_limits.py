@@ -8,9 +8,9 @@ import pytest
 
 import dynamokv
 from dynamokv import ConfigError, DistributedKVStore, NodeConfig, RateLimit, RateLimited, UsageError
-from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.atomic.requests import delete, increment, write
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name
+from tests.protocol.extensions.paxos.requests import delete, increment, write
 from tests.support.handles import session_of
 
 SLOW = "1/s burst 1s"

@@ -9,7 +9,7 @@ import pytest
 from dynamokv import Overloaded, ReadFailed
 from dynamokv.api.read_ahead import LANES, PAGES_AHEAD, ReadAhead
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import partition_of, partition_range, row_key
+from dynamokv.wire.stored.keys import partition_of, partition_range, row_key
 
 FIRST = partition_range(0)[0]
 

@@ -13,7 +13,7 @@ import pytest
 import dynamokv
 from dynamokv import AsyncNode, DistributedKVStore
 from dynamokv.contrib import web
-from dynamokv.protocol.effects import Send
+from dynamokv.protocol.base.effects import Send
 from dynamokv.ring.record import MemberState
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire.messages import ChangeRequest

@@ -17,7 +17,7 @@ from pydantic_core import PydanticCustomError
 
 import dynamokv
 from dynamokv import InvalidValue, SerializationError
-from dynamokv.logs import get_logger
+from dynamokv.util.logs import get_logger
 from tests.support.signals import lost_interrupts
 
 T = TypeVar("T")

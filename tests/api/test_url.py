@@ -20,7 +20,7 @@ from dynamokv.api.sessions.opener import Opener
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config.url import parse
 from dynamokv.contrib.wsgi import join_in_background
-from dynamokv.logs import warn_once
+from dynamokv.util.logs import warn_once
 from tests import waiting
 from tests.documents import ROOT
 

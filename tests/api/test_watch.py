@@ -8,7 +8,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api.feeds import subscriptions
-from dynamokv.protocol.effects import Changed, Written
+from dynamokv.protocol.base.effects import Changed, Written
 from dynamokv.testing import Ring
 from tests.api.simulated_stores import FACES, face_of
 from tests.api.test_channels import owners_of

@@ -19,13 +19,13 @@ from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.backup.targets import open_target
 from dynamokv.causality.vector_clock import KeyState, Version
+from dynamokv.protocol.base.effects import Received
 from dynamokv.protocol.coordinator import agreed_pages
-from dynamokv.protocol.effects import Received
 from dynamokv.storage.files import RealFiles
 from dynamokv.testing.ring import Ring
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import name_of
 from tests.support.handles import scope_of
 
 KEYS = [f"key-{number}" for number in range(300)]

@@ -18,8 +18,8 @@ from dynamokv.backup.lists import Frame, ListedKey
 from dynamokv.backup.partitions import table_of
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import Actor
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import name_of, row_key
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import name_of, row_key
 
 GOLDEN: Final = Path(__file__).resolve().parents[1] / "golden"
 ACTOR: Final = Actor(b"an actor")

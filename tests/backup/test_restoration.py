@@ -27,8 +27,8 @@ from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_writes import RingWrites
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
-from tests.protocol.atomic.requests import delete, read, write
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name
+from tests.protocol.extensions.paxos.requests import delete, read, write
 from tests.support.handles import session_of
 from tests.support.soak import SOAK
 

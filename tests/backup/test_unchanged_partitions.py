@@ -15,13 +15,13 @@ from dynamokv.backup.pace import Pacer
 from dynamokv.backup.restoration import BackupReader
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
-from dynamokv.protocol.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.coordinator import agreed_pages
-from dynamokv.protocol.hinted_handoff.delivery import HintDelivery
 from dynamokv.protocol.overload.background_rate import BackgroundRate
+from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
+from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
 from dynamokv.testing.ring import Ring
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
 from tests.support.handles import scope_of, session_of
 
 KEYS = {f"key-{number}": number for number in range(120)}

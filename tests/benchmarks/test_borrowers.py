@@ -4,7 +4,7 @@ import asyncio
 
 from benchmarks.harness.figures import Results
 from benchmarks.workloads import borrowers
-from dynamokv.protocol.read_leases import lender
+from dynamokv.protocol.extensions.leases import lender
 
 
 def test_more_clients_than_a_member_lends_to_cost_it_no_more_messages(monkeypatch):

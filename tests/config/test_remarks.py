@@ -11,7 +11,7 @@ import pytest
 
 import dynamokv
 from dynamokv import ClientConfig, ConfigError, NodeConfig
-from dynamokv.logs import warn_once
+from dynamokv.util.logs import warn_once
 
 REMARKS: Final = ("{}  # on /dev/sda", "{}\t#SSD\r", '"{}" # "fast"', "'{}'# x", "  # {}")
 

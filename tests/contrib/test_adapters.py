@@ -22,8 +22,8 @@ PARTS = ("celery_chords", "celery_waits")
 """Further modules of the adapters."""
 
 SHARED = {
-    "dynamokv.interrupts",
-    "dynamokv.logs",
+    "dynamokv.util.interrupts",
+    "dynamokv.util.logs",
     "dynamokv.contrib.boot",
     "dynamokv.config.parsing",
     "dynamokv.api.large.encoding",

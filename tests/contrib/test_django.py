@@ -16,8 +16,8 @@ import pytest
 
 import dynamokv
 from dynamokv.contrib.django import DynamoCache
-from dynamokv.protocol.atomic import operation
-from dynamokv.wire import atomic
+from dynamokv.protocol.extensions.paxos import operation
+from dynamokv.wire.messages import atomic
 from tests import waiting
 from tests.chaos.ring import Ring
 from tests.support import needs

@@ -14,8 +14,8 @@ from dynamokv.contrib.cachelib import DynamoKVCache
 from dynamokv.contrib.django import DynamoCache, sessions
 from dynamokv.contrib.prometheus import exposition
 from dynamokv.testing import Ring
-from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
+from dynamokv.wire.stored import evictable
 from tests.support.handles import session_of
 from tests.support.marks import marked_keys
 

@@ -102,7 +102,7 @@ def test_django_splits_once_it_knows_that_all_members_are_upgraded(role):
 def test_django_stops_splitting_when_a_member_of_an_earlier_release_is_back(monkeypatch):
     with Ring(3) as ring:
         assert is_cached(ring[0])
-        monkeypatch.setattr("dynamokv.protocol.process_state.FEATURE_LEVEL", 1)
+        monkeypatch.setattr("dynamokv.protocol.base.process_state.FEATURE_LEVEL", 1)
         ring.crash(2)
         ring.heal()
         ring.advance(upgrades.KEPT_SECONDS[True])

@@ -22,7 +22,7 @@ import dynamokv
 from dynamokv.api.atomic import calls, updates
 from dynamokv.contrib import limits as adapter
 from dynamokv.testing import Ring
-from dynamokv.wire.atomic import Action
+from dynamokv.wire.messages.atomic import Action
 from tests.support.libraries import since
 
 STRATEGIES = FIXED, MOVING, SLIDING = "fixed-window", "moving-window", "sliding-window-counter"

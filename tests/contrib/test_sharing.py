@@ -13,8 +13,8 @@ from dynamokv.contrib.django import DynamoCache
 from dynamokv.contrib.key_value import DynamoKVStore
 from dynamokv.contrib.limits import AsyncDynamoKVStorage, DynamoKVStorage
 from dynamokv.contrib.sharing import is_same_ring
-from dynamokv.logs import warn_once
 from dynamokv.testing import Ring
+from dynamokv.util.logs import warn_once
 from tests.documents import run_python
 from tests.support.handles import session_of
 

@@ -13,24 +13,24 @@ from typing import Any, Final
 from benchmarks.harness.calls import VALUE
 from benchmarks.micro import samples
 from dynamokv.merkle.tree import Tree
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic.operation import own_term
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Write
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.protocol.effects import Write
+from dynamokv.protocol.extensions.paxos.operation import own_term
 from dynamokv.protocol.node import MemberNode
-from dynamokv.protocol.process_state import ProcessState, Settings
-from dynamokv.protocol.stored.trees import MerkleTrees, PartitionTree
+from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import Durability
-from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Action
-from dynamokv.wire.features import FEATURE_LEVEL
-from dynamokv.wire.keys import atomic_name, partition_of, row_key
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import atomic_name, partition_of, row_key
 from tests.cost.counting import Cost, cost_of
 from tests.cost.member import Loop, Member, Still, Writes
 from tests.cost.ring import Ring

@@ -22,7 +22,7 @@ from dynamokv.storage.memory import MemoryEngine
 from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Durability
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import FEATURE_LEVEL
+from dynamokv.wire.messages.features import FEATURE_LEVEL
 from tests.cost.member import Loop, Peers, Still
 from tests.support.handles import scope_of
 

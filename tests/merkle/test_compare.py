@@ -21,7 +21,7 @@ from dynamokv.merkle.messages import (
 )
 from dynamokv.merkle.tree import FAN_OUT, LEAVES, SUM_BYTES
 from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 from tests.merkle.stores import EPOCH, PARTITION, SEED, Store, digest_of, leaf_of
 
 KEY = b"key"

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import Row
-from dynamokv.protocol.effects import After
+from dynamokv.protocol.base.effects import After
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.types import Durability

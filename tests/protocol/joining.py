@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.limits import SEEK_SECONDS
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import decode
 from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
+from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.single_node import Bench, of, only
 from tests.ring import rings
 

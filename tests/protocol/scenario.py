@@ -26,11 +26,11 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.context import token_of
-from dynamokv.wire.keys import atomic_name, name_of
-from tests.protocol.atomic import requests as atomic
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import token_of
+from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.protocol.cluster import disk_of, plain_cluster
+from tests.protocol.extensions.paxos import requests as atomic
 from tests.simulation.campaign.trace import Trace
 
 SEPARATOR = "----"

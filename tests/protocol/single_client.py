@@ -4,18 +4,18 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.client import ClientNode
-from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.testing.simulation.table import DictTable
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
 from dynamokv.wire.messages import Message
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 from tests.ring.records import ring_record
 
 SEED, OTHER_SEED = b"10.0.0.0:7401", b"10.0.0.9:7401"

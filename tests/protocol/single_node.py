@@ -10,11 +10,11 @@ from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
 from dynamokv.merkle.messages import Question
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
@@ -22,12 +22,12 @@ from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Actor, Consistency, NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.context import seal_of, token_of
-from dynamokv.wire.features import ASKS_FEATURES, NAMES_LEVEL
-from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import Message
-from dynamokv.wire.probes import PROBES
+from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL
+from dynamokv.wire.messages.probes import PROBES
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import seal_of, token_of
+from dynamokv.wire.stored.keys import name_of
 from tests.protocol.fakes import Store
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters

@@ -4,13 +4,12 @@ from math import inf
 
 import pytest
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.read_leases import borrower
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.extensions.leases import borrower
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import Feature
-from dynamokv.wire.keys import name_of, partition_of
-from dynamokv.wire.loans import (
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.loans import (
     LoanGranted,
     LoanRefused,
     LoanRequest,
@@ -19,7 +18,8 @@ from dynamokv.wire.loans import (
     Recall,
     Recalled,
 )
-from dynamokv.wire.polls import Feed
+from dynamokv.wire.messages.polls import Feed
+from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.single_client import RING, Asking
 from tests.protocol.single_node import NAME, get_request, only, put_request, sent
 from tests.ring.records import renewed

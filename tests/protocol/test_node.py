@@ -9,14 +9,14 @@ import pytest
 
 from dynamokv.limits import DURATION_MS_MAX, PARKED_MAX, UPKEEP_SECONDS
 from dynamokv.merkle.messages import CompareRoots, SameRoots
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.ring.record_codec import encode
 from dynamokv.types import Consistency
 from dynamokv.wire import frame
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.features import NAMES_LEVEL
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.messages.features import NAMES_LEVEL
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.joining import seeking
 from tests.protocol.single_node import (
     ACTOR,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from dynamokv.protocol.process_state import ProcessState, Settings
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from tests.protocol.joining import seeking
 from tests.protocol.single_node import ELSE, NAME, NOW, SingleNode, record
 from tests.ring.records import ids, owned_by

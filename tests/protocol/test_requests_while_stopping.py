@@ -13,12 +13,13 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.testing.simulation.cluster import Cluster
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode, RefusedReason
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored.keys import name_of
+from tests.protocol.repair.tombstone_gc.collecting_members import X
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,
@@ -30,7 +31,6 @@ from tests.protocol.single_node import (
     put_request,
     record,
 )
-from tests.protocol.tombstone_gc.collecting_members import X
 from tests.simulation.campaign.trees import wrong_trees
 from tests.support.records import record as record_of
 from tests.support.records import tombstone

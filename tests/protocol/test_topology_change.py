@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from tests.protocol.single_node import (

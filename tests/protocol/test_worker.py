@@ -8,18 +8,18 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.process_state import ProcessState, Settings
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.worker import MEMBER, PAUSE_SECONDS, LostRequest, WorkerNode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Action
-from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL, NAMES_LEVEL
-from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.atomic.requests import increment, read
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, NAMES_LEVEL
+from dynamokv.wire.stored.keys import name_of
+from tests.protocol.extensions.paxos.requests import increment, read
 from tests.protocol.single_client import naming, shown
 from tests.protocol.single_node import (
     get_request,

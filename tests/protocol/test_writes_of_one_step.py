@@ -1,12 +1,12 @@
 """Operations that continue in one step of the core build on each other's writes."""
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.atomic.operation import RIVAL_SECONDS
-from dynamokv.wire import atomic
-from dynamokv.wire.atomic import Outbid
-from dynamokv.wire.registers import latest
-from tests.protocol.atomic.coordinating import OTHER, Coordinator, claim_in
-from tests.protocol.atomic.requests import increment
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import Outbid
+from dynamokv.wire.stored.registers import latest
+from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, claim_in
+from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import of
 

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.overload.queue_delay import QueueDelay
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.runtime.commits.committer import Committer

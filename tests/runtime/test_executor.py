@@ -8,15 +8,15 @@ import random
 import pytest
 
 from dynamokv import limits
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.runtime.commits.committer import Committer
 from dynamokv.storage.memory import MemoryEngine
 from dynamokv.types import Durability
 from dynamokv.wire import frame as frames
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from tests.protocol.atomic.requests import increment
+from dynamokv.wire.stored import keys as row_keys
+from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import put_request
 from tests.runtime.fake_executor import ME, OURS, PEER, ROUTE, TOPOLOGY, Core, FakeExecutor
 from tests.waiting import until_async

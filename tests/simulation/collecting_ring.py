@@ -14,16 +14,16 @@ from random import Random
 from typing import Final
 
 from dynamokv.causality.vector_clock import Dot, covers
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import is_data_row, name_of, partition_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import is_data_row, name_of, partition_of
 from tests.simulation.campaign.inspection import dead_rows, hints_of
 from tests.simulation.campaign.machines import is_at_rest
 from tests.simulation.campaign.trees import differing_owners

@@ -24,8 +24,8 @@ from dynamokv.testing.simulation.network import Endpoint
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire.frame import FrameReader
-from dynamokv.wire.keys import is_data_row
-from dynamokv.wire.rounds import Horizons
+from dynamokv.wire.messages.rounds import Horizons
+from dynamokv.wire.stored.keys import is_data_row
 from tests.simulation.collecting_ring import (
     BALLAST,
     FAR_BEHIND_MS,

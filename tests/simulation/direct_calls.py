@@ -19,7 +19,7 @@ from itertools import count
 from typing import Any, Final, cast
 
 from dynamokv import limits
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.client import Attempt, ClientNode
 from dynamokv.protocol.worker import MEMBER, LostRequest, WorkerNode
 from dynamokv.runtime.process.client import SUCCESSES

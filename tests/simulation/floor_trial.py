@@ -15,14 +15,14 @@ from collections import Counter
 from unittest.mock import patch
 
 from dynamokv.causality.vector_clock import FLOOR, Dot, update
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator import new_versions
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.context import token_of
-from dynamokv.wire.keys import atomic_name, is_data_row
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import token_of
+from dynamokv.wire.stored.keys import atomic_name, is_data_row
 from tests.simulation.collecting_ring import BUDGET_MS, NAMES
 from tests.simulation.collecting_trial import Trial
 

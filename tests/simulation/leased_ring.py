@@ -17,20 +17,20 @@ from itertools import count
 from typing import Any, Final
 
 from dynamokv.causality.vector_clock import Context, join_contexts
-from dynamokv.protocol.effects import Effect, Received
-from dynamokv.protocol.lost_write import _covered_by
-from dynamokv.protocol.read_leases.replies import reply_from
+from dynamokv.protocol.base.effects import Effect, Received
+from dynamokv.protocol.coordinator.lost_write import _covered_by
+from dynamokv.protocol.extensions.leases.replies import reply_from
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.atomic import AtomicDone, decode_outcome
-from dynamokv.wire.keys import atomic_name, name_of
-from dynamokv.wire.probes import PROBES
-from tests.protocol.atomic import requests as atomic
+from dynamokv.wire.messages.atomic import AtomicDone, decode_outcome
+from dynamokv.wire.messages.probes import PROBES
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import atomic_name, name_of
+from tests.protocol.extensions.paxos import requests as atomic
 
 TERM: Final = 1.0
 """Longer than a member waits for its witnesses after a start, which would hide a missing wait."""

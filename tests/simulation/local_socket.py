@@ -13,7 +13,7 @@ from dynamokv.testing.simulation.network import Network
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL
 
 
 class LocalSocket:

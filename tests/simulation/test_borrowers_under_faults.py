@@ -5,9 +5,9 @@ from contextlib import closing, suppress
 import pytest
 
 from dynamokv import Indeterminate
-from dynamokv.protocol.lease_state.loans import NEWCOMERS
+from dynamokv.protocol.extensions.leases.state.loans import NEWCOMERS
 from dynamokv.testing import Ring
-from dynamokv.wire.loans import LoanRequest, Recall
+from dynamokv.wire.messages.loans import LoanRequest, Recall
 
 
 class Site:

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from dynamokv.protocol.eviction.backpressure import WaitingWrites
-from dynamokv.protocol.eviction.evictor import Evictor
+from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
+from dynamokv.protocol.extensions.eviction.evictor import Evictor
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.bound import SimulatedBound
 from tests.simulation.campaign.plan import Plan, draw_bounded

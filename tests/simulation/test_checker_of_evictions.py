@@ -6,9 +6,9 @@ import pytest
 
 from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.types import Consistency
-from dynamokv.wire import record as records
-from dynamokv.wire.evictable import HEADER
-from dynamokv.wire.set_values import SET_HEADER
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.evictable import HEADER
+from dynamokv.wire.stored.set_values import SET_HEADER
 from tests.simulation.campaign.checkers.evictions import Held, get, put, why_no_cache
 from tests.simulation.campaign.checkers.watches import OrdinaryKey, Shown
 from tests.simulation.campaign.findings import Rule

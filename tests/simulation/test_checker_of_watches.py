@@ -3,7 +3,7 @@
 import pytest
 
 from dynamokv.types import Consistency
-from dynamokv.wire import record as records
+from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.checkers.watches import (
     AtomicKey,
     AtomicWrite,

@@ -7,7 +7,7 @@ from random import Random
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
+from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.histories import (
     NODES,

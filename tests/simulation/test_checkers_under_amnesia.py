@@ -5,10 +5,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.marks import Marked
+from dynamokv.wire.messages.marks import Marked
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay

@@ -14,11 +14,11 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.horizon_rules import collectable_at
-from dynamokv.wire.keys import atomic_name, name_of, partition_range
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.horizon_rules import collectable_at
+from dynamokv.wire.stored.keys import atomic_name, name_of, partition_range
 from tests.protocol.cluster import plain_cluster
 
 GRACE = 0.5

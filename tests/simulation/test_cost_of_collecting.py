@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol.stored import trees
+from dynamokv.protocol.replica import trees
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.testing import Ring
 

@@ -13,16 +13,16 @@ from pathlib import Path
 import pytest
 
 from dynamokv import NodeConfig, ReadFailed, Unavailable
-from dynamokv.protocol.effects import Send
+from dynamokv.protocol.base.effects import Send
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND
 from dynamokv.transport.sockets import HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS
 from dynamokv.wire import messages as m
-from dynamokv.wire import probes
-from dynamokv.wire.read_leases import LeaseReturned
-from tests.protocol.eviction.caching import BYTES_MAX
-from tests.protocol.eviction.test_backpressure import stuck
+from dynamokv.wire.messages import probes
+from dynamokv.wire.messages.read_leases import LeaseReturned
+from tests.protocol.extensions.eviction.caching import BYTES_MAX
+from tests.protocol.extensions.eviction.test_backpressure import stuck
 from tests.protocol.membership.leaving import test_hand_over as hand_over
 from tests.simulation.leased_ring import LeasedRing
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dynamokv.protocol.coordinator.fast_path import FastPath
+from dynamokv.protocol.fast_path.reads import FastPath
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan, draw, draw_for_leases
 from tests.simulation.campaign.run import play

@@ -6,9 +6,9 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.causality import vector_clock
-from dynamokv.protocol.atomic import operation
 from dynamokv.protocol.coordinator import new_versions
-from dynamokv.wire import record as records
+from dynamokv.protocol.extensions.paxos import operation
+from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay
 

@@ -9,11 +9,11 @@ from typing import Any, Final
 import pytest
 
 from dynamokv import limits
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored.keys import name_of
 from tests.protocol.cluster import disk_of, plain_cluster
 from tests.testing.simulation.clusters import held, put
 

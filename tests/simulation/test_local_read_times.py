@@ -5,16 +5,16 @@ from collections import Counter
 import pytest
 
 from dynamokv import limits
-from dynamokv.protocol.effects import Send
+from dynamokv.protocol.base.effects import Send
 from dynamokv.runtime.calls.batcher import WAIT_SECONDS
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.schedule import nanoseconds
-from dynamokv.wire import loans, read_leases
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import atomic_name, partition_of
-from tests.protocol.atomic import requests as atomic
-from tests.protocol.eviction.caching import BYTES_MAX, Cache
+from dynamokv.wire.messages import loans, read_leases
+from dynamokv.wire.stored.keys import atomic_name, partition_of
+from tests.protocol.extensions.eviction.caching import BYTES_MAX, Cache
+from tests.protocol.extensions.paxos import requests as atomic
 from tests.simulation.campaign.inspection import local_copy
 
 pytestmark = pytest.mark.slow

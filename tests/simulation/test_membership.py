@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.ring.record import MovePhase, PartitionMove, RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.cluster import Cluster

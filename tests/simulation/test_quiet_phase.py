@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator import quorum
-from dynamokv.protocol.effects import Effect, Event
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from tests.simulation.campaign.plan import Plan

@@ -17,8 +17,8 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import name_of
 from tests.simulation.local_socket import LocalSocket
 
 SHAPES = ("member", "client", "worker")

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dynamokv.protocol.lost_write import LostPutLookup
+from dynamokv.protocol.coordinator.lost_write import LostPutLookup
 from tests.simulation.campaign.plan import Plan, draw
 from tests.simulation.campaign.run import play
 

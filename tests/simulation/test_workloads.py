@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from tests.simulation.campaign.plan import Plan, draw

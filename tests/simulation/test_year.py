@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv import limits
-from dynamokv.protocol.effects import Received
+from dynamokv.protocol.base.effects import Received
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire.messages import StatusReply
 from tests.simulation.year.run import CONTEXT_BYTES_MAX, Year, play

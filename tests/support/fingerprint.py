@@ -7,8 +7,8 @@ from struct import Struct
 
 from xxhash import xxh3_64
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.network import Endpoint
 from dynamokv.testing.simulation.process import Process

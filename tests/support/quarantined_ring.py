@@ -10,8 +10,8 @@ from dynamokv.ports import Range
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import name_of, partition_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.protocol.fakes import Disk
 from tests.protocol.single_node import get_request, put_request
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
 from dynamokv.types import Actor
-from dynamokv.wire import record as records
+from dynamokv.wire.stored import record as records
 
 
 def record(*versions: Version, knows: Context | None = None) -> bytes:

@@ -13,7 +13,7 @@ import pytest
 import dynamokv
 from dynamokv import limits
 from dynamokv.api.asynchronous import AsyncStore
-from dynamokv.protocol.effects import Effect, Event, Request
+from dynamokv.protocol.base.effects import Effect, Event, Request
 from dynamokv.testing import Ring
 from dynamokv.testing.handles import (
     AsyncSimulatedClient,

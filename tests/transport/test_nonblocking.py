@@ -7,8 +7,8 @@ import sys
 import pytest
 import zmq
 
-from dynamokv import gil
 from dynamokv.transport import nonblocking
+from dynamokv.util import gil
 from tests.waiting import SECONDS
 
 direct_only = pytest.mark.skipif(not gil.HAS_GIL, reason="without a GIL, pyzmq is used")

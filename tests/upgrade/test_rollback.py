@@ -11,7 +11,7 @@ from dynamokv.api.large import clearing
 from dynamokv.causality.vector_clock import FLOOR
 from dynamokv.cli.commands import main
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
-from dynamokv.wire.record import SHORT_ENTRIES
+from dynamokv.wire.stored.record import SHORT_ENTRIES
 from tests.support.handles import runtime_of
 from tests.upgrade.test_under_load import Ring
 from tests.waiting import SECONDS, until

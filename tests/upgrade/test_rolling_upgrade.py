@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 import dynamokv
-from dynamokv.protocol.atomic.survey import Surveys
+from dynamokv.protocol.extensions.paxos.survey import Surveys
 from tests.support.ports import free_addresses
 from tests.upgrade.conftest import COMMIT
 from tests.waiting import SECONDS, until

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 import dynamokv
-from dynamokv.protocol.lease_state import grants, loans
+from dynamokv.protocol.extensions.leases.state import grants, loans
 from tests.support.ports import free_addresses
 from tests.upgrade.test_rolling_upgrade import Workload, wait_until_all_are_up
 from tests.waiting import SECONDS, until

@@ -11,12 +11,13 @@ from hypothesis import strategies as st
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.merkle import messages as trees
 from dynamokv.types import Actor
-from dynamokv.wire import (
+from dynamokv.wire import codec, frame
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import (
+    Message,
     atomic,
     blocks,
     clears,
-    codec,
-    frame,
     inspection,
     loans,
     marks,
@@ -31,11 +32,9 @@ from dynamokv.wire import (
     vitals,
     votes,
 )
-from dynamokv.wire import messages as m
-from dynamokv.wire.features import WantLevel
-from dynamokv.wire.keys import atomic_name, name_of, row_key
-from dynamokv.wire.messages import Message
-from dynamokv.wire.probes import BOOT_MS_MAX, COUNTER_MAX
+from dynamokv.wire.messages.features import WantLevel
+from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
+from dynamokv.wire.stored.keys import atomic_name, name_of, row_key
 
 U64 = 2**64
 TAG = bytes(range(8))

@@ -12,17 +12,18 @@ from typing import Annotated, Any, Final
 import pytest
 
 import dynamokv
-from dynamokv import interrupts, limits
-from dynamokv.classes import NamedTuple
-from dynamokv.wire import atomic, codec, declaration, generated
+from dynamokv import limits
+from dynamokv.util import interrupts
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire import codec, declaration, generated
 from dynamokv.wire import frame as frames
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
 from dynamokv.wire.declaration import Bounds, Parallel, fields_of
 from dynamokv.wire.implied_fields import PACK
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
-from dynamokv.wire.messages import Message
+from dynamokv.wire.messages import Message, atomic
 from dynamokv.wire.schema import TAG_OF
+from dynamokv.wire.stored import keys as row_keys
 from tests.wire.samples import HEAD_BYTES, MESSAGES, ROWS, pack, pack_body, unpack
 
 KINDS: Final = (m.Replicate, m.Replicated, m.Fetch, m.Same, m.Stamp, m.GetDone)

@@ -13,11 +13,12 @@ import pytest
 
 from dynamokv.causality.vector_clock import raise_floor
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic, codec, frame, introductions, pages, polls, rounds
+from dynamokv.wire import codec, frame
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.probes import ProbedState
+from dynamokv.wire.messages import atomic, introductions, pages, polls, rounds
+from dynamokv.wire.messages.probes import ProbedState
 from dynamokv.wire.schema import TAG_OF
+from dynamokv.wire.stored import record as records
 from tests.wire.samples import MESSAGES, SENDER, STATE, TAG, pack, unpack
 
 GOLDEN = Path(__file__).resolve().parents[1] / "golden"

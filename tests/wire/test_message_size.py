@@ -9,8 +9,8 @@ from dynamokv.merkle import messages as trees
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import MESSAGE_BYTES, chunks, message_bytes
 from dynamokv.wire.messages import Message
-from dynamokv.wire.rounds import BusyRound, Horizons, Round, RoundStep
-from dynamokv.wire.votes import Accept, Promise
+from dynamokv.wire.messages.rounds import BusyRound, Horizons, Round, RoundStep
+from dynamokv.wire.messages.votes import Accept, Promise
 
 KEYS, VALUES = [b"k" * 10, b"k" * 20], [b"v" * 1000, b""]
 

@@ -9,18 +9,18 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.wire import messages as m
-from dynamokv.wire import pages, schema
-from dynamokv.wire.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
-from dynamokv.wire.clears import ClearRequest
+from dynamokv.wire import schema
 from dynamokv.wire.generated import check_all
 from dynamokv.wire.implied_fields import PACK
-from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of, row_key
-from dynamokv.wire.loans import LoanRequest
-from dynamokv.wire.messages import Message
-from dynamokv.wire.probes import BOOT_MS_MAX, COUNTER_MAX
-from dynamokv.wire.regions import Relay, RelayProposal
+from dynamokv.wire.messages import Message, pages
+from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action, encode_call
+from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.loans import LoanRequest
+from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
+from dynamokv.wire.messages.regions import Relay, RelayProposal
+from dynamokv.wire.messages.submissions import Proposal
 from dynamokv.wire.schema import TAG_OF, Trait, having
-from dynamokv.wire.submissions import Proposal
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from tests.wire.samples import (
     CALL,
     MESSAGES,

@@ -39,7 +39,7 @@ from benchmarks.workloads import peers
 from benchmarks.workloads.eviction import host, traces
 from benchmarks.workloads.eviction.host import Tally
 from dynamokv.limits import MiB
-from dynamokv.protocol.eviction.evictor import START
+from dynamokv.protocol.extensions.eviction.evictor import START
 from dynamokv.storage.lsm.small_space import HEADROOM
 
 PAGES_PER_BOUND: Final = 5

@@ -15,7 +15,7 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored.keys import name_of
 
 BATCH: Final = 500
 SECONDS_MAX: Final = 600.0

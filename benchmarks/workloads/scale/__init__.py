@@ -19,7 +19,7 @@ from benchmarks.harness.child import ROOT
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
 from benchmarks.harness.report import shown
 from benchmarks.workloads.scale import model
-from dynamokv.protocol.effects import BallotStored, Effect, Event, Write
+from dynamokv.protocol.base.effects import BallotStored, Effect, Event, Write
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import plan_moves
 from dynamokv.testing.simulation.cluster import Cluster
@@ -28,9 +28,9 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import probes, votes
 from dynamokv.wire.frame import FrameReader
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.messages import probes, votes
+from dynamokv.wire.stored.keys import name_of
 
 PAGE: Final = ROOT / "docs" / "reference" / "performance.md"
 KILOBYTE: Final = 1e3

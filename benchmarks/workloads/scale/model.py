@@ -22,13 +22,13 @@ from typing import Any, Final
 from benchmarks.micro.samples import Rows
 from dynamokv.causality.hlc import HybridClock
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS, GOSSIP_SECONDS
-from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.failure_detector.gossip import Update, columns
-from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
+from dynamokv.protocol.membership.failure_detector.gossip import Update, columns
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.joining.founding import founding_topology
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.process_state import Settings
 from dynamokv.ring.quotas import zones_of
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_codec import decode, encode
@@ -39,7 +39,7 @@ from dynamokv.types import Actor, NodeId
 from dynamokv.wire import codec
 from dynamokv.wire.frame import NO_TAG, encode_frame, head
 from dynamokv.wire.messages import Announce, KnownEpoch, TopologyReply, TopologyRequest
-from dynamokv.wire.probes import LivenessMessage, Probe, ProbeAck, ProbedState
+from dynamokv.wire.messages.probes import LivenessMessage, Probe, ProbeAck, ProbedState
 
 ZONES: Final = 3
 PLANS: Final = 5

@@ -18,7 +18,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
-from dynamokv.durations import Duration
+from dynamokv.util.durations import Duration
 
 
 class AsyncAtomicBucket(BaseStore, Generic[V]):

@@ -23,8 +23,8 @@ from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
-from dynamokv.durations import Duration
-from dynamokv.wire.atomic import ANY_VERSION, Action
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 
 T = TypeVar("T")
 

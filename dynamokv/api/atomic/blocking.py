@@ -17,7 +17,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
-from dynamokv.durations import Duration
+from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.api.atomic.asynchronous import AsyncAtomicBucket

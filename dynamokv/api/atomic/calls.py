@@ -7,15 +7,17 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 
 from xxhash import xxh3_128_digest
 
-from dynamokv import errors, gil
+from dynamokv import errors
 from dynamokv.api.calls import Call, CallingProcess, Key, Scope, milliseconds
 from dynamokv.api.generics import V
 from dynamokv.api.replies import error_of
 from dynamokv.api.values import TypedSerializer, decode_value, encode_value
-from dynamokv.durations import Duration
-from dynamokv.wire import atomic, evictable
+from dynamokv.util import gil
+from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import ANY_VERSION, INTEGER, INTEGER_MAX, NO_TOKEN, VALUE, Action
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import ANY_VERSION, INTEGER, INTEGER_MAX, NO_TOKEN, VALUE, Action
+from dynamokv.wire.stored import evictable
 
 T = TypeVar("T")
 

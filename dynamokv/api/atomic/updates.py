@@ -28,9 +28,9 @@ from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.replies import is_shed
 from dynamokv.api.turns import TURN_SECONDS, Seen, Turn, next_number
 from dynamokv.api.values import PLAIN
-from dynamokv.durations import Duration
-from dynamokv.interrupts import ignoring
-from dynamokv.wire.atomic import Action, AtomicDone
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import ignoring
+from dynamokv.wire.messages.atomic import Action, AtomicDone
 
 STREAK_MAX: Final = 32
 PAUSE_IN_WRITES: Final = 3

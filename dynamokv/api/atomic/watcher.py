@@ -15,8 +15,8 @@ from dynamokv.api.feeds.watcher import (
     not_an_entry,
 )
 from dynamokv.errors import Overloaded, QuorumError, UsageError
-from dynamokv.wire.atomic import Action, AtomicDone
-from dynamokv.wire.registers import latest
+from dynamokv.wire.messages.atomic import Action, AtomicDone
+from dynamokv.wire.stored.registers import latest
 
 
 class AtomicWatcher(Watcher):

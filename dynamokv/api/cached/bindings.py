@@ -42,7 +42,7 @@ from dynamokv.api.cached.forms import (
     package,
     qualified,
 )
-from dynamokv.interrupts import ignoring
+from dynamokv.util.interrupts import ignoring
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"pydantic", "typing_extensions"}
 """Their bases and special methods do not tell the products of one factory apart."""

@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from dynamokv import forks
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.cached.claims import log
 from dynamokv.api.calls import Call, Scope
@@ -29,6 +28,7 @@ from dynamokv.errors import (
     Overloaded,
     QuorumError,
 )
+from dynamokv.util import forks
 
 OUTAGES: Final = (QuorumError, Overloaded, JoinTimeout, DiskFull)
 

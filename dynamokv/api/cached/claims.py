@@ -22,10 +22,10 @@ from dynamokv.api.calls import Call, Scope
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.sessions.scheduler import Scheduler, Task
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
-from dynamokv.logs import get_logger
-from dynamokv.wire import atomic
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Action
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import Action
 
 log = get_logger("dynamokv.cached")
 

@@ -28,8 +28,8 @@ from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.large.heads import BYTES_MAX
 from dynamokv.api.values import decode_value, encode_value
-from dynamokv.durations import Duration
 from dynamokv.errors import UsageError, ValueTooLarge
+from dynamokv.util.durations import Duration
 
 BUCKET: Final = "dynamokv.cached"
 """The atomic bucket of all cached results."""

@@ -30,7 +30,7 @@ from dynamokv.api.cached.forms import (
     qualified,
 )
 from dynamokv.errors import UsageError
-from dynamokv.interrupts import ignoring
+from dynamokv.util.interrupts import ignoring
 
 _MEMOIZED: Final = type(cache(len))
 """``functools.cache`` and ``lru_cache`` do not change what a function returns."""

@@ -25,7 +25,7 @@ from dynamokv.api.cached.definitions import Classes, Definition, defaults_of, na
 from dynamokv.api.cached.forms import NoStableForm, canonical, has_cached_properties
 from dynamokv.api.cached.parameters import Parameters
 from dynamokv.errors import UsageError
-from dynamokv.interrupts import raise_interrupt
+from dynamokv.util.interrupts import raise_interrupt
 
 DIGEST_BYTES: Final = 16
 """Users choose arguments, so the digest is a cryptographic one."""

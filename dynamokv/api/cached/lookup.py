@@ -38,8 +38,8 @@ from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import decode_value, encode_value
 from dynamokv.api.waiting import Until
 from dynamokv.errors import Overloaded, QuorumError, SerializationError, ValueTooLarge
-from dynamokv.wire import evictable
-from dynamokv.wire.atomic import VALUE, Action
+from dynamokv.wire.messages.atomic import VALUE, Action
+from dynamokv.wire.stored import evictable
 
 NESTED_WAIT: Final = 6
 """A cached function that calls another waits this many lifetimes of a claim for another caller, and

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from dynamokv.api.cached.definitions import defaults_of, unmemoized
 from dynamokv.api.cached.forms import NoStableForm, canonical
-from dynamokv.interrupts import raise_interrupt
+from dynamokv.util.interrupts import raise_interrupt
 
 if sys.version_info >= (3, 14):
     from annotationlib import Format

@@ -27,10 +27,10 @@ from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, FeedSubscription
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, DynamoKVError, Overloaded
-from dynamokv.logs import get_logger
 from dynamokv.types import REGIONAL, Consistency
+from dynamokv.util.durations import Duration
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
 
 log = get_logger("dynamokv.copies")

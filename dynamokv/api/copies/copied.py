@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Copies, Key, Level, Scope
 from dynamokv.api.sessions.access import Access
-from dynamokv.durations import Duration
 from dynamokv.errors import UsageError
+from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
 
 if TYPE_CHECKING:

@@ -21,8 +21,8 @@ from dynamokv.api.calls import Scope
 from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.resolvers import latest
 from dynamokv.api.values import CBOR, decode_value
-from dynamokv.protocol.watch.agreement import includes
-from dynamokv.wire import record as records
+from dynamokv.protocol.extensions.feeds.watch.agreement import includes
+from dynamokv.wire.stored import record as records
 
 _UNKNOWN: Final = object()
 _ABSENT: Final = object()

@@ -20,7 +20,7 @@ from typing import Final
 
 from dynamokv.api.feeds.keys import SharedName, SharedNames
 from dynamokv.api.feeds.subscriptions import FeedSubscription, Subscriptions
-from dynamokv.wire.channels import (
+from dynamokv.wire.messages.channels import (
     ELSEWHERE,
     GAP,
     NUMBERS_PER_SECOND,
@@ -28,7 +28,7 @@ from dynamokv.wire.channels import (
     decode_message,
     is_message,
 )
-from dynamokv.wire.polls import Feed
+from dynamokv.wire.messages.polls import Feed
 
 PUBLISHERS_MAX: Final = 10_000
 """Publishers of a channel whose last numbers are remembered. A message is repeated only within the

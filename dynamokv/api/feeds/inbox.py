@@ -23,7 +23,7 @@ from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.sessions.scheduler import Action, Scheduler, Timer
 from dynamokv.api.waiting import Future, settle
 from dynamokv.errors import ClosedError, DynamoKVError, Unavailable
-from dynamokv.wire.channels import GAP, SUBSCRIBED
+from dynamokv.wire.messages.channels import GAP, SUBSCRIBED
 
 MESSAGES_MAX: Final = 10_000
 """Messages that wait in one inbox: about a second of a busy publisher."""

@@ -18,7 +18,7 @@ from typing import Protocol, Self
 from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, FeedSubscription, Subscriptions
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.errors import DynamoKVError
-from dynamokv.wire.polls import Feed
+from dynamokv.wire.messages.polls import Feed
 
 
 class Listener(Protocol):

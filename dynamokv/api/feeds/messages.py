@@ -14,9 +14,9 @@ from dynamokv.api.generics import V
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.values import decode_value
 from dynamokv.api.waiting import run, run_async, seconds_to_wait
-from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError
-from dynamokv.wire.channels import decode_message
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.channels import decode_message
 
 
 @dataclass(frozen=True, slots=True)

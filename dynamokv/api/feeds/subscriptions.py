@@ -24,10 +24,10 @@ from typing import Any, Final, Protocol
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler, Timer
 from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, RateLimited, UsageError
-from dynamokv.protocol.feeds.poller import Poller
+from dynamokv.protocol.extensions.feeds.poller import Poller
 from dynamokv.runtime.threads.thread import CLOSED
 from dynamokv.wire import messages as m
-from dynamokv.wire.polls import Feed
+from dynamokv.wire.messages.polls import Feed
 
 SUBSCRIPTIONS_MAX: Final = 100_000
 """Subscriptions of one process to one feed. All of them are sent again after a failure, which takes

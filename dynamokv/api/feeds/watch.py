@@ -10,8 +10,8 @@ from dynamokv.api.feeds.base import AsyncFeed, BaseFeed, BlockingFeed
 from dynamokv.api.feeds.watcher import StateMark, WatchedState, Watcher
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.waiting import run, run_async, seconds_to_wait
-from dynamokv.durations import Duration
-from dynamokv.interrupts import raise_interrupt
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
 
 E = TypeVar("E")
 

@@ -28,7 +28,6 @@ from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.scheduler import Scheduler, Task
 from dynamokv.api.waiting import Future, settle
 from dynamokv.causality.vector_clock import Context, Dot, covers, dominates
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import (
     ClosedError,
     DynamoKVError,
@@ -36,9 +35,10 @@ from dynamokv.errors import (
     UsageError,
 )
 from dynamokv.types import Consistency
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.context import context_in, token_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import context_in, token_of
 
 RECHECK_SECONDS: Final = 0.1
 """Pause before a doubtful state is checked again: a failed atomic read, an expiry that the

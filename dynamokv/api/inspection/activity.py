@@ -18,7 +18,7 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import Inquiry, key_fields
 from dynamokv.runtime.calls.observer import cause_in_caller
 from dynamokv.runtime.calls.sampling import KeyCounts
-from dynamokv.wire.inspection import InspectTopic, SlowCall
+from dynamokv.wire.messages.inspection import InspectTopic, SlowCall
 
 ROUND_SECONDS: Final = 1.0
 """The longest time between two questions, which keep the members sampling."""

@@ -23,9 +23,9 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import Inquiry
 from dynamokv.api.listing import shown
 from dynamokv.ports import Clock
-from dynamokv.wire import keys as row_keys
-from dynamokv.wire.inspection import InspectTopic, RowKind
-from dynamokv.wire.part_names import PARTS_BUCKET
+from dynamokv.wire.messages.inspection import InspectTopic, RowKind
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored.part_names import PARTS_BUCKET
 
 SAMPLE_ROWS: Final = 100_000
 """The default size of a sample. A bucket with 2 % of the keys is then off by about 2 %."""

@@ -7,13 +7,13 @@ from typing import Any
 from dynamokv.api.calls import Call, Copies, Key
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import ANSWER_MS, Inquiry, key_fields
-from dynamokv.durations import Duration
 from dynamokv.protocol.client import ClientNode
-from dynamokv.protocol.read_leases.replies import overlaps_local_quorum
+from dynamokv.protocol.extensions.leases.replies import overlaps_local_quorum
 from dynamokv.runtime.reports.local_reads import borrowed_read_of
 from dynamokv.types import Consistency, replicas_needed
-from dynamokv.wire.inspection import InspectTopic
-from dynamokv.wire.keys import is_atomic_name
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.inspection import InspectTopic
+from dynamokv.wire.stored.keys import is_atomic_name
 
 
 def explain(store: BaseStore, key: Key, timeout: Duration | None) -> Call[dict[str, Any]]:

@@ -8,11 +8,11 @@ from typing import Any, Final
 from dynamokv.api.calls import Call
 from dynamokv.api.listing import shown
 from dynamokv.errors import RateLimited, ReadFailed, UpgradeRequired
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.inspection import Inspect, InspectTopic
-from dynamokv.wire.keys import is_atomic_name, split_name
+from dynamokv.wire.messages.inspection import Inspect, InspectTopic
+from dynamokv.wire.stored.keys import is_atomic_name, split_name
 
 ANSWER_MS: Final = 2000
 """The default wait for a member. No other can answer for it, so a frozen one costs all of it."""

@@ -28,10 +28,10 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import CBOR, check_text, encode_value
-from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError, ValueTooLarge
+from dynamokv.util.durations import Duration
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import ANY_VERSION, Action
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 
 WARNING_SECONDS: Final = 30.0
 """The least time between two warnings that the ring has no room. A full ring refuses every set."""

@@ -32,7 +32,7 @@ from weakref import WeakKeyDictionary
 
 from xxhash import xxh3_64_hexdigest
 
-from dynamokv import gil, limits
+from dynamokv import limits
 from dynamokv.api.atomic import batches
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.calls import ask
@@ -45,7 +45,6 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.values import CBOR
-from dynamokv.durations import Duration
 from dynamokv.errors import (
     DynamoKVError,
     Indeterminate,
@@ -54,10 +53,12 @@ from dynamokv.errors import (
     SerializationError,
     UsageError,
 )
-from dynamokv.logs import get_logger
+from dynamokv.util import gil
+from dynamokv.util.durations import Duration
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import VALUE, Action
-from dynamokv.wire.part_names import part_names, sized_token
+from dynamokv.wire.messages.atomic import VALUE, Action
+from dynamokv.wire.stored.part_names import part_names, sized_token
 
 T = TypeVar("T")
 

@@ -1,4 +1,5 @@
-"""Clearing a cache: a small one key by key, a large one by a clear mark (``protocol/clearing/``).
+"""Clearing a cache: a small one key by key, a large one by a clear mark
+(``protocol/extensions/clearing/``).
 
 Rules:
     - If the ring can make no mark, as with members of earlier releases, all keys are deleted.
@@ -24,7 +25,7 @@ from dynamokv.api.replies import error_of, error_without_answer
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError, QuorumError, UpgradeRequired
-from dynamokv.wire.clears import ClearReply, ClearRequest
+from dynamokv.wire.messages.clears import ClearReply, ClearRequest
 
 SMALL_KEYS: Final = 1000
 SMALL_ROWS: Final = 10_000

@@ -18,7 +18,7 @@ from dynamokv.api.large import heads
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.values import encode_value
 from dynamokv.errors import ValueTooLarge
-from dynamokv.wire.atomic import VALUE, Action, AtomicDone
+from dynamokv.wire.messages.atomic import VALUE, Action, AtomicDone
 
 T = TypeVar("T")
 

@@ -17,7 +17,7 @@ from dynamokv.api.calls import Call
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.large.heads import PARTS_BUCKET
 from dynamokv.errors import Overloaded, QuorumError, UpgradeRequired
-from dynamokv.wire.features import Feature
+from dynamokv.wire.messages.features import Feature
 
 KEPT_SECONDS: Final = {True: 60.0, False: 5.0}
 """How long each answer holds. A yes ends too, because a member may be downgraded."""

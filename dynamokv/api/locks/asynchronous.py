@@ -14,9 +14,9 @@ from dynamokv.api.locks.lease import REPLY_SECONDS, Lease
 from dynamokv.api.sessions.application_loop import running_loop
 from dynamokv.api.sessions.scheduler import Action, Scheduler, log
 from dynamokv.api.waiting import run_async
-from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError, JoinTimeout, UsageError
-from dynamokv.interrupts import ignoring, raise_interrupt
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import ignoring, raise_interrupt
 
 _tasks: set[asyncio.Task[None]] = set()
 """Running ``on_lost`` coroutines. The event loop holds only weak references to its tasks."""

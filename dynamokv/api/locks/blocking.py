@@ -11,10 +11,10 @@ from dynamokv.api.handles import BaseStore
 from dynamokv.api.locks.holder import Holder, timeout_of
 from dynamokv.api.locks.lease import Lease
 from dynamokv.api.waiting import run
-from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, UsageError
-from dynamokv.interrupts import ignoring
 from dynamokv.runtime.threads.thread import ThreadFuture
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import ignoring
 
 
 class BlockingHolder(Holder):

@@ -25,9 +25,9 @@ from dynamokv.api.locks.lease import NOT_ACQUIRED, REPLY_SECONDS, Candidacy, Lea
 from dynamokv.api.sessions.requests import ANSWER_GRACE_SECONDS, STUCK
 from dynamokv.api.sessions.scheduler import Scheduler, log
 from dynamokv.api.waiting import Until, seconds_to_wait
-from dynamokv.durations import Duration
 from dynamokv.errors import DynamoKVError, UsageError
-from dynamokv.wire.atomic import Action
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages.atomic import Action
 
 L = TypeVar("L", bound=Lease)
 

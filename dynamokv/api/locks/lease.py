@@ -23,19 +23,19 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, TypeVar
 
-from dynamokv import forks
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Key, Scope, milliseconds
 from dynamokv.api.locks.waiters import Waiters
 from dynamokv.api.sessions.scheduler import Scheduler, Task, Timer, log
 from dynamokv.api.waiting import Future, settle
-from dynamokv.classes import NamedTuple
-from dynamokv.durations import Duration
 from dynamokv.errors import ClosedError, DynamoKVError, Indeterminate, InvalidKey, UsageError
 from dynamokv.runtime.threads.thread import CLOSED
-from dynamokv.wire import atomic
-from dynamokv.wire.atomic import Action
-from dynamokv.wire.keys import LEASE_BUCKET
+from dynamokv.util import forks
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.durations import Duration
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.stored.keys import LEASE_BUCKET
 
 T = TypeVar("T")
 

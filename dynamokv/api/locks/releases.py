@@ -15,7 +15,7 @@ from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.locks.waiters import pause_after
 from dynamokv.errors import DynamoKVError
-from dynamokv.wire.registers import latest
+from dynamokv.wire.stored.registers import latest
 
 
 class Releases:

@@ -26,8 +26,8 @@ from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.errors import DynamoKVError
 from dynamokv.ports import Clock, Rng
-from dynamokv.protocol.atomic.lock_timers import ttl_ms_of
-from dynamokv.wire.registers import latest
+from dynamokv.protocol.extensions.paxos.lock_timers import ttl_ms_of
+from dynamokv.wire.stored.registers import latest
 
 OVERDUE: Final = 0.15
 """Share of its ``ttl`` after which a holder that has not renewed may be gone: three renewals."""

@@ -29,8 +29,8 @@ from dynamokv.api.sessions.requests import (
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.sessions.session import ProcessSession, ViewSession
 from dynamokv.errors import ClosedError
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime.process.loop import Runtime
+from dynamokv.util.interrupts import raise_interrupt
 
 
 def for_tasks(blocking: Access) -> Access:

@@ -17,12 +17,12 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from dynamokv import forks
 from dynamokv.errors import ClosedError, UsageError
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime.threads.greenlets import is_beside
 from dynamokv.runtime.threads.thread import ThreadFuture
-from dynamokv.threads import check_may_wait
+from dynamokv.util import forks
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.threads import check_may_wait
 
 T = TypeVar("T")
 

@@ -18,19 +18,19 @@ from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
-from dynamokv import forks
 from dynamokv.api.sessions.access import BlockingAccess, Stoppable
 from dynamokv.api.sessions.opener import Life, Opener
 from dynamokv.api.sessions.requests import before_sending
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.errors import ClosedError, DynamoKVError
-from dynamokv.interrupts import ignoring
 from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.servers import uwsgi
 from dynamokv.runtime.threads.thread import CLOSED, LoopThread
-from dynamokv.threads import check_may_wait
+from dynamokv.util import forks
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.threads import check_may_wait
 
 T = TypeVar("T")
 

@@ -22,12 +22,12 @@ from typing import Any, Final
 
 from dynamokv.api.sessions.scheduler import ForeignFuture
 from dynamokv.errors import ClosedError, HandleError, JoinTimeout, Unavailable
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.logs import get_logger
 from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.shutdown.stopping import is_retried
 from dynamokv.runtime.threads.thread import CLOSED, ThreadFuture
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

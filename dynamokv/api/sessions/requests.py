@@ -11,13 +11,13 @@ from typing import Any, TypeVar, cast
 from dynamokv.api.replies import error_without_answer
 from dynamokv.api.sessions.application_loop import ApplicationLoop, LoopStopped
 from dynamokv.errors import ClosedDuringWrite, ClosedError
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.protocol.read_leases.replies import READS, reply_from
+from dynamokv.protocol.extensions.leases.replies import READS, reply_from
 from dynamokv.runtime.calls.observer import SLOW_SECONDS
 from dynamokv.runtime.process.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.greenlets import is_patched
 from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire.schema import is_repeated_write, is_write
 
 T = TypeVar("T")

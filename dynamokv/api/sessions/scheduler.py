@@ -19,18 +19,18 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
 
-from dynamokv import forks
 from dynamokv.api.calls import Call
 from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
 from dynamokv.errors import ClosedError
-from dynamokv.interrupts import ignoring
-from dynamokv.logs import get_logger
 from dynamokv.ports import Rng
 from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.greenlets import is_beside
 from dynamokv.runtime.threads.thread import LoopThread, ThreadFuture
-from dynamokv.threads import on_own_thread
+from dynamokv.util import forks
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.logs import get_logger
+from dynamokv.util.threads import on_own_thread
 from dynamokv.wire import messages as m
 
 Action: TypeAlias = Callable[[], None]

@@ -18,7 +18,6 @@ from functools import partial
 from time import monotonic
 from typing import Any, Final, TypeVar
 
-from dynamokv import forks
 from dynamokv.api.calls import Copies
 from dynamokv.api.sessions.access import BlockingAccess, ViewAccess
 from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
@@ -35,7 +34,6 @@ from dynamokv.api.sessions.requests import (
 )
 from dynamokv.api.sessions.scheduler import LoopScheduler, Scheduler
 from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed, UsageError
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.runtime.calls.observer import SLOW_SECONDS
 from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.process.loop import Runtime
@@ -44,7 +42,9 @@ from dynamokv.runtime.shutdown import stopping
 from dynamokv.runtime.system import switch_interval
 from dynamokv.runtime.threads.greenlets import is_patched
 from dynamokv.runtime.threads.thread import CLOSED, LoopThread
-from dynamokv.threads import check_may_wait
+from dynamokv.util import forks
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.threads import check_may_wait
 from dynamokv.wire import messages as m
 
 T = TypeVar("T")

@@ -14,7 +14,7 @@ from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sets import calls
 from dynamokv.api.sets.blocking import SetBucket
-from dynamokv.durations import Duration
+from dynamokv.util.durations import Duration
 
 
 class AsyncSetBucket(BaseStore):

@@ -12,7 +12,7 @@ from dynamokv.api.calls import Key, Level, Scope
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
 from dynamokv.api.sessions.access import Access
-from dynamokv.durations import Duration
+from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
     from dynamokv.api.sets.asynchronous import AsyncSetBucket

@@ -29,7 +29,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from math import ceil
 from typing import Any, Final, Self
 
-from dynamokv import errors, forks, limits
+from dynamokv import errors, limits
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Level, Scope
 from dynamokv.api.listing import Pages
@@ -41,12 +41,13 @@ from dynamokv.api.turns import TURN_SECONDS, ForTurn, Turn
 from dynamokv.api.value_size import check_repeats
 from dynamokv.api.values import PLAIN, decode_value, encode_value
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
-from dynamokv.durations import Duration
-from dynamokv.interrupts import raise_interrupt
 from dynamokv.ports import Serializer
+from dynamokv.util import forks
+from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
-from dynamokv.wire.context import token_of
-from dynamokv.wire.record import LONG_AGO_MS
+from dynamokv.wire.stored.context import token_of
+from dynamokv.wire.stored.record import LONG_AGO_MS
 
 SET_BYTES_MAX: Final = 500 << 10
 """No add makes a set larger. It is under half of a value's limit, so that the merge of two full

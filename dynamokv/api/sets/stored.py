@@ -16,11 +16,11 @@ import cbor2
 from dynamokv.api.values import SET_TRAILER
 from dynamokv.causality.add_wins_set import Add, SetState, merge
 from dynamokv.causality.vector_clock import EMPTY, Dot, Version
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import SerializationError
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.wire import record as records
-from dynamokv.wire.set_values import SET_HEADER
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.set_values import SET_HEADER
 
 ID_BYTES: Final = 8
 """Of the random id of an add. It has to be unique only among the adds of one set."""

@@ -19,7 +19,7 @@ from typing import Any, Final, TypeAlias
 
 from pydantic import BaseModel, Secret, SecretBytes, SecretStr
 
-from dynamokv.interrupts import ignoring
+from dynamokv.util.interrupts import ignoring
 
 Path: TypeAlias = tuple[object, ...]
 

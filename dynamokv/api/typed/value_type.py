@@ -22,7 +22,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from dynamokv.errors import InvalidValue, UsageError
-from dynamokv.interrupts import ignoring, raise_interrupt
+from dynamokv.util.interrupts import ignoring, raise_interrupt
 
 try:
     from pydantic import RootModel, TypeAdapter, ValidationError

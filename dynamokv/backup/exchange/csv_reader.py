@@ -24,8 +24,8 @@ from typing import Any, Final
 
 from dynamokv.backup.exchange.entries import FIELDS, Foreign
 from dynamokv.backup.exchange.file_input import Entries, PeekableFile, Text, located
-from dynamokv.classes import NamedTuple
-from dynamokv.logs import get_logger
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
 
 DELIMITERS: Final = ",;\t|"
 

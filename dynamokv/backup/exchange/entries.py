@@ -34,12 +34,12 @@ from dynamokv.backup import sets
 from dynamokv.backup.plain_values import plain, stored, stored_in, value_of
 from dynamokv.backup.ring_rows import single_version, split_name
 from dynamokv.backup.ring_writes import check_limits
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import SerializationError, ValueTooLarge
-from dynamokv.wire import evictable
-from dynamokv.wire import record as records
-from dynamokv.wire.atomic import VALUE
-from dynamokv.wire.keys import is_atomic_name
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.atomic import VALUE
+from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import is_atomic_name
 
 FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
 """What an entry may have in any format. Those of JSON and CBOR may have ``evict`` too."""

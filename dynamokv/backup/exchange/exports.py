@@ -24,7 +24,7 @@ from dynamokv.backup.pace import Pacer
 from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows
 from dynamokv.errors import UsageError
-from dynamokv.wire.keys import ROW_PREFIX_BYTES
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 
 FORMATS: Final = ("jsonl", "cbor")
 

@@ -22,10 +22,10 @@ from dynamokv.backup.exchange.layouts import adapter_of
 from dynamokv.backup.exchange.redis_server import INVALID_KEY, TOO_LARGE, Server
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_writes import RingWrites
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import InvalidKey, ValueTooLarge
-from dynamokv.logs import get_logger
-from dynamokv.wire.atomic import INTEGER_MAX
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.messages.atomic import INTEGER_MAX
 
 NOT_TEXT: Final = "not UTF-8"
 

@@ -40,11 +40,11 @@ from dynamokv.backup.exchange.redis_server import INVALID_KEY, READ_BYTES, TOO_L
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows, single_version, split_name
 from dynamokv.backup.ring_writes import RingWrites
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import InvalidKey, SerializationError, UsageError, ValueTooLarge
-from dynamokv.logs import get_logger
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import ROW_PREFIX_BYTES, is_atomic_name
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_name
 
 ADAPTERS: Final = tuple(sorted(LAYOUTS))
 """The names that ``import_for`` and ``export_for`` take."""

@@ -22,7 +22,7 @@ from dynamokv.api.calls import Key
 from dynamokv.backup.creation import Progress, Report
 from dynamokv.backup.exchange.entries import NO_TTL
 from dynamokv.errors import BackupError, UsageError
-from dynamokv.logs import get_logger
+from dynamokv.util.logs import get_logger
 
 SCAN_KEYS: Final = 500
 """Keys of one ``SCAN``, and of one pipeline: a millisecond of the server's time."""

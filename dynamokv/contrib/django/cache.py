@@ -66,8 +66,8 @@ from dynamokv.contrib.django import checks, mistakes, patterns, process, session
 from dynamokv.contrib.django.locks import CacheLock
 from dynamokv.contrib.django.sources import source_of
 from dynamokv.errors import ConfigError, DynamoKVError, UsageError, ValueTooLarge, one_line
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.logs import get_logger
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.django")
 

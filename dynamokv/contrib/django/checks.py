@@ -18,8 +18,8 @@ from django.core.cache import caches
 from django.utils.module_loading import import_string
 
 from dynamokv.contrib.sharing import is_same_ring
-from dynamokv.interrupts import ignoring
-from dynamokv.logs import warn_once
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.logs import warn_once
 
 SHARED_CACHES: Final = "dynamokv.W001"
 SHARED_LAYERS: Final = "dynamokv.W002"

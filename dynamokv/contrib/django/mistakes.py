@@ -15,7 +15,7 @@ from typing import Any, Final
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.parsing import NO_DATABASES, cache_timeout
 from dynamokv.errors import ConfigError, UsageError
-from dynamokv.logs import warn_once
+from dynamokv.util.logs import warn_once
 
 LOGGER: Final = "dynamokv.django"
 

@@ -20,7 +20,6 @@ from typing import Any, Final, cast
 from django.utils.module_loading import import_string
 
 import dynamokv
-from dynamokv import forks
 from dynamokv.api import url
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import CONNECT_SECONDS, Client
@@ -33,7 +32,8 @@ from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot
 from dynamokv.contrib.django import process
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
-from dynamokv.logs import get_logger
+from dynamokv.util import forks
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.django")
 

@@ -23,12 +23,12 @@ from typing import Final
 
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.replica import read_partitions
+from dynamokv.protocol.replica.requests import read_partitions
 from dynamokv.types import NodeId
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import partition_range
 from dynamokv.wire.messages import Scan, Scanned
-from dynamokv.wire.pages import UNKNOWN, Content, fingerprint_of
+from dynamokv.wire.messages.pages import UNKNOWN, Content, fingerprint_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_range
 
 PAGES_AT_ONCE: Final = 4
 """Size of such a page at the full background rate, in merged pages: some 4 ms of work."""

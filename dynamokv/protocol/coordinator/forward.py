@@ -2,7 +2,7 @@
 
 A client forwards every request, because it owns nothing. A member forwards a write if it does not
 own the key, if its disk refuses writes, or if it is full. It coordinates its reads itself, unless
-an owner beside it may save them a long way (``read_leases/replies.py``).
+an owner beside it may save them a long way (``extensions/leases/replies.py``).
 
 Rules:
     - Reads go to the nearest owner that has lately answered soonest (``ProcessState.read_order``).
@@ -49,14 +49,13 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
-from dynamokv.protocol.effects import Effect, Origin, Send, answer
-from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record import JointOwners
 from dynamokv.ring.regions import no_copies_in
 from dynamokv.types import MAJORITIES, Consistency, NodeId
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import (
     CLOSING,
     AtomicBatch,
@@ -79,6 +78,7 @@ from dynamokv.wire.schema import (
     is_repeated_write,
     is_write,
 )
+from dynamokv.wire.stored.keys import partition_of
 
 _new: Final = tuple.__new__
 

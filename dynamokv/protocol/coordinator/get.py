@@ -23,7 +23,8 @@ Rules:
     - All requests of an attempt carry the version under which it chose its owners. Under a later
       one, an owner that has left since would answer, and count.
     - A read that needs only this node's copy waits for the grace period after a start. That copy
-      may be an older one, and no witness has had the time to say so (``doubt/witnesses.py``).
+      may be an older one, and no witness has had the time to say so
+      (``repair/recovery/witnesses.py``).
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.protocol import standing
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.coordinator.quorum import (
     QuorumOperation,
     Verdict,
@@ -41,12 +42,9 @@ from dynamokv.protocol.coordinator.quorum import (
     why_not_here,
 )
 from dynamokv.protocol.coordinator.read_repair import repair
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
-from dynamokv.wire import record as records
-from dynamokv.wire.context import seal_of
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import (
     FailedCode,
     Fetch,
@@ -55,6 +53,9 @@ from dynamokv.wire.messages import (
     GetRequest,
     Message,
 )
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import seal_of
+from dynamokv.wire.stored.keys import partition_of
 
 RETRY_SECONDS: Final = 0.01
 """How often a read looks whether the grace period is over."""
@@ -117,10 +118,10 @@ class GetOp(QuorumOperation):
         self.is_early = (
             quorum.needed == 1
             and state.node_id in quorum.owners
-            and standing.why_not(state, standing.READ_ALONE) is standing.JUST_STARTED
+            and eligibility.why_not(state, eligibility.READ_ALONE) is eligibility.JUST_STARTED
         )
         if self.is_early:
-            quorum.fail(state.node_id, standing.JUST_STARTED.text)
+            quorum.fail(state.node_id, eligibility.JUST_STARTED.text)
             self.turn = state.clock.monotonic() + RETRY_SECONDS
             return []
         spare: list[NodeId] = []

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from dynamokv.protocol.base.effects import Effect, Observe, Origin, Send, answer
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.effects import Effect, Observe, Origin, Send, answer
-from dynamokv.protocol.process_state import ProcessState
 from dynamokv.types import NodeId
-from dynamokv.wire.features import Feature
-from dynamokv.wire.inspection import Inspect
 from dynamokv.wire.messages import Failed, FailedCode
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.inspection import Inspect
 
 CHECK_SECONDS: Final = 0.005
 """Time between two checks whether the member is linked."""

@@ -9,9 +9,9 @@ read needs no coordinator: one round trip between regions, in place of two::
 
 Rules:
     - The request does not say why it has come. An owner passes on all requests of processes that
-      own no copy, if the coordinator is far from itself (``atomic/dispatch.py``). A sender takes
-      the detour only if the distances leave no doubt about that. Otherwise the near owner would
-      coordinate the request, and take the term from the first owner.
+      own no copy, if the coordinator is far from itself (``extensions/paxos/dispatch.py``). A
+      sender takes the detour only if the distances leave no doubt about that. Otherwise the near
+      owner would coordinate the request, and take the term from the first owner.
     - An owner coordinates what another owner sends it. So there are two hops at most, and no loops.
     - After a failure, the owners are tried in the order of the ring record, in which they take over
       as coordinators. So all senders choose the same one, in the first region if possible.
@@ -24,12 +24,12 @@ from __future__ import annotations
 
 from math import inf
 
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.overload.round_trips import NEAR_SECONDS
-from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record import replicas_of
 from dynamokv.types import NodeId
-from dynamokv.wire.features import Feature
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored.keys import partition_of
 
 
 def atomic_route(state: ProcessState, name: bytes) -> list[NodeId]:

@@ -33,11 +33,13 @@ from dynamokv.causality.vector_clock import (
     raise_floor,
     update,
 )
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import StorageError
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.wire import record as records
-from dynamokv.wire.context import (
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages import PutError, PutRequest
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import (
     READ_TOKEN,
     SEAL_BYTES,
     open_token,
@@ -47,10 +49,8 @@ from dynamokv.wire.context import (
     token_after,
     token_of,
 )
-from dynamokv.wire.features import Feature
-from dynamokv.wire.keys import partition_of
-from dynamokv.wire.messages import PutError, PutRequest
-from dynamokv.wire.record import ENTRY_COUNT, SHORT
+from dynamokv.wire.stored.keys import partition_of
+from dynamokv.wire.stored.record import ENTRY_COUNT, SHORT
 
 _new: Final = tuple.__new__
 

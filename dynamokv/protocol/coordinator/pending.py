@@ -25,18 +25,18 @@ from math import inf
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from dynamokv import limits
+from dynamokv.protocol.base.effects import Coordinated, Effect, Origin, Reply, Send, answer
+from dynamokv.protocol.base.process_state import NotAsked, ProcessState
 from dynamokv.protocol.coordinator.forward import STOPPED, ForwardOp
 from dynamokv.protocol.coordinator.relay import note_writes, through_relays
 from dynamokv.protocol.coordinator.retries import FailedCall, Retries, is_recent, with_advice
-from dynamokv.protocol.effects import Coordinated, Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
-from dynamokv.protocol.process_state import NotAsked, ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import HEAVY_ANSWERS, Trait, having
+from dynamokv.wire.stored.keys import partition_of
 
 LIGHT_LOAD_REQUESTS: Final = 16
 """With fewer requests in flight, they are not what keeps a member busy."""
@@ -99,7 +99,7 @@ class PendingOperation(Protocol[OperationState]):
 
 
 class FastOperation(Coordinated):
-    """A usual read (``fast_path.py``) or write (``short_path/``). It ends with the answers of this
+    """A usual read (``fast_path.py``) or write (``fast_path/``). It ends with the answers of this
     node and one other. Further attributes mean what those of a ``PendingOperation`` do.
 
     Attributes:

@@ -23,9 +23,9 @@ Rules:
       for it. If the keys have different owners now, each owner gets its keys, and all groups of
       owners have to reach the level.
     - A write that quorum reads have to see also waits for the holders of read leases
-      (``lease_state/answers.py``). A coordinator that is no owner any more does not know them. Once
-      it has its level, it asks the owners that have acknowledged to wait for them (``Invalidate``).
-      Beside an earlier release, it needs all owners instead.
+      (``extensions/leases/state/answers.py``). A coordinator that is no owner any more does not
+      know them. Once it has its level, it asks the owners that have acknowledged to wait for them
+      (``Invalidate``). Beside an earlier release, it needs all owners instead.
 
 A put without a context must replace all that was acknowledged before it began, whichever owner
 coordinated that. This node may lack such a write. Quorums overlap, so one of the owners that
@@ -54,7 +54,8 @@ from dynamokv.causality.vector_clock import (
     join_contexts,
 )
 from dynamokv.ports import Row
-from dynamokv.protocol import standing
+from dynamokv.protocol.base.effects import Effect, Origin, Send
+from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make, make_again, make_plain
 from dynamokv.protocol.coordinator.quorum import (
     QuorumOperation,
@@ -65,16 +66,12 @@ from dynamokv.protocol.coordinator.quorum import (
 )
 from dynamokv.protocol.coordinator.retries import next_attempt
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
-from dynamokv.protocol.effects import Effect, Origin, Send
-from dynamokv.protocol.hinted_handoff.delivery import fallback_replicas, hint_targets
-from dynamokv.protocol.lease_state.answers import NOTHING, Shown
+from dynamokv.protocol.extensions.leases.state.answers import NOTHING, Shown
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.process_state import NotAsked
+from dynamokv.protocol.repair.hinted_handoff.delivery import fallback_replicas, hint_targets
+from dynamokv.protocol.replica import eligibility
 from dynamokv.ring.record import replicas_of
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import record as records
-from dynamokv.wire.features import Feature
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import (
     Failed,
     FailedCode,
@@ -87,7 +84,10 @@ from dynamokv.wire.messages import (
     Replicate,
     Siblings,
 )
-from dynamokv.wire.read_leases import Invalidate
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.read_leases import Invalidate
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
 
 
 class PutOp(QuorumOperation):
@@ -224,13 +224,13 @@ class PutOp(QuorumOperation):
                 owner: [at for at, key in enumerate(self.keys) if is_for(state, owner, key)]
                 for owner in quorum.owners
             }
-        unfit = standing.why_not(state, standing.COUNT, map(partition_of, self.keys))
-        self.abstains = unfit is standing.IN_DOUBT
-        if unfit is standing.UNPREPARED:
+        unfit = eligibility.why_not(state, eligibility.COUNT, map(partition_of, self.keys))
+        self.abstains = unfit is eligibility.IN_DOUBT
+        if unfit is eligibility.UNPREPARED:
             quorum.leave_out(state.node_id, NotAsked.DOWN)
         elif self.abstains:
             self.abstain(state)
-        self.stored = unfit is standing.UNPREPARED or state.node_id not in quorum.owners
+        self.stored = unfit is eligibility.UNPREPARED or state.node_id not in quorum.owners
         own = None if self.stored else [*rows, *self._add_hints(state, unreachable)]
         message = Replicate(*self._head(state), self.keys, self.records)
         if state.abroad and level == Consistency.LOCAL_QUORUM:
@@ -403,8 +403,10 @@ class PutOp(QuorumOperation):
         if not state.writable:
             return self._end(FailedCode.INDETERMINATE, "the coordinator's disk refuses writes")
         keys = [self.keys[at] for at in self.missed]
-        unfit = standing.why_not(state, standing.COUNT, map(partition_of, keys))
-        if unfit is standing.UNPREPARED or not all(is_for(state, state.node_id, it) for it in keys):
+        unfit = eligibility.why_not(state, eligibility.COUNT, map(partition_of, keys))
+        if unfit is eligibility.UNPREPARED or not all(
+            is_for(state, state.node_id, it) for it in keys
+        ):
             return self._end(
                 FailedCode.INDETERMINATE,
                 "the key moved to other owners while it was being written concurrently",

@@ -17,16 +17,16 @@ from collections.abc import Collection, Sequence
 from enum import Enum
 from itertools import chain
 
-from dynamokv.protocol import standing
-from dynamokv.protocol.effects import Coordinated, Effect, answer
+from dynamokv.protocol.base.effects import Coordinated, Effect, answer
+from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.base.ring_map import NO_OWNERS
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.ownership import NO_OWNERS
-from dynamokv.protocol.process_state import NotAsked
+from dynamokv.protocol.replica import eligibility
 from dynamokv.ring.record import JointOwners, replicas_of
 from dynamokv.ring.regions import CUT_OFF, Group, no_copies_in
 from dynamokv.types import Consistency, NodeId, replicas_needed
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import Failed, FailedCode
+from dynamokv.wire.stored.keys import partition_of
 
 
 class Verdict(Enum):
@@ -216,10 +216,10 @@ def is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:
 
 def why_not_here(state: NodeState, keys: Sequence[bytes]) -> NotAsked | None:
     """Why this node's own copy of these keys does not count for a read; ``None`` if it does."""
-    unfit = standing.why_not(state, standing.COUNT, map(partition_of, keys))
+    unfit = eligibility.why_not(state, eligibility.COUNT, map(partition_of, keys))
     if unfit is None:
         return None
-    return NotAsked.IN_DOUBT if unfit is standing.IN_DOUBT else NotAsked.DOWN
+    return NotAsked.IN_DOUBT if unfit is eligibility.IN_DOUBT else NotAsked.DOWN
 
 
 def meets_quorum_reads(state: NodeState, level: int, *owner_sets: tuple[NodeId, ...]) -> bool:

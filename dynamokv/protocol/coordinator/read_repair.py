@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from dynamokv.protocol.effects import Effect, Send, Write
+from dynamokv.protocol.base.effects import Effect, Send, Write
 from dynamokv.protocol.node_state import ClockDrift, NodeState
 from dynamokv.types import NodeId
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import REPAIR, Replicate
+from dynamokv.wire.stored.keys import partition_of
 
 
 def repair(

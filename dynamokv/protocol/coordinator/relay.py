@@ -17,11 +17,11 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any, Final, get_args
 
-from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Purpose, Replicate
-from dynamokv.wire.regions import AnyRelay, Replicating, relay_of
+from dynamokv.wire.messages.regions import AnyRelay, Replicating, relay_of
 
 RELAYS: Final = frozenset(get_args(AnyRelay))
 _WRITES: Final = frozenset(get_args(Replicating))

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.mechanism import MessageHandler
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.mechanism import MessageHandler
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import Trait, having

@@ -22,10 +22,10 @@ from __future__ import annotations
 from math import inf
 from typing import Any, Final
 
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.relay import directly
-from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.schema import Trait, having, is_write

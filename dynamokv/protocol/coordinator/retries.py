@@ -25,15 +25,15 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.effects import Effect, Reply, Request, Requeue
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.effects import Effect, Reply, Request, Requeue
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.ring.regions import Group
 from dynamokv.types import Consistency
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.stored.keys import partition_of
 
 PAUSE_SECONDS: Final = 0.05
 """Time between two attempts. One that finds its owners down sends nothing."""

@@ -29,23 +29,23 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.messages import SameRoots
-from dynamokv.protocol import standing
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.base.ring_map import NO_OWNERS
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
 from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Send, answer
-from dynamokv.protocol.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
-from dynamokv.protocol.ownership import NO_OWNERS
-from dynamokv.protocol.process_state import NotAsked
-from dynamokv.protocol.replica import SKIPPED_PER_ROW, read_rows, serve_scan
+from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.requests import SKIPPED_PER_ROW, read_rows, serve_scan
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import partition_of, partition_range
 from dynamokv.wire.messages import FailedCode, Page, ReadPage, Scan, Scanned, scan_of
-from dynamokv.wire.pages import UNKNOWN, Content
+from dynamokv.wire.messages.pages import UNKNOWN, Content
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of, partition_range
 
 PAGE_BYTES: Final = limits.SCAN_PAGE_BYTES // 4
 """What a full page costs of the background rate: the time of its rows, on all members together."""
@@ -221,7 +221,7 @@ class Scans(Mechanism):
     def _reachable(self, page: _Page) -> list[NodeId]:
         """The owners that can be asked, the preferred ones first."""
         state, quorum, found = self._state, page.quorum, list[NodeId]()
-        cannot_read = standing.why_not(state, standing.LIST, page.scan.partitions)
+        cannot_read = eligibility.why_not(state, eligibility.LIST, page.scan.partitions)
         for owner in quorum.owners:
             why_not = state.why_not(owner)
             if owner == state.node_id:
@@ -258,7 +258,7 @@ class Scans(Mechanism):
     def _finish(self, page: _Page) -> list[Effect]:
         """All others have answered: reply."""
         state = self._state
-        unfit = standing.why_not(state, standing.COUNT, page.scan.partitions)
+        unfit = eligibility.why_not(state, eligibility.COUNT, page.scan.partitions)
         if page.version != state.version or (unfit and state.node_id in page.waiting):
             # This node may count for less than when it chose the owners.
             self._void(page)

@@ -16,13 +16,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, answer
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.put import PutOp
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Reply, answer
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.wire import record as records
 from dynamokv.wire.messages import Failed, GetDone, GetRequest, Message, PutRequest, Touch
+from dynamokv.wire.stored import record as records
 
 _HERE: Final = Origin(LOCAL, 0)
 """The origin of the read: its answer comes here as a ``Reply`` effect."""

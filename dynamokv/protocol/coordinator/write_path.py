@@ -10,9 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from dynamokv.ports import Row
-from dynamokv.protocol import standing
-from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.effects import (
+from dynamokv.protocol.base.effects import (
     LOCAL,
     Coordinated,
     Effect,
@@ -23,11 +21,13 @@ from dynamokv.protocol.effects import (
     Written,
     answer,
 )
-from dynamokv.protocol.lease_state.answers import Shown
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.extensions.leases.state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.replica import grows
-from dynamokv.wire.keys import partition_of
+from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.requests import grows
 from dynamokv.wire.messages import Message
+from dynamokv.wire.stored.keys import partition_of
 
 _new: Final = tuple.__new__
 
@@ -40,7 +40,7 @@ def admit(
     state = pending.state
     if origin.peer == LOCAL:
         partitions = (partition_of(state.locate(name)[0]) for name in request.names)
-        unfit = standing.why_not(state, standing.COORDINATE, partitions)
+        unfit = eligibility.why_not(state, eligibility.COORDINATE, partitions)
         if unfit or not is_first or not state.owns(request.names[0]):
             return pending.forward(origin, request)
     full = state.memory_full

@@ -38,13 +38,9 @@ from typing import Any, get_args
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row, Staged
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.doubt.marks import MarkTable
-from dynamokv.protocol.doubt.survivors import doubt_after_loss
-from dynamokv.protocol.effects import Effect, Origin, Send
-from dynamokv.protocol.failure_detector.reachability import Reachability
-from dynamokv.protocol.identity import Identity
-from dynamokv.protocol.mechanism import Mechanism
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Origin, Send
+from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.membership.agreeing.former_members import FormerMembers
@@ -52,6 +48,7 @@ from dynamokv.protocol.membership.agreeing.move_rate import MoveRate
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health.alerts import losses
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.address_change import AddressChange
@@ -66,18 +63,22 @@ from dynamokv.protocol.membership.own_rows import OwnRowRepair
 from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.protocol.membership.replies import AS_NEW, no, turn_away
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.recovery.marks import MarkTable
+from dynamokv.protocol.repair.recovery.survivors import doubt_after_loss
+from dynamokv.protocol.replica.identity import Identity
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of, withheld
 from dynamokv.ring.record_codec import decode, encode, is_known
 from dynamokv.ring.record_plan import has_share, newcomers, stepped_aside
 from dynamokv.types import NodeId
-from dynamokv.wire import codec, stops
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import ASKS_FEATURES, level_named_by
-from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Introduction
-from dynamokv.wire.regions import DropRegion
-from dynamokv.wire.votes import VoteAnswer
+from dynamokv.wire.messages import stops
+from dynamokv.wire.messages.features import ASKS_FEATURES, level_named_by
+from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Intent, Introduction
+from dynamokv.wire.messages.regions import DropRegion
+from dynamokv.wire.messages.votes import VoteAnswer
+from dynamokv.wire.stored import keys as row_keys
 
 
 class IdentityRows:

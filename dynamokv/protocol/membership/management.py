@@ -20,14 +20,14 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, Report, Send
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Report, Send
 from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.leaving.hand_over import HandOver
 from dynamokv.protocol.membership.leaving.region_drops import RegionDrops
 from dynamokv.protocol.membership.replies import done, not_here, refused, undecided, unknown_member
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
 from dynamokv.ring.record_plan import due_regions, plan_moves
 from dynamokv.ring.service import GroupService

@@ -1,21 +1,21 @@
 """Repair of damage outside the partitions that a member holds, which no other owner can restore.
 
-The member's own rows (``wire/keys.py``) have a second copy in its memory. So they are written
-again, and then the quarantine is lifted. If a row could not be read at the start, memory holds a
-safe substitute:
+The member's own rows (``wire/stored/keys.py``) have a second copy in its memory. So they are
+written again, and then the quarantine is lifted. If a row could not be read at the start, memory
+holds a safe substitute:
 
 ::
 
-    terms      refusal of all terms so far (``stored/terms.py``)
+    terms      refusal of all terms so far (``extensions/paxos/terms.py``)
     votes      none, and no new vote until the other voters have ended the epoch (``ballots.py``)
     topology   that of another member (``joining/seeker.py``)
     horizons   none; the other owners bring them back (``tombstone_gc/resync.py``)
     copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
-    doubt      all partitions are in doubt (``stored/doubt.py``)
-    marks      none; a witness that remembers one puts the member in doubt (``doubt/marks.py``)
-    lending    loans of all keys, for one lease time (``lease_state/loans.py``)
-    trees      built from the data
-    hints      given up; anti-entropy brings their targets what any owner has
+    doubt      all partitions are in doubt (``replica/doubt.py``)
+    marks      none; a witness that remembers one puts the member in doubt
+    (``repair/recovery/marks.py``) lending    loans of all keys, for one lease time
+    (``extensions/leases/state/loans.py``) trees      built from the data hints      given up;
+    anti-entropy brings their targets what any owner has
 
 Rules:
     - The rows are durable before the quarantine is lifted. Until then, a restart finds them
@@ -32,15 +32,15 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from dynamokv.ports import Range, Row
-from dynamokv.protocol.doubt.marks import MarkTable
-from dynamokv.protocol.effects import Effect, LiftQuarantine, OwnRowsStored, Report, Write
+from dynamokv.protocol.base.effects import Effect, LiftQuarantine, OwnRowsStored, Report, Write
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.range_transfer.leftovers import Leftovers
+from dynamokv.protocol.repair.range_transfer.leftovers import Leftovers
+from dynamokv.protocol.repair.recovery.marks import MarkTable
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 
 RETRY_SECONDS: Final = 5.0
 """If the quarantine is still there after this time, the repair is repeated."""

@@ -5,13 +5,12 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.protocol.effects import LOCAL, Effect, Origin, answer
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet, same_name
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
-from dynamokv.wire.introductions import Introduction, newcomer
 from dynamokv.wire.messages import (
     AnyJoinRequest,
     Failed,
@@ -24,6 +23,7 @@ from dynamokv.wire.messages import (
     RefusedReason,
     StatusReply,
 )
+from dynamokv.wire.messages.introductions import Introduction, newcomer
 
 AS_NEW: Final = "move the data directory aside and keep it, then start again as a new member"
 """The cure for a directory that cannot serve. It may have the only copy of some writes."""

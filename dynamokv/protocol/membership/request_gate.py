@@ -22,16 +22,16 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.protocol import effects as e
-from dynamokv.protocol import standing
-from dynamokv.protocol.doubt.abstention import abstain
-from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.mechanism import Mechanism
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.recovery.abstention import abstain
+from dynamokv.protocol.replica import eligibility
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Propose, ProposeAll
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.messages.atomic import Propose, ProposeAll
 from dynamokv.wire.schema import Trait, having
+from dynamokv.wire.stored.keys import partition_of
 
 Parked: TypeAlias = list[tuple[bytes, Any, float]]
 """For each request: its sender, the message, and when it expires."""
@@ -153,10 +153,10 @@ class RequestGate(Mechanism):
                 state.counters["stale_requests"] += 1
                 catch_up_soon(state, message)
                 return [Send(peer, m.Refresh(message.id, state.epoch))]
-            unfit = standing.why_not(state, standing.COUNT, partitions_of(state, message))
-            if unfit is standing.UNPREPARED:
+            unfit = eligibility.why_not(state, eligibility.COUNT, partitions_of(state, message))
+            if unfit is eligibility.UNPREPARED:
                 id = getattr(message, "id", 0)
-                return e.refuse(peer, id, m.RefusedReason.NOT_READY, standing.UNPREPARED.text)
+                return e.refuse(peer, id, m.RefusedReason.NOT_READY, eligibility.UNPREPARED.text)
             if unfit and (refusal := abstain(state, peer, message)) is not None:
                 return refusal
             return handler(state, peer, message)

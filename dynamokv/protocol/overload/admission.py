@@ -26,8 +26,8 @@ from collections import OrderedDict
 from typing import Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 from dynamokv.types import Consistency
+from dynamokv.util.classes import NamedTuple
 
 RESERVE_PARTS: Final = 8
 """The limits, divided by this, are the reserve for requests at ``ONE``."""

@@ -23,13 +23,13 @@ from dynamokv import limits
 from dynamokv.causality.vector_clock import covers
 from dynamokv.ports import Bound
 from dynamokv.protocol.overload.admission import Refusal
-from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Action, AtomicBatch, AtomicRequest, calls_of
-from dynamokv.wire.context import open_token, own_dot
-from dynamokv.wire.keys import is_lock_row
 from dynamokv.wire.messages import PutRequest
-from dynamokv.wire.registers import latest
-from dynamokv.wire.set_values import is_removal
+from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest, calls_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import open_token, own_dot
+from dynamokv.wire.stored.keys import is_lock_row
+from dynamokv.wire.stored.registers import latest
+from dynamokv.wire.stored.set_values import is_removal
 
 
 def memory_full(address: str, bound: Bound) -> Refusal:

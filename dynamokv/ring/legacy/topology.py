@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 from dynamokv.ring.record import (
     CONTEXT_KEY_BYTES,
     U64_MAX,
@@ -20,6 +19,7 @@ from dynamokv.ring.record import (
     check_text,
 )
 from dynamokv.types import CLUSTER_ID_BYTES, NODE_ID_BYTES, ClusterId, NodeId
+from dynamokv.util.classes import NamedTuple
 
 _MEMBER_FIELDS: Final = 4
 """Number of encoded fields of a member that has its own place."""

@@ -30,13 +30,12 @@ from itertools import chain, repeat
 from typing import Any, Final
 
 from dynamokv import limits
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import common_owners
-from dynamokv.protocol.process_state import ProcessState
-from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Action
-from dynamokv.wire.keys import partition_of
-from dynamokv.wire.messages import Message
+from dynamokv.wire.messages import Message, atomic
+from dynamokv.wire.messages.atomic import Action
+from dynamokv.wire.stored.keys import partition_of
 
 CALLS_MAX: Final = 32
 """Calls in a batch. A larger batch saves little, and its owners start later."""

@@ -8,16 +8,16 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from dynamokv.gil import HAS_GIL
 from dynamokv.ports import CopyReader
 from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.calls.sampling import KeySample, Taps
 from dynamokv.runtime.latency import KEY_CALLS, Latencies
+from dynamokv.util.gil import HAS_GIL
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import INCREMENT, TOUCH, WRITE
-from dynamokv.wire.inspection import SlowCall
-from dynamokv.wire.keys import is_lease_name
+from dynamokv.wire.messages.atomic import INCREMENT, TOUCH, WRITE
+from dynamokv.wire.messages.inspection import SlowCall
 from dynamokv.wire.schema import is_of_lease_holder, is_write
+from dynamokv.wire.stored.keys import is_lease_name
 
 SLOW_SECONDS: Final = 0.05
 """A call is slow from here on: ten times a synced write, and two samples of ``waits.py``."""

@@ -37,7 +37,6 @@ from operator import itemgetter
 from typing import ParamSpec, TypeAlias
 
 from dynamokv.errors import DiskFull, StorageError
-from dynamokv.logs import get_logger
 from dynamokv.ports import (
     ChangeListener,
     Changes,
@@ -48,11 +47,12 @@ from dynamokv.ports import (
     Staged,
     StorageEngine,
 )
-from dynamokv.protocol.effects import After, Changed, Send, Write, WriteFailed, Written
+from dynamokv.protocol.base.effects import After, Changed, Send, Write, WriteFailed, Written
 from dynamokv.runtime.commits.stream_jobs import StreamJobs
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import Durability
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.storage")
 

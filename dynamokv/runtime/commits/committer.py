@@ -21,16 +21,16 @@ import weakref
 from collections.abc import Callable
 from contextlib import suppress
 
-from dynamokv import gil
 from dynamokv.errors import ResourceExhausted
-from dynamokv.logs import get_logger
 from dynamokv.ports import StorageEngine
-from dynamokv.resources import start_thread
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job, text_of
 from dynamokv.runtime.commits.inline import InlineCommits
 from dynamokv.runtime.threads.event_loop import MayBlock
-from dynamokv.threads import OwnThread
 from dynamokv.types import Durability
+from dynamokv.util import gil
+from dynamokv.util.logs import get_logger
+from dynamokv.util.resources import start_thread
+from dynamokv.util.threads import OwnThread
 
 log = get_logger("dynamokv.storage")
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from dynamokv.ports import Range
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.storage.lsm.compaction.jobs import Ingest
 from dynamokv.storage.lsm.streams import Prepared, Streams
 

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from dynamokv.protocol.effects import Observe, Send, answer
+from dynamokv.protocol.base.effects import Observe, Send, answer
 from dynamokv.runtime.calls.observer import (
     SLOW_CALLS_MAX,
     CallObserver,
@@ -29,10 +29,16 @@ from dynamokv.runtime.inspection.reporter import GREETING_SECONDS
 from dynamokv.runtime.inspection.waits import SAMPLE_SECONDS, Blame, WaitLog
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import READ
-from dynamokv.wire.inspection import Inspect, InspectTopic, ReadSample, SampleReads, SlowCall
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.messages.atomic import READ
+from dynamokv.wire.messages.inspection import (
+    Inspect,
+    InspectTopic,
+    ReadSample,
+    SampleReads,
+    SlowCall,
+)
 from dynamokv.wire.schema import is_write
+from dynamokv.wire.stored.keys import partition_of
 
 LOOK_SECONDS = 5.0
 """Sampling lasts this long after a question: longer than an asker waits for a silent member."""

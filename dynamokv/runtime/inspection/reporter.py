@@ -16,12 +16,12 @@ from collections.abc import Callable, Collection, Iterable
 from math import inf
 from typing import Final
 
-from dynamokv.protocol.effects import Observe, Send
+from dynamokv.protocol.base.effects import Observe, Send
 from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.process.loop import Runtime
-from dynamokv.wire.features import Feature
-from dynamokv.wire.inspection import ReadSample
 from dynamokv.wire.messages import Message
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.inspection import ReadSample
 
 REPORT_SECONDS: Final = 0.5
 """Time between two checks for something to report."""

@@ -16,21 +16,22 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Version
 from dynamokv.errors import StorageError
 from dynamokv.limits import TEXT_BYTES_MAX, MiB
-from dynamokv.protocol import standing
-from dynamokv.protocol.cleared import has_cleared_value
+from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.stored.hint_store import StoredHint
+from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.hint_store import StoredHint
 from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.reports.local_reads import local_read_of
-from dynamokv.wire import codec, evictable
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.inspection import Inspect, InspectTopic, RowKind
-from dynamokv.wire.part_names import HEAD_KINDS, PART_BYTES, parts_beside, parts_of
-from dynamokv.wire.registers import latest
-from dynamokv.wire.set_values import SET_HEADER
+from dynamokv.wire.messages.inspection import Inspect, InspectTopic, RowKind
+from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.part_names import HEAD_KINDS, PART_BYTES, parts_beside, parts_of
+from dynamokv.wire.stored.registers import latest
+from dynamokv.wire.stored.set_values import SET_HEADER
 
 PAGE_ROWS: Final = 128
 PAGE_BYTES: Final = MiB // 2
@@ -66,7 +67,7 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
     key, owners = state.locate(request.subject)
     partition, record = row_keys.partition_of(key), state.reader.visible(key) or b""
     versions = _versions(state, key, record) if record else []
-    unfit = standing.why_not(state, standing.COUNT, (partition,))
+    unfit = eligibility.why_not(state, eligibility.COUNT, (partition,))
     read, held = (
         local_read_of(core, request.subject),
         versions[0]["state"] if versions else "missing",
@@ -130,7 +131,7 @@ def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
     first, end = row_keys.partition_range(min(partition, len(state.owners)))
     if state.node_id not in state.owners_of(partition):
         raise ValueError("does not own the partition any more")
-    if unfit := standing.why_not(state, standing.LIST, (partition,)):
+    if unfit := eligibility.why_not(state, eligibility.LIST, (partition,)):
         raise ValueError(unfit.text)
     rows, room, now_ms = list[tuple[bytes, int, int]](), PAGE_BYTES, state.clock.wall_ms()
     for key, record in state.reader.scan_visible(max(first, request.subject), end):

@@ -21,14 +21,14 @@ from typing import Any, Final, TypeAlias
 from zlib import crc32
 
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.classes import NamedTuple
-from dynamokv.gil import HAS_GIL
 from dynamokv.protocol.coordinator.pending import FastOperation
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.calls.observer import SHARE_MIN, SLOW_SECONDS, names_of
 from dynamokv.runtime.process.loop import Runtime
-from dynamokv.wire.keys import ROW_PREFIX_BYTES
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.gil import HAS_GIL
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 
 SAMPLE_SECONDS: Final = SLOW_SECONDS / 2
 

@@ -20,14 +20,14 @@ from functools import partial
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.interrupts import raise_interrupt
+from dynamokv.protocol.base.effects import Send, Stop
 from dynamokv.protocol.client import Attempt, ClientNode
-from dynamokv.protocol.effects import Send, Stop
 from dynamokv.runtime.process.direct import DirectRuntime, Unfinished
 from dynamokv.runtime.threads.greenlets import is_patched
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.transport.lines import Broken, ClientTransport, Line, LineReader
 from dynamokv.transport.parts import PART_BYTES
+from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes

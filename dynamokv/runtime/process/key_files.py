@@ -19,11 +19,11 @@ from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.config.parsing import secrets_in
 from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError
-from dynamokv.logs import get_logger
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.security.keyring import KeyPair, Keyring, KeyRole, read_authorized, shown
 from dynamokv.security.secret import Secret
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

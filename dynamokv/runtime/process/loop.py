@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from dynamokv import limits
 from dynamokv.errors import JoinError
-from dynamokv.logs import get_logger
 from dynamokv.ports import CopyReader
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.runtime.calls.observer import CallObserver
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.executor import Executor
@@ -28,6 +27,7 @@ from dynamokv.runtime.threads.timers import Background, DeadlineTimer
 from dynamokv.transport.tcp_probes import why_refused
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId
+from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import JoinReason
 
 if TYPE_CHECKING:

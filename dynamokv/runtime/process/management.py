@@ -23,12 +23,12 @@ from contextlib import closing
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import ChangeRefused, ChangeTimeout
-from dynamokv.logs import get_logger
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.ring.record import RingRecord, named, undecidable
 from dynamokv.runtime.process.loop import Runtime
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management, Message

@@ -32,18 +32,18 @@ from typing import Any, Final
 from dynamokv.config import NodeConfig
 from dynamokv.errors import UsageError
 from dynamokv.ports import ROUTE_BYTES
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.runtime.executor import Core, Executor
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.types import RateLimit
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import decode_call
-from dynamokv.wire.clears import ClearRequest
-from dynamokv.wire.inspection import InspectTopic
-from dynamokv.wire.keys import is_lease_name
 from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages.atomic import decode_call
+from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.inspection import InspectTopic
 from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_of_lease_holder
+from dynamokv.wire.stored.keys import is_lease_name
 
 CLIENTS_MAX: Final = 10_000
 """Clients whose use is remembered. The one that called least recently is forgotten first."""

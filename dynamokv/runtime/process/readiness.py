@@ -9,9 +9,9 @@ from contextvars import ContextVar
 from typing import Any, Protocol, TypeVar
 
 from dynamokv.errors import AuthenticationError, ClusterMismatch, JoinRefused, JoinTimeout
-from dynamokv.logs import get_logger
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.runtime.executor import Core
+from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import JoinReason
 
 log = get_logger("dynamokv.runtime")

@@ -19,12 +19,12 @@ from collections.abc import Callable
 from functools import partial
 
 from dynamokv import limits
-from dynamokv.addresses import spelled, split_address
-from dynamokv.protocol.effects import SeedResolved
+from dynamokv.protocol.base.effects import SeedResolved
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.joining.seeds import is_only_seed
-from dynamokv.protocol.process_state import ProcessState
 from dynamokv.runtime.threads.timers import Background
 from dynamokv.transport.host_names import HostNames, literal
+from dynamokv.util.addresses import spelled, split_address
 
 SEEKING_SECONDS = 1.0
 SETTLED_SECONDS = 30.0

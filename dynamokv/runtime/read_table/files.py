@@ -26,11 +26,12 @@ from pathlib import Path
 from typing import Final
 from weakref import WeakSet
 
-from dynamokv import forks, libc, limits
+from dynamokv import limits
 from dynamokv.config import NodeConfig
-from dynamokv.logs import get_logger
 from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable, private_table
 from dynamokv.storage.files import open_private, owner_of
+from dynamokv.util import forks, libc
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

@@ -44,8 +44,8 @@ from weakref import WeakSet
 
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
-from dynamokv import forks
-from dynamokv.wire.uses import COUNT_MASK, counted, slot_of
+from dynamokv.util import forks
+from dynamokv.wire.messages.uses import COUNT_MASK, counted, slot_of
 
 WAYS: Final = 8
 """Slots in a bucket. A ninth key replaces the oldest."""

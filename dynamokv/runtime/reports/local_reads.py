@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.merkle.tree import FAN_OUT
 from dynamokv.protocol.client import ClientNode
-from dynamokv.protocol.lease_state.loans import NEWCOMERS
-from dynamokv.protocol.read_leases.borrower import Borrower
-from dynamokv.protocol.read_leases.replies import MISS_CAUSES
+from dynamokv.protocol.extensions.leases.borrower import Borrower
+from dynamokv.protocol.extensions.leases.replies import MISS_CAUSES
+from dynamokv.protocol.extensions.leases.state.loans import NEWCOMERS
 from dynamokv.runtime.reports.owners import RunningProcess
-from dynamokv.wire.keys import END_OF_DATA, is_lock_row, partition_of
+from dynamokv.wire.stored.keys import END_OF_DATA, is_lock_row, partition_of
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, Protocol
 
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.runtime.latency import Latencies
 
 

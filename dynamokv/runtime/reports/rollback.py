@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from dynamokv.protocol.features import needed_level
+from dynamokv.protocol.base.features import needed_level
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.version import PREVIOUS_RELEASE
-from dynamokv.wire.features import PREVIOUS_LEVEL
+from dynamokv.wire.messages.features import PREVIOUS_LEVEL
 
 
 def rollback(state: NodeState) -> dict[str, Any]:

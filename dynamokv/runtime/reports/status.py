@@ -18,16 +18,16 @@ from typing import TYPE_CHECKING, Any
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
 from dynamokv.ports import Stat
-from dynamokv.protocol.doubt.catching_up import doubt_status
-from dynamokv.protocol.failure_detector.members import MemberVerdict
-from dynamokv.protocol.failure_detector.reachability import (
+from dynamokv.protocol.membership.agreeing.progress import changes, filling
+from dynamokv.protocol.membership.failure_detector.members import MemberVerdict
+from dynamokv.protocol.membership.failure_detector.reachability import (
     Reachability,
 )
-from dynamokv.protocol.membership.agreeing.progress import changes, filling
 from dynamokv.protocol.membership.health import alerts, judgement
 from dynamokv.protocol.membership.health.regions import region_healths, region_title
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.standing import standing_status
+from dynamokv.protocol.repair.recovery.catching_up import doubt_status
+from dynamokv.protocol.replica.eligibility import standing_status
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.runtime.commits.commit_queue import EngineFailure, lacks_space

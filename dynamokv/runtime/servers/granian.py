@@ -13,7 +13,7 @@ from collections.abc import Callable
 from types import FunctionType
 from typing import Any, Final
 
-from dynamokv import forks
+from dynamokv.util import forks
 
 
 class _StopEvent:

@@ -22,10 +22,10 @@ from functools import wraps
 from types import MethodType
 from typing import Any, Final
 
-from dynamokv import forks
-from dynamokv.interrupts import ignoring
 from dynamokv.runtime.servers import commands, processes, uvicorn
 from dynamokv.runtime.servers.base import PreForkServer, lasts
+from dynamokv.util import forks
+from dynamokv.util.interrupts import ignoring
 
 
 def worker() -> Any:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from dynamokv.interrupts import ignoring
+from dynamokv.util.interrupts import ignoring
 
 PROCESSES: Final = Path("/proc")
 

@@ -20,8 +20,8 @@ from types import GeneratorType
 from typing import Any, Final, Protocol
 from weakref import WeakValueDictionary
 
-from dynamokv import forks
 from dynamokv.runtime.servers.base import POLL_SECONDS, PreForkServer
+from dynamokv.util import forks
 
 
 class Delayer(Protocol):

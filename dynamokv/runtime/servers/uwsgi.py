@@ -26,12 +26,12 @@ from functools import partial
 from types import FrameType
 from typing import Any, Final
 
-from dynamokv import forks
 from dynamokv.errors import ConfigError, DynamoKVError
-from dynamokv.interrupts import ignoring
 from dynamokv.runtime.servers.base import Program
 from dynamokv.runtime.servers.processes import handles
-from dynamokv.system import IS_POSIX
+from dynamokv.util import forks
+from dynamokv.util.interrupts import ignoring
+from dynamokv.util.system import IS_POSIX
 
 STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM) if IS_POSIX else ()
 

@@ -19,13 +19,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from dynamokv.errors import StorageError
-from dynamokv.logs import get_logger
 from dynamokv.runtime.read_table.files import MemberCopyTable
 from dynamokv.runtime.shared.unix_stream import REQUESTS, UnixStream, can_spare
 from dynamokv.storage.files import PRIVATE, owner_of, pass_on
 from dynamokv.transport.links import local_sockets
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import READ
+from dynamokv.wire.messages.atomic import READ
 from dynamokv.wire.schema import is_write
 
 log = get_logger("dynamokv.runtime")

@@ -23,9 +23,8 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.errors import ClosedError
-from dynamokv.interrupts import ignoring
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.lost_write import is_lost_put
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.coordinator.lost_write import is_lost_put
 from dynamokv.protocol.worker import LostRequest, WorkerNode
 from dynamokv.runtime.calls.pending import UNDER_WAY
 from dynamokv.runtime.process.direct import DirectRuntime, Unfinished
@@ -36,6 +35,7 @@ from dynamokv.runtime.shared.unix_stream import REQUESTS
 from dynamokv.runtime.threads.greenlets import is_patched
 from dynamokv.runtime.threads.thread import ThreadFuture
 from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.util.interrupts import ignoring
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 

@@ -39,7 +39,6 @@ from typing import Final
 
 from xxhash import xxh3_64_hexdigest
 
-from dynamokv.classes import NamedTuple
 from dynamokv.config import BOUND_WITH_DIRECTORY, NodeConfig, has_files
 from dynamokv.config.engines import name_of
 from dynamokv.errors import ConfigError, DiskFull, StorageError
@@ -54,8 +53,9 @@ from dynamokv.runtime.shutdown.leaving import may_hand_over
 from dynamokv.runtime.system.path_lock import is_path_locked
 from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
 from dynamokv.storage.files import FULL, LOCK_NAME, RealFiles, open_private, owner_of, whose
-from dynamokv.system import fcntl, require_posix
 from dynamokv.types import Durability
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.system import fcntl, require_posix
 
 SOCKET_BYTES_MAX: Final = 107 if sys.platform == "linux" else 103
 """``sun_path`` without its final NUL. It has 108 bytes on Linux, and 104 on macOS and the BSDs."""

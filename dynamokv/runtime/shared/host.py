@@ -19,11 +19,8 @@ import time
 from contextlib import suppress
 from typing import Any, Final
 
-from dynamokv import resources
-from dynamokv.beats import next_beat
 from dynamokv.config import NodeConfig
 from dynamokv.errors import DataDirLocked, DynamoKVError, JoinTimeout, StorageError
-from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.worker import MEMBER, WorkerNode
 from dynamokv.runtime.inspection.reporter import CallReporter
@@ -42,6 +39,9 @@ from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.transport.links import LOCAL
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import NodeId, RateLimit
+from dynamokv.util import resources
+from dynamokv.util.beats import next_beat
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 

@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any, Final
 from weakref import WeakSet
 
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.logs import get_logger
 from dynamokv.runtime.shared.unix_stream import UnixStream, can_spare
 from dynamokv.transport.links import local_sockets
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import zmq
 
 from dynamokv.errors import StorageError
-from dynamokv.logs import get_logger
 from dynamokv.protocol.coordinator.retries import NOT_SERVED
 from dynamokv.runtime.process.rate_limits import apply_limits, changed
 from dynamokv.runtime.shared.direct_server import DirectServer, listen_privately
@@ -26,14 +25,15 @@ from dynamokv.runtime.shared.directory import SharedDirectory
 from dynamokv.runtime.shared.settings import described
 from dynamokv.transport import nonblocking, parts
 from dynamokv.transport.sockets import LOCAL_DOMAIN, Watched
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import codec
 from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL, level_named_by
-from dynamokv.wire.inspection import ReadSample, SlowCall
 from dynamokv.wire.message_size import chunks
-from dynamokv.wire.record import fitting
+from dynamokv.wire.messages.features import ASKS_FEATURES, FEATURE_LEVEL, level_named_by
+from dynamokv.wire.messages.inspection import ReadSample, SlowCall
 from dynamokv.wire.schema import Trait, having
+from dynamokv.wire.stored.record import fitting
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode

@@ -20,8 +20,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from dynamokv.addresses import is_auto, split_address
 from dynamokv.config import NodeConfig
+from dynamokv.util.addresses import is_auto, split_address
 
 _NOT_COMPARED: Final = frozenset(
     {"shared", "data_dir", "consistency", "request_timeout", "replace", "wait"}

@@ -22,9 +22,9 @@ from pathlib import Path
 from time import monotonic
 from typing import Final
 
-from dynamokv.logs import get_logger
 from dynamokv.runtime.read_table.table import STAMP_BYTES, TableReader, shown_clock
 from dynamokv.runtime.shared.unix_stream import FIRST_READ_BYTES
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

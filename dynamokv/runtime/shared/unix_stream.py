@@ -18,8 +18,9 @@ from array import array
 from struct import Struct
 from typing import Any, Final
 
-from dynamokv import gil, limits
-from dynamokv.system import resource
+from dynamokv import limits
+from dynamokv.util import gil
+from dynamokv.util.system import resource
 from dynamokv.wire import frame as frames
 from dynamokv.wire.schema import Trait, having
 

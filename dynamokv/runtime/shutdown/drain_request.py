@@ -21,7 +21,7 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.storage.files import open_private, owner_of, whose
-from dynamokv.system import IS_POSIX, fcntl
+from dynamokv.util.system import IS_POSIX, fcntl
 
 DRAIN: Final = "DRAIN.lock"
 

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from dynamokv.errors import ChangeRefused, DynamoKVError
-from dynamokv.logs import get_logger
 from dynamokv.ring.record_plan import depends_on
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.process.management import manage
+from dynamokv.util.logs import get_logger
 from dynamokv.wire.messages import Management
 
 log = get_logger("dynamokv.ring")

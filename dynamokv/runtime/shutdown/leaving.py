@@ -27,7 +27,6 @@ from contextlib import suppress
 from typing import Final
 
 from dynamokv.config import NodeConfig, has_files
-from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.ring.record_plan import is_joining_beside_others, stepped_aside
 from dynamokv.runtime.process.loop import Runtime
@@ -38,6 +37,7 @@ from dynamokv.runtime.shutdown import hand_over, stopping
 from dynamokv.runtime.shutdown.drain_request import DrainRequest
 from dynamokv.runtime.shutdown.drained import GRACE_PERIODS
 from dynamokv.storage.files import open_private, owner_of
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.ring")
 

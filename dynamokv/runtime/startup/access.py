@@ -7,13 +7,13 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from dynamokv.addresses import is_loopback, split_address
 from dynamokv.config import NodeConfig, is_private
-from dynamokv.logs import get_logger
 from dynamokv.runtime.startup.unshared_warning import has_log
 from dynamokv.storage.files import owner_of
 from dynamokv.transport.socket_users import are_users_known
 from dynamokv.transport.zeromq import ZeroMQTransport
+from dynamokv.util.addresses import is_loopback, split_address
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

@@ -7,20 +7,20 @@ same code.
 from __future__ import annotations
 
 from dynamokv.causality.hlc import HybridClock
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng, StorageEngine
-from dynamokv.protocol.identity import Identity, next_life
+from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.membership.agreeing.ballots import read_votes
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.process_state import Settings
+from dynamokv.protocol.replica.identity import Identity, next_life
 from dynamokv.ring.legacy.conversion import ConversionError, read_stored
 from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 
 
 class Remembered(NamedTuple):

@@ -9,11 +9,11 @@ import asyncio
 from dataclasses import fields
 from typing import Any
 
-from dynamokv import limits, resources
+from dynamokv import limits
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.ports import Clock, CopyTable, Rng
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.client import ClientNode
-from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.runtime.inspection.reporter import CallReporter
 from dynamokv.runtime.process.client import ClientRuntime
 from dynamokv.runtime.process.key_files import open_keys
@@ -22,8 +22,9 @@ from dynamokv.runtime.process.readiness import arrived
 from dynamokv.runtime.read_table.table import private_table
 from dynamokv.runtime.system import forked
 from dynamokv.runtime.system.clocks import SystemClock, SystemRng
-from dynamokv.system import require_posix
 from dynamokv.transport.lines import ClientTransport
+from dynamokv.util import resources
+from dynamokv.util.system import require_posix
 
 
 async def open_client(config: ClientConfig, timeout: float) -> Runtime:

@@ -20,9 +20,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from dynamokv.addresses import split_address
 from dynamokv.runtime.startup.set_aside import ADDRESSES
 from dynamokv.storage.files import open_private
+from dynamokv.util.addresses import split_address
 
 STAMP: Final = "directory.stamp"
 

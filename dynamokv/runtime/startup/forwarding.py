@@ -14,16 +14,16 @@ import asyncio
 from functools import partial
 from typing import Any
 
-from dynamokv import resources
 from dynamokv.config import NodeConfig
 from dynamokv.errors import DynamoKVError
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.runtime.process.client import ClientRuntime
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.startup.client import client_core, core_settings
 from dynamokv.runtime.system import forked
 from dynamokv.runtime.system.clocks import SystemClock, SystemRng
 from dynamokv.transport.lines import ClientTransport
+from dynamokv.util import resources
 from dynamokv.wire import messages as m
 
 

@@ -16,15 +16,15 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import StorageError
-from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import ENDED
 from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.startup.set_aside import prepare_replacement
 from dynamokv.runtime.system.directory_guard import DirectoryGuard
 from dynamokv.storage.files import resolved
+from dynamokv.util.classes import NamedTuple
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

@@ -10,8 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from dynamokv import limits, resources
-from dynamokv.addresses import is_auto, spelled
+from dynamokv import limits
 from dynamokv.config import CLUSTER_WIDE, NodeConfig, has_files
 from dynamokv.errors import (
     AddressInUse,
@@ -21,7 +20,6 @@ from dynamokv.errors import (
     JoinRefused,
     JoinTimeout,
 )
-from dynamokv.logs import get_logger
 from dynamokv.ports import Bound, Bounded
 from dynamokv.protocol.membership.joining.verdicts import same_name
 from dynamokv.protocol.overload.memory import memory_full
@@ -64,6 +62,9 @@ from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.transport.zeromq import ZeroMQTransport
 from dynamokv.types import Durability
+from dynamokv.util import resources
+from dynamokv.util.addresses import is_auto, spelled
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from dynamokv.config import NodeConfig
 from dynamokv.config.engines import LSM, MEMORY, ROCKSDB, name_of
 from dynamokv.ports import Row, StorageEngine
-from dynamokv.protocol.eviction.candidates import candidate_of
+from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.engines.ownership import EngineClaim, check_mark
 from dynamokv.runtime.startup.access import close_to_others
@@ -19,7 +19,7 @@ from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.space import SMALL_DISK_BYTES, Room, volume_bytes_at
 from dynamokv.storage.memory import BoundedMemoryEngine, MemoryEngine
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 
 
 def open_engine(config: NodeConfig, *, in_memory: bool = False) -> StorageEngine:

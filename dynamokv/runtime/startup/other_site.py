@@ -25,7 +25,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from dynamokv.addresses import split_address
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.config.engines import LSM
 from dynamokv.errors import AddressInUse, ConfigError, JoinError
@@ -38,11 +37,12 @@ from dynamokv.runtime.startup import own_address
 from dynamokv.runtime.startup.client import open_client
 from dynamokv.runtime.startup.own_address import OwnAddress
 from dynamokv.storage.files import LOCK_NAME, open_private
-from dynamokv.system import fcntl
 from dynamokv.transport import host_names
+from dynamokv.util.addresses import split_address
+from dynamokv.util.system import fcntl
 from dynamokv.wire import codec
-from dynamokv.wire.introductions import newcomer
 from dynamokv.wire.messages import StatusReply, StatusRequest
+from dynamokv.wire.messages.introductions import newcomer
 
 REFUSED: Final = "REFUSED"
 

@@ -22,12 +22,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from dynamokv.addresses import DEFAULT_PORT, FREE_PORT, is_auto, is_loopback, split_address
-from dynamokv.classes import NamedTuple
 from dynamokv.config import NodeConfig
 from dynamokv.errors import ConfigError, JoinTimeout
 from dynamokv.runtime.process import seeds
 from dynamokv.transport.host_names import HostNames, literal
+from dynamokv.util.addresses import DEFAULT_PORT, FREE_PORT, is_auto, is_loopback, split_address
+from dynamokv.util.classes import NamedTuple
 
 LOOK_UP_SECONDS: Final = 1.0
 """How long a member that knows its ring waits for a name server."""

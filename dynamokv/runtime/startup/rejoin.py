@@ -15,11 +15,11 @@ from typing import Final
 
 from dynamokv.config import NodeConfig
 from dynamokv.errors import DynamoKVError
-from dynamokv.logs import get_logger
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.process.management import finish_requests
 from dynamokv.runtime.startup.member import open_node
+from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from dynamokv.addresses import FREE_PORT
 from dynamokv.config import NodeConfig
-from dynamokv.logs import get_logger
 from dynamokv.runtime.servers.base import Role
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
-from dynamokv.system import fcntl
+from dynamokv.util.addresses import FREE_PORT
+from dynamokv.util.logs import get_logger
+from dynamokv.util.system import fcntl
 
 log = get_logger("dynamokv.runtime")
 

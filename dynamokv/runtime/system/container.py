@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from dynamokv.classes import NamedTuple
+from dynamokv.util.classes import NamedTuple
 
 PROC = Path("/proc/self")
 

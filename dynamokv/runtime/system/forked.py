@@ -24,10 +24,10 @@ from _socket import socket  # gevent replaces the one of ``socket``
 from pathlib import Path
 from weakref import WeakSet
 
-from dynamokv import forks
 from dynamokv.config import split_address
 from dynamokv.transport.links import local_sockets
 from dynamokv.transport.zeromq import ZeroMQTransport, endpoints
+from dynamokv.util import forks
 
 if sys.platform == "darwin":
     from fcntl import F_GETPATH, fcntl

@@ -19,11 +19,11 @@ from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
-from dynamokv import forks
 from dynamokv.errors import ConfigError, DataDirLocked
 from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user
 from dynamokv.storage.files import DirectoryLock, open_private, owner_of
-from dynamokv.system import fcntl
+from dynamokv.util import forks
+from dynamokv.util.system import fcntl
 
 _FLOCK: Final = Struct("hhqqi4x")
 _F_OFD_GETLK, _F_OFD_SETLK = 36, 37

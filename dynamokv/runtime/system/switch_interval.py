@@ -17,7 +17,7 @@ from __future__ import annotations
 import sys
 from _thread import RLock
 
-from dynamokv import forks
+from dynamokv.util import forks
 
 _lock = RLock()
 _wanted: dict[int, int] = {}

@@ -35,8 +35,8 @@ from struct import Struct
 from time import monotonic
 from typing import Any, Final, Protocol, runtime_checkable
 
-from dynamokv.gil import c_function
-from dynamokv.interrupts import ignoring
+from dynamokv.util.gil import c_function
+from dynamokv.util.interrupts import ignoring
 from dynamokv.version import IS_KNOWN_PYTHON
 
 EVENTS_MAX: Final = 64

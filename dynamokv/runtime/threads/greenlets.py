@@ -18,8 +18,8 @@ from functools import cache
 from typing import Any
 from weakref import WeakSet
 
-from dynamokv import forks
 from dynamokv.runtime.threads import event_loop
+from dynamokv.util import forks
 
 _other_loop: dict[Any, tuple[asyncio.AbstractEventLoop | None, asyncio.Task[Any] | None]] = {}
 """For each greenlet with a loop of ours, the running loop and task to set at its next switch: its

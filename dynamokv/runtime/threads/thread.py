@@ -27,14 +27,15 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
 
-from dynamokv import forks, limits, resources
+from dynamokv import limits
 from dynamokv.errors import ClosedError
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.logs import get_logger
 from dynamokv.runtime.servers import uwsgi
 from dynamokv.runtime.threads.event_loop import all_tasks
 from dynamokv.runtime.threads.greenlets import new_event_loop
-from dynamokv.threads import OwnThread, check_may_wait, on_own_thread
+from dynamokv.util import forks, resources
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
+from dynamokv.util.threads import OwnThread, check_may_wait, on_own_thread
 
 T = TypeVar("T")
 

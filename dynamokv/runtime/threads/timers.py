@@ -15,8 +15,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from dynamokv.beats import next_beat
-from dynamokv.logs import get_logger
+from dynamokv.util.beats import next_beat
+from dynamokv.util.logs import get_logger
 
 FINEST_SECONDS = 0.002
 """Resolution: closer deadlines share one call."""

@@ -46,7 +46,7 @@ from dynamokv.storage.lsm.view import View, scan_view
 from dynamokv.storage.lsm.wal.batch import encode_batch, encode_row_record
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.storage.lsm.write_stall import SYNC_AHEAD_BYTES, WriteStall
-from dynamokv.threads import OwnThread
+from dynamokv.util.threads import OwnThread
 
 CHILD_BYTES_MIN: Final = 1 * MiB
 """Smaller jobs run in a thread of this process. They take some ten milliseconds, while starting a

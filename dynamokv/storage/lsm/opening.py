@@ -23,7 +23,6 @@ from dataclasses import replace
 from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
-from dynamokv.logs import get_logger
 from dynamokv.storage.files import FULL
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
@@ -60,6 +59,7 @@ from dynamokv.storage.lsm.store import TableStore, level_of
 from dynamokv.storage.lsm.tree import LevelTree, LostRange, TableMeta, TreeEdit, heal_written
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
 from dynamokv.storage.lsm.wal.recovery import FoundLogs, recover_logs
+from dynamokv.util.logs import get_logger
 
 FAULTS_LOGGED_MAX: Final = 20
 """Faults that get a log line each. A file can hold millions, and the first ones are enough."""

@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
-from dynamokv.interrupts import raise_interrupt
-from dynamokv.logs import get_logger
 from dynamokv.ports import AppendFile, WritesThrough
-from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.storage.files import FULL, whose
 from dynamokv.storage.lsm.framing import RecordType, encode_record, salt_seed
+from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.logs import get_logger
+from dynamokv.util.resources import NO_DESCRIPTOR
 
 CLOSED: Final = "the store was closed"
 

@@ -26,7 +26,6 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import CorruptionError, DiskFull, StorageError
-from dynamokv.logs import get_logger
 from dynamokv.ports import FileSystem
 from dynamokv.storage.lsm.cache import BlockCache, Cache, RowCache
 from dynamokv.storage.lsm.compaction.jobs import LogPart, Merge
@@ -48,6 +47,7 @@ from dynamokv.storage.lsm.tree import (
     without,
 )
 from dynamokv.storage.lsm.view import View
+from dynamokv.util.logs import get_logger
 
 INDEX_ENTRY_BYTES: Final = 100
 """Memory of one block's entry in the index of an open table, with its key."""

@@ -21,7 +21,6 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import CorruptionError, StorageError
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
@@ -40,7 +39,8 @@ from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.tree import Range
 from dynamokv.storage.lsm.view import View
 from dynamokv.storage.lsm.write_stall import WriteStall
-from dynamokv.wire.blocks import Block
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.blocks import Block
 
 EXPORT_TRIES: Final = 3
 """A compaction may delete a table between the choice of an export's inputs and their opening."""

@@ -14,12 +14,12 @@ from typing import Final
 
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import MiB
-from dynamokv.logs import get_logger
 from dynamokv.storage.lsm.compaction.background_jobs import BackgroundJobs, JobThreads
 from dynamokv.storage.lsm.record_writer import storage_error
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.view import View
 from dynamokv.storage.lsm.wal.log import WriteAheadLog
+from dynamokv.util.logs import get_logger
 
 FROZEN_MAX: Final = 2
 """Immutable memtables that may wait for a flush. With the active one that makes three, which bounds

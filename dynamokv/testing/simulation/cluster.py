@@ -24,9 +24,9 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.process_state import ProcessState, Settings
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.worker import WorkerNode
 from dynamokv.runtime.executor import Core
 from dynamokv.runtime.startup import boot

@@ -28,12 +28,12 @@ from typing import Final, Protocol, cast
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Bound, Bounded, StorageEngine
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import After, Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import After, Effect, Event
+from dynamokv.protocol.extensions.leases.replies import READS, reply_from
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import memory_full
-from dynamokv.protocol.read_leases.replies import READS, reply_from
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.commits.commit_queue import text_of
 from dynamokv.runtime.executor import Core, Executor

@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from dynamokv.ports import Clock
-from dynamokv.wire.uses import COUNT_MASK, counted
+from dynamokv.wire.messages.uses import COUNT_MASK, counted
 
 
 class DictTable:

@@ -13,7 +13,7 @@ from dynamokv.api import turns
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic import updates as atomic_updates
 from dynamokv.testing import Ring
-from dynamokv.wire.atomic import Action
+from dynamokv.wire.messages.atomic import Action
 from tests import waiting
 from tests.api.simulated_stores import FACES, Face, face_of
 from tests.support.handles import scope_of

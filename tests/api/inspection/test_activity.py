@@ -11,11 +11,11 @@ import pytest
 
 import dynamokv
 from dynamokv.api.inspection.activity import RingActivity
-from dynamokv.gil import HAS_GIL
-from dynamokv.protocol.eviction.backpressure import WaitingWrites
+from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
 from dynamokv.runtime.calls.sampling import SAMPLE_MAX, KeySample
 from dynamokv.runtime.inspection import member as observing
 from dynamokv.runtime.inspection import waits
+from dynamokv.util.gil import HAS_GIL
 from tests.cli.commands import start_member
 from tests.support.handles import runtime_of
 from tests.waiting import pass_time, until

@@ -7,9 +7,9 @@ import pytest
 
 import dynamokv
 from dynamokv.api.inspection.census import census
-from dynamokv.protocol.hinted_handoff.delivery import HintDelivery
+from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
 from dynamokv.testing import Ring
-from dynamokv.wire.features import Feature
+from dynamokv.wire.messages.features import Feature
 from tests.support.handles import runtime_of
 
 

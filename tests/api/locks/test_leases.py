@@ -10,7 +10,7 @@ import pytest
 from dynamokv import ClosedError, UsageError
 from dynamokv.testing import Ring, session
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import LEASE_BUCKET
+from dynamokv.wire.stored.keys import LEASE_BUCKET
 
 UNCERTAIN = m.Failed(0, m.FailedCode.INDETERMINATE, 2, 1, [], "")
 

@@ -19,7 +19,7 @@ import dynamokv
 from dynamokv import ClosedError, ForkedError, InvalidKey, JoinTimeout, UsageError
 from dynamokv.api.locks import holder, lease
 from dynamokv.runtime.threads.thread import ThreadFuture
-from dynamokv.wire.keys import LEASE_BUCKET
+from dynamokv.wire.stored.keys import LEASE_BUCKET
 from tests import waiting
 from tests.support.ports import free_addresses
 

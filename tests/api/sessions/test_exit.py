@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from dynamokv.protocol.identity import Identity
+from dynamokv.protocol.replica.identity import Identity
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ import pytest
 
 import dynamokv
 from dynamokv.api import calls, turns
-from dynamokv.logs import get_logger
+from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
 from tests.api.conftest import siblings
 from tests.api.shared_workers import sharing

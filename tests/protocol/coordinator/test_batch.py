@@ -13,7 +13,7 @@ from dynamokv.protocol.coordinator.batch import common_owners, first_owner, grou
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import SingleNode, no_reply, of, reply, request_id, sent
 from tests.ring.records import newcomer, renewed
 

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.stored.hint_store import HintKind, StoredHint
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
 from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
 from tests.protocol.single_node import (
     NAME,
     SingleNode,

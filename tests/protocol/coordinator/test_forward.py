@@ -9,18 +9,18 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import FORWARD_LATE_SECONDS, RESTARTS_MAX
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Origin
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.effects import Origin
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.atomic.requests import increment
+from dynamokv.wire.stored import record as records
+from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import (
     SingleNode,
     failed,

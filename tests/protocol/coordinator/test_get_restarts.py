@@ -9,8 +9,8 @@ import pytest
 
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
 from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.stored import record as records
 from tests.protocol.single_node import (
     ELSE,
     NOW,

@@ -2,11 +2,11 @@
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.worker import MEMBER
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import Feature
-from dynamokv.wire.inspection import Inspect, InspectTopic, ReadSample, SampleReads
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.inspection import Inspect, InspectTopic, ReadSample, SampleReads
 from tests.protocol.single_client import MEMBERS, RING, Asking
 from tests.protocol.single_node import CLIENT, NAME, SingleNode, no_reply, reply, sent
 from tests.protocol.test_worker import Worker

@@ -8,15 +8,15 @@ from math import inf
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.effects import Effect, Origin
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode, Message
+from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

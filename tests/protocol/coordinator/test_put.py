@@ -6,14 +6,14 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.context import open_token
-from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import open_token
+from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import (
     CLIENT,
     NOW,

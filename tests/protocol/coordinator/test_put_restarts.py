@@ -7,15 +7,15 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.retries import PAUSE_SECONDS
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.features import Feature
-from dynamokv.wire.keys import HINTS, name_of, partition_of, split_hint_row
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.read_leases import Invalidate
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.read_leases import Invalidate
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import HINTS, name_of, partition_of, split_hint_row
 from tests.protocol.single_node import (
     ELSE,
     NOW,

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import name_of
 from tests.protocol.single_node import (
     ELSE,
     NAME,

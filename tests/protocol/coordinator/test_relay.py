@@ -5,14 +5,14 @@ from functools import partial
 import pytest
 
 from dynamokv import Consistency, Unavailable
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.forward import route
 from dynamokv.protocol.coordinator.put import PutOp
-from dynamokv.protocol.read_leases.replies import is_nearer
+from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.testing import Ring
-from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire.regions import Relay, relay_of, write_of
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.regions import Relay, relay_of, write_of
 from tests.protocol.single_node import get_request, put_request, sent
 from tests.support.handles import scope_of
 

@@ -8,9 +8,9 @@ import pytest
 
 from dynamokv.protocol.coordinator.request_drain import QUIET_POLLS
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import AtomicRequest
-from dynamokv.wire.keys import atomic_name
-from tests.protocol.atomic.requests import read
+from dynamokv.wire.messages.atomic import AtomicRequest
+from dynamokv.wire.stored.keys import atomic_name
+from tests.protocol.extensions.paxos.requests import read
 from tests.protocol.single_node import (
     CLIENT,
     SingleNode,

@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.protocol.effects import Effect
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from tests.protocol.atomic.requests import NAME as ATOMIC_NAME
-from tests.protocol.atomic.requests import increment, read
 from tests.protocol.cluster import plain_cluster
+from tests.protocol.extensions.paxos.requests import NAME as ATOMIC_NAME
+from tests.protocol.extensions.paxos.requests import increment, read
 from tests.protocol.single_node import (
     NAME,
     SingleNode,

@@ -6,16 +6,16 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS, MAYBE_APPLIED
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import partition_range
 from dynamokv.wire.messages import FailedCode
-from tests.protocol.atomic.requests import increment, read
+from dynamokv.wire.stored.keys import partition_range
 from tests.protocol.cluster import plain_cluster
+from tests.protocol.extensions.paxos.requests import increment, read
 from tests.protocol.single_client import MEMBERS, RING, Asking
 from tests.protocol.single_node import (
     NAME,

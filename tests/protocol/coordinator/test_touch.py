@@ -8,15 +8,15 @@ import pytest
 
 from dynamokv.causality.hlc import time_at
 from dynamokv.causality.vector_clock import Context, Dot, KeyState, Version
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.stored.horizons import KeptOut, has_ended
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.replica.horizons import KeptOut, has_ended
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import partition_of
 from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

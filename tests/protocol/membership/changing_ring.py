@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.node import MemberNode
 from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.testing.simulation.cluster import Cluster

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.protocol.effects import Forward, Send
+from dynamokv.protocol.base.effects import Forward, Send
 from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import GetRequest, Management, Refresh, Refused
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import UPKEEP_SECONDS
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.membership import management
 from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.membership.phase import Phase
@@ -20,7 +20,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason, Management
 from tests.protocol.joining import seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
-from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
+from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 from tests.protocol.single_node import Bench, SingleNode, failed, no_reply, only, reply, sent
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.own_rows import RETRY_SECONDS
 from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.cluster import Cluster
-from dynamokv.wire import atomic, codec
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.votes import Accept, Accepted, Prepare, Promise
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.votes import Accept, Accepted, Prepare, Promise
+from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import ELSE, NOW, Bench, SingleNode, of, sent
 from tests.ring import rings

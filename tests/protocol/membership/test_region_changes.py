@@ -2,15 +2,15 @@
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.leaving.region_drops import NOTICE_SECONDS
 from dynamokv.protocol.membership.replies import member_of
 from dynamokv.ring.record_codec import decode
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import NAMES_LEVEL, Feature
-from dynamokv.wire.regions import DropRegion
+from dynamokv.wire.messages.features import NAMES_LEVEL, Feature
+from dynamokv.wire.messages.regions import DropRegion
 from tests.protocol.single_node import get_request, of, put_request
 
 LOCAL_QUORUM = 254

@@ -11,7 +11,7 @@ import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, PARKED_MAX
 from dynamokv.merkle.messages import CompareRoot, CompareRoots
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.request_gate import (
     Parked,
     has_to_wait,
@@ -26,9 +26,9 @@ from dynamokv.ring.record_codec import encode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import NAMES_LEVEL
-from dynamokv.wire.keys import name_of, partition_of, row_key
-from dynamokv.wire.votes import Prepare
+from dynamokv.wire.messages.features import NAMES_LEVEL
+from dynamokv.wire.messages.votes import Prepare
+from dynamokv.wire.stored.keys import name_of, partition_of, row_key
 from tests.protocol.membership.changing_ring import (
     SECONDS,
     ChangingRing,

@@ -2,12 +2,18 @@
 
 import pytest
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.features import needed_level, why_too_old
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.features import needed_level, why_too_old
 from dynamokv.ring.record_codec import decode
 from dynamokv.runtime.reports.rollback import rollback, rollback_text
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import ASKS_FEATURES, FEATURE_LEVEL, NAMES_LEVEL, Feature, WantLevel
+from dynamokv.wire.messages.features import (
+    ASKS_FEATURES,
+    FEATURE_LEVEL,
+    NAMES_LEVEL,
+    Feature,
+    WantLevel,
+)
 from tests.protocol.membership.changing_ring import ChangingRing, in_order, record_of
 from tests.protocol.single_client import MEMBERS, RING, Asking, shown
 from tests.protocol.single_node import CLIENT, SingleNode, only, sent

@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.limits import MiB
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.overload.admission import Admission
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m

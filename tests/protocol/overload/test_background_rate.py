@@ -14,7 +14,7 @@ from dynamokv.limits import (
     BACKGROUND_ROW_BYTES,
     MiB,
 )
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.overload.background_rate import (
     DECISION_SECONDS,
     LAG_SECONDS,

@@ -14,9 +14,9 @@ from dynamokv.limits import (
     FORWARD_LATE_SECONDS,
     MiB,
 )
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.overload.credit import Credit
-from dynamokv.protocol.process_state import NotAsked
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import HEDGE_BURST, HEDGE_FLOOR_SECONDS, RETRY_BURST
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.overload.hedging import Hedging
 from dynamokv.protocol.overload.retry_budget import RetryBudget
 from dynamokv.wire import messages as m

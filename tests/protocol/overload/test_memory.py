@@ -4,11 +4,11 @@ import pytest
 
 from dynamokv.errors import CorruptionError
 from dynamokv.ports import Bound
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import (
+from dynamokv.wire.messages.atomic import (
     INTEGER,
     TERM_BYTES,
     Action,
@@ -18,9 +18,9 @@ from dynamokv.wire.atomic import (
     encode_call,
     increment,
 )
-from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
-from dynamokv.wire.set_values import SET_HEADER
-from tests.protocol.range_transfer.copying import NEW, Copying
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name
+from dynamokv.wire.stored.set_values import SET_HEADER
+from tests.protocol.repair.range_transfer.copying import NEW, Copying
 from tests.protocol.single_node import (
     ACTOR,
     CLIENT,

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv import limits
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.pending import LIGHT_LOAD_REQUESTS
 from dynamokv.protocol.overload.queue_delay import WINDOW_SECONDS, QueueDelay
 from dynamokv.wire import messages as m

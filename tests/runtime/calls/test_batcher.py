@@ -12,9 +12,9 @@ from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.runtime.calls import batcher as batching
 from dynamokv.runtime.calls.batcher import CALLS_MAX, Batcher
 from dynamokv.types import Consistency
-from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import (
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import (
     Action,
     AtomicBatch,
     AtomicBatchDone,
@@ -23,8 +23,8 @@ from dynamokv.wire.atomic import (
     decode_call,
     encode_outcome,
 )
-from dynamokv.wire.keys import atomic_name, name_of
-from tests.protocol.atomic.requests import delete, increment, read
+from dynamokv.wire.stored.keys import atomic_name, name_of
+from tests.protocol.extensions.paxos.requests import delete, increment, read
 from tests.protocol.single_node import SingleNode, get_request, put_request
 
 

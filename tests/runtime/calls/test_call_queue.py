@@ -10,17 +10,17 @@ import pytest
 
 from dynamokv import limits
 from dynamokv.limits import KiB, MiB
-from dynamokv.protocol.process_state import Settings
+from dynamokv.protocol.base.process_state import Settings
 from dynamokv.runtime.calls.call_queue import CallQueue
 from dynamokv.runtime.startup.client import client_core
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import ANY_VERSION, WRITE, AtomicRequest
-from dynamokv.wire.context import NOTHING_SEEN
-from dynamokv.wire.features import Feature
-from dynamokv.wire.keys import LEASE_BUCKET, atomic_name
+from dynamokv.wire.messages.atomic import ANY_VERSION, WRITE, AtomicRequest
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored.context import NOTHING_SEEN
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name
 
 AT_ONCE = 3
 NUMBERS = count()

@@ -9,10 +9,10 @@ from dynamokv import ClosedError, limits
 from dynamokv.runtime.calls.pending import Calls
 from dynamokv.runtime.calls.write_order import CANCELLED_SECONDS, WRITES_MAX
 from dynamokv.testing.simulation.process import SimulatedTimer
-from dynamokv.wire import atomic
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import atomic_name
-from tests.protocol.atomic.requests import delete, increment
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.stored.keys import atomic_name
+from tests.protocol.extensions.paxos.requests import delete, increment
 from tests.protocol.single_node import SingleNode
 
 DONE = m.AtomicDone(0, True, 1, b"", 0)

@@ -9,7 +9,7 @@ import pytest
 
 from dynamokv.errors import CorruptionError, DiskFull
 from dynamokv.ports import Changes, Quarantines, ReportsLoss, Row
-from dynamokv.protocol.effects import TermsStored, Write, Written
+from dynamokv.protocol.base.effects import TermsStored, Write, Written
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine

@@ -15,7 +15,7 @@ import pytest
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.limits import MiB
 from dynamokv.ports import Row
-from dynamokv.protocol.effects import After, IdentityStored, Send, Write, WriteFailed, Written
+from dynamokv.protocol.base.effects import After, IdentityStored, Send, Write, WriteFailed, Written
 from dynamokv.runtime.commits.commit_queue import ERROR_TEXT_MAX
 from dynamokv.runtime.commits.committer import Committer
 from dynamokv.storage.files import RealAppendFile, RealFiles

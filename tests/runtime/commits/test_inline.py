@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 import dynamokv
-from dynamokv.protocol.effects import Write, Written
+from dynamokv.protocol.base.effects import Write, Written
 from dynamokv.runtime.commits import inline
 from dynamokv.runtime.commits.commit_queue import LONE_BYTES
 from dynamokv.runtime.commits.committer import Committer

@@ -20,7 +20,7 @@ from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.startup.set_aside import prepare_replacement, set_aside
 from dynamokv.storage.engine_mark import read_mark
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.wire.keys import IDENTITY_ROW
+from dynamokv.wire.stored.keys import IDENTITY_ROW
 from examples.sqlite_engine import SQLiteEngine
 from tests.runtime.engines.custom import FileEngine, ZipEngine, balance, fill, member
 

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.runtime.process.rate_limits import RateLimits
 from dynamokv.types import Consistency, RateLimit
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import ANY_VERSION, encode_call
-from dynamokv.wire.keys import LEASE_BUCKET, atomic_name, name_of
-from tests.protocol.atomic.requests import delete, write
+from dynamokv.wire.messages.atomic import ANY_VERSION, encode_call
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of
+from tests.protocol.extensions.paxos.requests import delete, write
 from tests.runtime.fake_executor import PEER, ROUTE, Core
 
 OTHER_ROUTE = b"\0\1\2\3\5"

@@ -10,8 +10,8 @@ from collections import defaultdict
 import pytest
 
 import dynamokv
-from dynamokv.protocol.effects import SeedResolved
-from dynamokv.protocol.process_state import Settings
+from dynamokv.protocol.base.effects import SeedResolved
+from dynamokv.protocol.base.process_state import Settings
 from dynamokv.runtime.process import seeds
 from dynamokv.runtime.process.seeds import SeedLookUps, processes
 from dynamokv.runtime.startup.client import client_state

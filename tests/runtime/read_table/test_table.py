@@ -10,10 +10,11 @@ from math import inf
 
 import pytest
 
-from dynamokv import libc, limits
+from dynamokv import limits
 from dynamokv.runtime.read_table import table as layout
 from dynamokv.runtime.read_table.table import ReadTable, TableReader
-from dynamokv.wire.uses import COUNT_MASK, age_of
+from dynamokv.util import libc
+from dynamokv.wire.messages.uses import COUNT_MASK, age_of
 from tests.support import needs
 
 FOREVER = inf, 1 << 60

@@ -7,7 +7,7 @@ import pytest
 
 import dynamokv
 from dynamokv.runtime.shared import directory
-from dynamokv.wire.channels import Published
+from dynamokv.wire.messages.channels import Published
 from tests.support.handles import runtime_of
 from tests.waiting import SECONDS, until
 

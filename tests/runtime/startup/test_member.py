@@ -21,7 +21,7 @@ from dynamokv.runtime.threads.thread import in_thread
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
+from dynamokv.wire.stored import keys as row_keys
 from tests.support.ports import free_addresses
 from tests.waiting import until_async
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 import dynamokv
-from dynamokv import resources
 from dynamokv.api import public  # now: its first use would import it, and open files
+from dynamokv.util import resources
 from tests.shortage import descriptors_left, nothing_left, threads_left
 from tests.support import needs
 
@@ -196,7 +196,7 @@ def test_with_little_memory() -> None:
 THREADS = """
 import resource, threading
 from pathlib import Path
-from dynamokv.threads import OwnThread
+from dynamokv.util.threads import OwnThread
 over, outcomes = threading.Event(), []
 for kibibytes in (*range(0, 800, 8), 20 << 10):  # beyond the stack of the thread
     thread = OwnThread("dynamokv-test", over.wait)

@@ -9,7 +9,7 @@ import pytest
 
 import dynamokv
 from dynamokv import NodeConfig
-from dynamokv.protocol.effects import Send
+from dynamokv.protocol.base.effects import Send
 from dynamokv.ring.record import MemberState
 from dynamokv.runtime.startup.member import open_engine
 from dynamokv.runtime.startup.set_aside import claim_former_ring, former_ring, set_aside

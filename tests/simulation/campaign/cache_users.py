@@ -18,15 +18,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
-from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.eviction.candidates import candidate_of
+from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Consistency
-from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import END_OF_DATA, END_OF_TREES, TREE_ROWS, atomic_name, name_of
+from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored.keys import END_OF_DATA, END_OF_TREES, TREE_ROWS, atomic_name, name_of
 from tests.simulation.campaign.applications import Application, Host, Outcome
 from tests.simulation.campaign.checkers import evictions
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 from dynamokv.api.atomic.calls import ask
 from dynamokv.api.large.clearing import mark_cleared
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
-from dynamokv.wire import atomic
-from dynamokv.wire.atomic import ANY_VERSION, Action
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 from tests.simulation.campaign.applications import Application, Host
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.linearizability import NEVER, Call, Undecided, is_linearizable

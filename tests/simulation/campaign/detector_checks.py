@@ -13,15 +13,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.failure_detector.detector import FailureDetector
-from dynamokv.protocol.failure_detector.gossip import NEVER, Incarnation, Update
-from dynamokv.protocol.failure_detector.members import Peer
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.protocol.membership.failure_detector.detector import FailureDetector
+from dynamokv.protocol.membership.failure_detector.gossip import NEVER, Incarnation, Update
+from dynamokv.protocol.membership.failure_detector.members import Peer
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-from dynamokv.wire.probes import PROBES, ProbedState
+from dynamokv.wire.messages.probes import PROBES, ProbedState
 
 _PROBES = frozenset(PROBES)
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire import loans
 from dynamokv.wire import messages as m
-from dynamokv.wire import read_leases as wire
-from dynamokv.wire.features import ASKS_FEATURES, Feature
+from dynamokv.wire.messages import loans
+from dynamokv.wire.messages import read_leases as wire
+from dynamokv.wire.messages.features import ASKS_FEATURES, Feature
 from dynamokv.wire.schema import TAG_OF
 
 _SINCE_LOANS = (

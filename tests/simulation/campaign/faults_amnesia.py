@@ -17,7 +17,7 @@ from dynamokv.storage.lsm.file_names import SYNCED
 from dynamokv.storage.lsm.wal.synced_mark import decode_mark
 from dynamokv.testing.simulation.machine import DIRECTORY, Machine
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.keys import marks_row
+from dynamokv.wire.stored.keys import marks_row
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.inspection import disk_of
 from tests.simulation.campaign.unnoticed import UnnoticedCopies

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.effects import Effect, Received, Tick
+from dynamokv.protocol.base.effects import Effect, Received, Tick
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire import atomic, loans, read_leases
 from dynamokv.wire import messages as m
-from dynamokv.wire.marks import Mark
-from dynamokv.wire.submissions import Proposal
+from dynamokv.wire.messages import atomic, loans, read_leases
+from dynamokv.wire.messages.marks import Mark
+from dynamokv.wire.messages.submissions import Proposal
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults_clock import ClockDrift
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.effects import Send
+from dynamokv.protocol.base.effects import Send
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.blocks import BlockFetched
 from dynamokv.wire.messages import Management
+from dynamokv.wire.messages.blocks import BlockFetched
 from tests.simulation.campaign.family import Family
 
 LOST_MAX: Final = 2

@@ -18,10 +18,10 @@ from typing import NamedTuple
 from dynamokv.causality.vector_clock import FLOOR, covers
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId, replicas_needed
-from dynamokv.wire import record as records
-from dynamokv.wire.context import SEAL_BYTES, token_of
-from dynamokv.wire.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.messages import GetDone, PutDone, PutRequest
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import SEAL_BYTES, token_of
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.key_history import KeyHistory, Minted, Seen
 

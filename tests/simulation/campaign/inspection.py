@@ -11,17 +11,17 @@ from typing import Final, TypeVar
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row, Staged
+from dynamokv.protocol.base.effects import Write
 from dynamokv.protocol.client import ClientNode
-from dynamokv.protocol.effects import Write
 from dynamokv.protocol.node import MemberNode
-from dynamokv.protocol.stored.hint_store import HintKind, StoredHint
+from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-from dynamokv.wire import keys as row_keys
-from dynamokv.wire import record as records
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
 
 T = TypeVar("T")
 

@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version
 from dynamokv.types import Actor, NodeId
-from dynamokv.wire import evictable
-from dynamokv.wire import record as records
-from dynamokv.wire.context import DOT_BYTES, SEAL_BYTES, own_dot
+from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import DOT_BYTES, SEAL_BYTES, own_dot
 
 _TOKEN_HEAD = 1 + SEAL_BYTES
 

@@ -23,16 +23,16 @@ from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Call, Scope
 from dynamokv.errors import DynamoKVError
-from dynamokv.protocol.effects import Event, Received, Tick
-from dynamokv.protocol.lease_state.answers import OVERDUE_SHARE
-from dynamokv.protocol.lease_state.term import MARGIN
-from dynamokv.protocol.read_leases.replies import reply_from
+from dynamokv.protocol.base.effects import Event, Received, Tick
+from dynamokv.protocol.extensions.leases.replies import reply_from
+from dynamokv.protocol.extensions.leases.state.answers import OVERDUE_SHARE
+from dynamokv.protocol.extensions.leases.state.term import MARGIN
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import atomic_name, name_of
-from dynamokv.wire.loans import Recalling
+from dynamokv.wire.messages.loans import Recalling
+from dynamokv.wire.stored.keys import atomic_name, name_of
 from tests.simulation.campaign.atomic_keys import Shared
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.findings import Rule

@@ -21,10 +21,10 @@ from random import Random
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import partition_of, partition_range
 from dynamokv.wire.messages import Message
-from dynamokv.wire.pages import Content
+from dynamokv.wire.messages.pages import Content
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of, partition_range
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.key_history import KeyHistory
 from tests.simulation.campaign.workload import Workload

@@ -23,7 +23,7 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
-from dynamokv.wire.features import FEATURE_LEVEL, Feature
+from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from tests.simulation.campaign.atomic_keys import AtomicUsers
 from tests.simulation.campaign.borrowers import make_eager
 from tests.simulation.campaign.earlier_releases import make_earlier

@@ -19,7 +19,7 @@ from typing import TypeAlias
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency, replicas_needed
-from dynamokv.wire.keys import name_of
 from dynamokv.wire.messages import Message
+from dynamokv.wire.stored.keys import name_of
 from tests.simulation.campaign.workload import BATCH_SHARE, Workload
 
 if TYPE_CHECKING:

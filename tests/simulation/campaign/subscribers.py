@@ -18,11 +18,11 @@ from dynamokv.api import calls
 from dynamokv.api.feeds.inbox import Inbox
 from dynamokv.api.values import CBOR, decode_value
 from dynamokv.errors import DynamoKVError, Indeterminate, Overloaded, Unavailable
-from dynamokv.protocol.effects import Effect, Event, Received
+from dynamokv.protocol.base.effects import Effect, Event, Received
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.wire import messages as m
-from dynamokv.wire.channels import decode_message
+from dynamokv.wire.messages.channels import decode_message
 from tests.simulation.campaign.applications import Application, Host, Outcome
 from tests.simulation.campaign.checkers.channels import NOTICE_SECONDS, Got, Sent, why_wrong
 from tests.simulation.campaign.findings import Rule

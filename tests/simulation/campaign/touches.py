@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final
 
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
 from dynamokv.wire.messages import Message
+from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.key_history import KeyHistory
 from tests.simulation.campaign.workload import Workload
 

@@ -10,23 +10,22 @@ from typing import Any, Final, get_args
 
 from dynamokv.causality.vector_clock import Context, Version
 from dynamokv.merkle.messages import Answer, Question
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_codec import decode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.types import Actor, NodeId
-from dynamokv.wire import atomic
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire import votes as v
-from dynamokv.wire.messages import Message
-from dynamokv.wire.polls import Feed
-from dynamokv.wire.probes import PROBES
-from dynamokv.wire.regions import Relay
-from dynamokv.wire.submissions import Submit
+from dynamokv.wire.messages import Message, atomic
+from dynamokv.wire.messages import votes as v
+from dynamokv.wire.messages.polls import Feed
+from dynamokv.wire.messages.probes import PROBES
+from dynamokv.wire.messages.regions import Relay
+from dynamokv.wire.messages.submissions import Submit
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play

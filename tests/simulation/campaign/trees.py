@@ -11,10 +11,10 @@ from math import inf
 
 from dynamokv.merkle.tree import Tree
 from dynamokv.ports import StorageEngine
-from dynamokv.protocol.stored.trees import PartitionTree
+from dynamokv.protocol.replica.trees import PartitionTree
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire import keys as row_keys
-from dynamokv.wire.horizon_rules import collectable_at
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored.horizon_rules import collectable_at
 from tests.simulation.campaign.inspection import looked
 
 

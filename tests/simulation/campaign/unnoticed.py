@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.marks import Marked
 from dynamokv.wire.messages import Fetched, GetDone
+from dynamokv.wire.messages.marks import Marked
 from tests.simulation.campaign.history import History
 
 WAIT_SECONDS: Final = 0.5

@@ -25,13 +25,13 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.watcher import AtomicWatcher
 from dynamokv.api.feeds.watcher import KeyWatcher, StateMark, WatchedState
 from dynamokv.errors import DynamoKVError, Overloaded, QuorumError
-from dynamokv.protocol.effects import Effect, Event, Received
+from dynamokv.protocol.base.effects import Effect, Event, Received
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import SECOND, nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.context import context_in
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored.context import context_in
+from dynamokv.wire.stored.keys import name_of
 from tests.simulation.campaign.applications import Application, Host, Outcome
 from tests.simulation.campaign.checkers.watches import (
     AtomicKey,

@@ -14,11 +14,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from dynamokv.protocol.effects import Effect, Event, Ready
+from dynamokv.protocol.base.effects import Effect, Event, Ready
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored.keys import name_of
 from tests.simulation.campaign.applications import Application
 from tests.simulation.campaign.checkers.lost_writes import LostWrites
 from tests.simulation.campaign.findings import Rule

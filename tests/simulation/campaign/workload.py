@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Final
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire import evictable
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.context import NOTHING_SEEN, token_of
-from dynamokv.wire.keys import name_of, partition_of
 from dynamokv.wire.messages import Message
+from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import NOTHING_SEEN, token_of
+from dynamokv.wire.stored.keys import name_of, partition_of
 from tests.simulation.campaign.client_operations import ClientOperations
 from tests.simulation.campaign.history import Asked, History, Read
 from tests.simulation.campaign.inspection import kept, stored

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.effects import SeedResolved
+from dynamokv.protocol.base.effects import SeedResolved
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND

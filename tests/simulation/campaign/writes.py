@@ -15,20 +15,20 @@ from typing import Final, NamedTuple
 
 from dynamokv.causality.vector_clock import Dot
 from dynamokv.ports import Row
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.coordinator.pending import FastOperation, PendingOperation
 from dynamokv.protocol.coordinator.relay import RELAYS
-from dynamokv.protocol.effects import Effect, Event
-from dynamokv.protocol.eviction.removal import FreeOp
+from dynamokv.protocol.extensions.eviction.removal import FreeOp
 from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.atomic import Propose, ProposeAll
-from dynamokv.wire.keys import is_atomic_row, is_data_row, partition_of
-from dynamokv.wire.regions import write_of
-from dynamokv.wire.submissions import Proposal
+from dynamokv.wire.messages.atomic import Propose, ProposeAll
+from dynamokv.wire.messages.regions import write_of
+from dynamokv.wire.messages.submissions import Proposal
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import is_atomic_row, is_data_row, partition_of
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
 from tests.simulation.campaign.history import History, Removal
 from tests.simulation.campaign.inspection import Noted, held

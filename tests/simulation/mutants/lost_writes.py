@@ -24,13 +24,13 @@ LOST_WRITES = (
     Mutant(
         "the newer record wins",
         Edit(
-            "dynamokv.wire.record:join_checked",
+            "dynamokv.wire.stored.record:join_checked",
             "if ahead != behind and not _may_differ_in_expiry(held, incoming):\n"
             "        return held if ahead else incoming",
             "if True:\n        newer = max(theirs.values()) > max(ours.values())\n"
             "        return incoming if newer else held",
         ),
-        "wire/test_record.py::test_states_with_one_context_and_other_versions",
+        "wire/stored/test_record.py::test_states_with_one_context_and_other_versions",
     ),
     Mutant(
         "a receipt covers the siblings",
@@ -45,8 +45,12 @@ LOST_WRITES = (
     ),
     Mutant(
         "the actor survives a crash",
-        Edit("dynamokv.protocol.identity:next_life", "before.clean and not forgot", "not forgot"),
-        "protocol/test_identity.py::test_names_over_clean_stops_and_crashes",
+        Edit(
+            "dynamokv.protocol.replica.identity:next_life",
+            "before.clean and not forgot",
+            "not forgot",
+        ),
+        "protocol/replica/test_identity.py::test_names_over_clean_stops_and_crashes",
     ),
     Mutant(
         "time goes back with the wall clock",
@@ -74,11 +78,11 @@ LOST_WRITES = (
     Mutant(
         "a replica answers at once when nothing is new",
         Edit(
-            "dynamokv.protocol.replica:_join",
+            "dynamokv.protocol.replica.requests:_join",
             "joined = state.under_way(key)",
             "return [Send(peer, Replicated(message.id))]",
         ),
-        "protocol/test_replica.py::test_what_is_known_already_is_acknowledged_by_the_log_as_well",
+        "protocol/replica/test_requests.py::test_what_is_known_already_is_acknowledged_by_the_log_as_well",
     ),
     Mutant(
         "a coordinator ignores what owners show",
@@ -90,30 +94,30 @@ LOST_WRITES = (
     Mutant(
         "a hint goes before it is acknowledged",
         Edit(
-            "dynamokv.protocol.hinted_handoff.delivery:HintDelivery.deliver",
+            "dynamokv.protocol.repair.hinted_handoff.delivery:HintDelivery.deliver",
             "return [*effects, Send(target, message)]",
             "return [*effects, Write(hints.forget(page.rows)), Send(target, message)]",
         ),
-        "protocol/hinted_handoff/test_delivery.py::test_only_the_target_acknowledges",
+        "protocol/repair/hinted_handoff/test_delivery.py::test_only_the_target_acknowledges",
     ),
     Mutant(
         "a page that is refused counts as delivered",
         Edit(
-            "dynamokv.protocol.hinted_handoff.delivery:HintDelivery.on_reply",
+            "dynamokv.protocol.repair.hinted_handoff.delivery:HintDelivery.on_reply",
             "m.Refused(reason=m.RefusedReason.OUTDATED)",
             "m.Refused()",
         ),
-        "protocol/hinted_handoff/test_delivery.py::"
+        "protocol/repair/hinted_handoff/test_delivery.py::"
         "test_a_page_that_is_refused_comes_again_later_and_smaller",
     ),
     Mutant(
         "a stand-in says so before it is durable",
         Edit(
-            "dynamokv.protocol.hinted_handoff.delivery:serve_hint",
+            "dynamokv.protocol.repair.hinted_handoff.delivery:serve_hint",
             ", done, HintsRefused(peer, message.id))]",
             "), done]",
         ),
-        "protocol/hinted_handoff/test_delivery.py::test_a_hint_is_acknowledged_when_it_is_durable",
+        "protocol/repair/hinted_handoff/test_delivery.py::test_a_hint_is_acknowledged_when_it_is_durable",
     ),
     Mutant(
         "a stand-in counts for a strict write",
@@ -128,41 +132,41 @@ LOST_WRITES = (
     Mutant(
         "what is fetched replaces what is held",
         Edit(
-            "dynamokv.protocol.anti_entropy.exchange:ExchangeSession._on_fetched",
+            "dynamokv.protocol.repair.anti_entropy.exchange:ExchangeSession._on_fetched",
             "taken = state.take_in(key, record) if record else None",
             "taken = record or None",
         ),
-        "protocol/anti_entropy/test_scheduler_damage.py::"
+        "protocol/repair/anti_entropy/test_scheduler_damage.py::"
         "test_not_before_all_other_owners_gave_what_they_have",
     ),
     Mutant(
         "a copy begins with leftovers",
         Edit(
-            "dynamokv.protocol.range_transfer.leftovers:Leftovers.delete_some",
+            "dynamokv.protocol.repair.range_transfer.leftovers:Leftovers.delete_some",
             "if page:",
             "if False:",
         ),
-        "protocol/range_transfer/test_leftovers.py::"
+        "protocol/repair/range_transfer/test_leftovers.py::"
         "test_a_copy_begins_with_nothing_and_a_new_actor",
     ),
     Mutant(
         "one source is enough",
         Edit(
-            "dynamokv.protocol.range_transfer.copies:PartitionCopies._is_proved",
+            "dynamokv.protocol.repair.range_transfer.copies:PartitionCopies._is_proved",
             "have_all_writes(state.topology, state.owners[partition], sources)",
             "bool(sources)",
         ),
-        "protocol/range_transfer/test_copies.py::"
+        "protocol/repair/range_transfer/test_copies.py::"
         "test_a_joint_copy_needs_owners_that_every_quorum_meets",
     ),
     Mutant(
         "a copy is reported before it is durable",
         Edit(
-            "dynamokv.protocol.range_transfer.copies:PartitionCopies._report_done",
+            "dynamokv.protocol.repair.range_transfer.copies:PartitionCopies._report_done",
             "[Write(NO_ROWS, CopiesStored(done), None, synced=True)]",
             "self.on_stored(CopiesStored(done))",
         ),
-        "protocol/range_transfer/test_copies.py::test_a_copy_is_reported_when_it_is_on_the_disk",
+        "protocol/repair/range_transfer/test_copies.py::test_a_copy_is_reported_when_it_is_on_the_disk",
     ),
     Mutant(
         "a move settles without a new owner",
@@ -204,29 +208,33 @@ LOST_WRITES = (
     ),
     Mutant(
         "a write below the floor is acknowledged",
-        Edit("dynamokv.protocol.replica:_is_below_floor", "newest.time <= floor", "False"),
-        "protocol/tombstone_gc/test_floors.py::"
+        Edit("dynamokv.protocol.replica.requests:_is_below_floor", "newest.time <= floor", "False"),
+        "protocol/repair/tombstone_gc/test_floors.py::"
         "test_a_new_write_below_the_floor_is_refused_and_not_taken_for_replaced",
     ),
     Mutant(
         "a member that lost writes counts at once",
         Edit(
-            "dynamokv.protocol.stored.doubt:PartitionsInDoubt.begin",
+            "dynamokv.protocol.replica.doubt:PartitionsInDoubt.begin",
             "for partition in partitions}",
             "for partition in ()}",
         ),
-        "protocol/doubt/test_abstention.py::test_it_shows_and_coordinates_nothing",
+        "protocol/repair/recovery/test_abstention.py::test_it_shows_and_coordinates_nothing",
     ),
     Mutant(
         "a replica acknowledges a write over damage",
-        Edit("dynamokv.protocol.replica:_join", "not REPAIR and standing", "None and standing"),
-        "protocol/doubt/test_write_over_damage.py::"
+        Edit(
+            "dynamokv.protocol.replica.requests:_join",
+            "not REPAIR and standing",
+            "None and standing",
+        ),
+        "protocol/repair/recovery/test_write_over_damage.py::"
         "test_a_put_replaces_the_value_that_an_owner_cannot_read",
     ),
     Mutant(
         "an unmarked ordinary value is evicted",
         Edit(
-            "dynamokv.protocol.eviction.candidates:_ordinary",
+            "dynamokv.protocol.extensions.eviction.candidates:_ordinary",
             "it.value.startswith(evictable.HEADER)",
             "True",
         ),
@@ -235,11 +243,11 @@ LOST_WRITES = (
     Mutant(
         "an eviction deletes any version",
         Edit(
-            "dynamokv.protocol.eviction.removal:Remover._delete",
+            "dynamokv.protocol.extensions.eviction.removal:Remover._delete",
             "victim.version if",
             "atomic.ANY_VERSION if",
         ),
-        "protocol/eviction/test_removal.py::test_a_value_that_is_written_after_it_was_judged_stays",
+        "protocol/extensions/eviction/test_removal.py::test_a_value_that_is_written_after_it_was_judged_stays",
     ),
     Mutant(
         "a removal counts on an owner that is away",
@@ -253,11 +261,11 @@ LOST_WRITES = (
     Mutant(
         "tombstones are collected by a timer",
         Edit(
-            "dynamokv.protocol.tombstone_gc.sweeper:TombstoneSweeper._horizon",
+            "dynamokv.protocol.repair.tombstone_gc.sweeper:TombstoneSweeper._horizon",
             "self.state.horizons.collected.get(partition, 0)",
             "self.state.clock.wall_ms() << 20",
         ),
-        "protocol/tombstone_gc/test_sweeper.py::test_one_scan_lists_the_rows_of_many_later_sweeps",
+        "protocol/repair/tombstone_gc/test_sweeper.py::test_one_scan_lists_the_rows_of_many_later_sweeps",
     ),
     Mutant(
         "old writes come in after all",
@@ -266,22 +274,22 @@ LOST_WRITES = (
             "admitted = self.horizons.admit(key, incoming, ours)",
             "admitted = incoming",
         ),
-        "protocol/tombstone_gc/test_horizons.py::"
+        "protocol/replica/test_horizons.py::"
         "test_a_write_that_a_fence_refuses_is_not_reported_as_outdated",
     ),
     Mutant(
         "values go like tombstones",
         Edit(
-            "dynamokv.wire.horizon_rules:collectable_at",
+            "dynamokv.wire.stored.horizon_rules:collectable_at",
             "if not records.is_passing(record):",
             "if not record:",
         ),
-        "wire/test_horizon_rules.py::test_a_value_stays",
+        "wire/stored/test_horizon_rules.py::test_a_value_stays",
     ),
     Mutant(
         "rounds wait for nobody",
         Edit(
-            "dynamokv.protocol.tombstone_gc.round:RoundDriver.on_agreed",
+            "dynamokv.protocol.repair.tombstone_gc.round:RoundDriver.on_agreed",
             "effects = self._drop(set(asked) - set(message.partitions))",
             "effects = self._drop(set())",
         ),
@@ -365,7 +373,7 @@ LOST_WRITES = (
     Mutant(
         "one owner decides an atomic key",
         Edit(
-            "dynamokv.protocol.atomic.operation:AtomicSteps._begin",
+            "dynamokv.protocol.extensions.paxos.operation:AtomicSteps._begin",
             "Consistency.QUORUM,",
             "Consistency.ONE,",
         ),
@@ -373,12 +381,20 @@ LOST_WRITES = (
     ),
     Mutant(
         "an owner accepts what it promised to refuse",
-        Edit("dynamokv.protocol.atomic.replica:serve_propose", "if term < promised:", "if False:"),
-        "protocol/atomic/test_replica.py::test_lower_terms_are_refused_after_a_promise",
+        Edit(
+            "dynamokv.protocol.extensions.paxos.replica:serve_propose",
+            "if term < promised:",
+            "if False:",
+        ),
+        "protocol/extensions/paxos/test_replica.py::test_lower_terms_are_refused_after_a_promise",
     ),
     Mutant(
         "a repeated request is applied again",
-        Edit("dynamokv.protocol.atomic.decision:decide", "if before is not None:", "if False:"),
+        Edit(
+            "dynamokv.protocol.extensions.paxos.decision:decide",
+            "if before is not None:",
+            "if False:",
+        ),
         "atomic",
     ),
     Mutant(
@@ -388,8 +404,12 @@ LOST_WRITES = (
     ),
     Mutant(
         "survivors serve before they have compared their copies",
-        Edit("dynamokv.protocol.doubt.survivors:doubt_after_loss", "if doubted:", "if False:"),
-        "protocol/doubt/test_survivors.py::test_a_drop_keeps_what_only_one_survivor_has",
+        Edit(
+            "dynamokv.protocol.repair.recovery.survivors:doubt_after_loss",
+            "if doubted:",
+            "if False:",
+        ),
+        "protocol/repair/recovery/test_survivors.py::test_a_drop_keeps_what_only_one_survivor_has",
     ),
     Mutant(
         "the only whole copy is dropped",
@@ -410,6 +430,6 @@ LOST_WRITES = (
             "call.lost and type(request) is m.PutRequest",
             "False",
         ),
-        "protocol/test_lost_write.py::test_without_an_owner_a_put_is_found_and_never_repeated",
+        "protocol/coordinator/test_lost_write.py::test_without_an_owner_a_put_is_found_and_never_repeated",
     ),
 )

@@ -39,40 +39,42 @@ STALE_READS = (
     ),
     Mutant(
         "a coordinator ignores clear marks",
-        Edit("dynamokv.protocol.atomic.operation:settle", "state.clears and ", "False and "),
+        Edit(
+            "dynamokv.protocol.extensions.paxos.operation:settle", "state.clears and ", "False and "
+        ),
         "clears",
     ),
     Mutant(
         "a member in doubt answers others",
         Edit(
-            "dynamokv.protocol.doubt.abstention:abstain",
+            "dynamokv.protocol.repair.recovery.abstention:abstain",
             "not _counts(state, peer, message)",
             "True",
         ),
-        "protocol/doubt/test_abstention.py::test_it_shows_and_coordinates_nothing",
+        "protocol/repair/recovery/test_abstention.py::test_it_shows_and_coordinates_nothing",
     ),
     Mutant(
         "a member in doubt reads its own copy",
         Edit(
             "dynamokv.protocol.coordinator.quorum:why_not_here",
             "unfit is None",
-            "unfit is not standing.UNPREPARED",
+            "unfit is not eligibility.UNPREPARED",
         ),
-        "protocol/doubt/test_catching_up.py::test_a_read_does_not_go_back",
+        "protocol/repair/recovery/test_catching_up.py::test_a_read_does_not_go_back",
     ),
     Mutant(
         "a restarted member counts before it has heard its witness",
         Edit(
-            "dynamokv.protocol.doubt.witnesses:Witnesses.holds_back",
+            "dynamokv.protocol.repair.recovery.witnesses:Witnesses.holds_back",
             "type(message) not in _WAITING",
             "True",
         ),
-        "protocol/doubt/test_witnesses.py::test_no_request_overtakes_the_answer_of_a_witness",
+        "protocol/repair/recovery/test_witnesses.py::test_no_request_overtakes_the_answer_of_a_witness",
     ),
     Mutant(
         "a put on the short path waits for no holder",
         Edit(
-            "dynamokv.protocol.short_path.roles:ShortPath.count",
+            "dynamokv.protocol.fast_path.roles:ShortPath.count",
             "(keys, message.records,",
             "((), message.records,",
         ),
@@ -86,7 +88,7 @@ STALE_READS = (
     Mutant(
         "an atomic read waits for no holder",
         Edit(
-            "dynamokv.protocol.lease_state.answers:HeldAnswers.answer",
+            "dynamokv.protocol.extensions.leases.state.answers:HeldAnswers.answer",
             "if not leases:",
             "if not leases or shown.is_read:",
         ),
@@ -95,7 +97,7 @@ STALE_READS = (
     Mutant(
         "the lease of one other owner is enough",
         Edit(
-            "dynamokv.protocol.read_leases.holder:LeaseHolder._reset",
+            "dynamokv.protocol.extensions.leases.holder:LeaseHolder._reset",
             "owners - without <= granted",
             "owners & granted",
         ),
@@ -104,7 +106,7 @@ STALE_READS = (
     Mutant(
         "a lease counts from its arrival",
         Edit(
-            "dynamokv.protocol.read_leases.holder:LeaseHolder.on_granted",
+            "dynamokv.protocol.extensions.leases.holder:LeaseHolder.on_granted",
             "grantor.after = message.number",
             "grantor.after = message.number\n"
             "    sent = self._state.clock.monotonic(), self._state.clock.wall_ms()",
@@ -113,13 +115,13 @@ STALE_READS = (
     ),
     Mutant(
         "a grantor counts no longer than its holder",
-        Edit("dynamokv.protocol.lease_state.grants:Grants.on_request", " * MARGIN", ""),
+        Edit("dynamokv.protocol.extensions.leases.state.grants:Grants.on_request", " * MARGIN", ""),
         "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
     ),
     Mutant(
         "a write keeps the copy",
         Edit(
-            "dynamokv.protocol.lease_state.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.state.copies:LeasedCopies._on_stage",
             "if self.partitions and",
             "if False and",
         ),
@@ -128,7 +130,7 @@ STALE_READS = (
     Mutant(
         "a restart forgets the leases that were granted",
         Edit(
-            "dynamokv.protocol.read_leases.dispatch:ReadLeases.start",
+            "dynamokv.protocol.extensions.leases.dispatch:ReadLeases.start",
             "state.settings.has_witnesses",
             "False",
         ),
@@ -146,7 +148,7 @@ STALE_READS = (
     Mutant(
         "a grantor confirms to the absent owner at once",
         Edit(
-            "dynamokv.protocol.read_leases.confirmations:delayed",
+            "dynamokv.protocol.extensions.leases.confirmations:delayed",
             "peer in state.leases.grants.left_out or ",
             "",
         ),
@@ -155,7 +157,7 @@ STALE_READS = (
     Mutant(
         "a store is current without a comparison",
         Edit(
-            "dynamokv.protocol.lease_state.settled:SettledKeys.__contains__",
+            "dynamokv.protocol.extensions.leases.state.settled:SettledKeys.__contains__",
             "self.current.get(partition, 0)",
             "ALL_BRANCHES",
         ),
@@ -164,7 +166,7 @@ STALE_READS = (
     Mutant(
         "a key stays settled when it is written",
         Edit(
-            "dynamokv.protocol.lease_state.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.state.copies:LeasedCopies._on_stage",
             "self.settled.unsettled[key] = now",
             "pass",
         ),
@@ -173,7 +175,7 @@ STALE_READS = (
     Mutant(
         "a loan runs for a whole term",
         Edit(
-            "dynamokv.protocol.read_leases.lender:Lender.on_request",
+            "dynamokv.protocol.extensions.leases.lender:Lender.on_request",
             "left / MARGIN",
             "self._lease_seconds / MARGIN",
         ),
@@ -182,7 +184,7 @@ STALE_READS = (
     Mutant(
         "a write recalls nothing",
         Edit(
-            "dynamokv.protocol.lease_state.copies:LeasedCopies._on_stage",
+            "dynamokv.protocol.extensions.leases.state.copies:LeasedCopies._on_stage",
             "if self.loans.lent:",
             "if False:",
         ),
@@ -191,7 +193,7 @@ STALE_READS = (
     Mutant(
         "a restart forgets the loans",
         Edit(
-            "dynamokv.protocol.read_leases.lender:Lender.start",
+            "dynamokv.protocol.extensions.leases.lender:Lender.start",
             "self._loans.assume(state.leases.term.assumed_until)",
             "pass",
         ),
@@ -200,7 +202,7 @@ STALE_READS = (
     Mutant(
         "the caller's member waits for no holder",
         Edit(
-            "dynamokv.protocol.short_path.roles:ShortPath.count",
+            "dynamokv.protocol.fast_path.roles:ShortPath.count",
             "yes, write.owners,",
             "write.owners, write.owners,",
         ),
@@ -224,19 +226,21 @@ STALE_READS = (
     Mutant(
         "what is found is shown at once",
         Edit(
-            "dynamokv.protocol.atomic.operation:settle", "if register is None or known:", "if True:"
+            "dynamokv.protocol.extensions.paxos.operation:settle",
+            "if register is None or known:",
+            "if True:",
         ),
-        "protocol/atomic/test_operation.py::"
+        "protocol/extensions/paxos/test_operation.py::"
         "test_what_is_found_is_proposed_again_before_it_is_shown",
     ),
     Mutant(
         "an owner reads alone",
         Edit(
-            "dynamokv.protocol.atomic.reads:AtomicReadsOp._read_own",
+            "dynamokv.protocol.extensions.paxos.reads:AtomicReadsOp._read_own",
             "self._claim(state) if self.records else ",
             "",
         ),
-        "protocol/atomic/test_reads.py::test_another_owner_confirms_what_this_one_holds",
+        "protocol/extensions/paxos/test_reads.py::test_another_owner_confirms_what_this_one_holds",
     ),
     Mutant(
         "LOCAL_QUORUM is one owner of the region",

@@ -16,7 +16,7 @@ from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND, SECOND, nanoseconds
 from dynamokv.wire import messages as m
-from dynamokv.wire.loans import LoanGranted
+from dynamokv.wire.messages.loans import LoanGranted
 from tests.platform.controller import Stuck
 from tests.platform.manifest import Manifest, Probe
 from tests.simulation.campaign.borrowers import WANTED_KEYS, make_eager

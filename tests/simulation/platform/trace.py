@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process

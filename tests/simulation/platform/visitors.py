@@ -28,8 +28,8 @@ from dynamokv.api.locks.lease import terms_of
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.errors import DynamoKVError, Overloaded, Unavailable
 from dynamokv.testing.simulation.schedule import nanoseconds
-from dynamokv.wire.atomic import UNIQUE_BYTES, dated_token
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.messages.atomic import UNIQUE_BYTES, dated_token
+from dynamokv.wire.stored.keys import partition_of
 from tests.platform.controller import Platform
 from tests.simulation.campaign.atomic_keys import with_token
 from tests.simulation.campaign.checkers import evictions

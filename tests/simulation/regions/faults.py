@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from dynamokv.protocol.base.effects import Effect, Event, Received, Send
 from dynamokv.protocol.coordinator.relay import RELAYS
-from dynamokv.protocol.effects import Effect, Event, Received, Send
 from dynamokv.ring.record import MemberState
 from dynamokv.testing.simulation.process import Process
 from tests.simulation.campaign.family import Family

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.types import Consistency
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.stored.keys import partition_of
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.regions.levels import Level
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.keys import partition_of
+from dynamokv.wire.stored.keys import partition_of
 from tests.simulation.campaign.checkers.membership import MembersAgree
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.regions.levels import Level

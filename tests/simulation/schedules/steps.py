@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import BARRIER_BUCKET, name_of
-from tests.protocol.clearing.cache_ring import CacheRing
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of
+from tests.protocol.extensions.clearing.cache_ring import CacheRing
 from tests.simulation.leased_ring import MOMENT, TERM, WrongAnswer
 from tests.simulation.lending_ring import LendingRing
 

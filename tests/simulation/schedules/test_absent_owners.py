@@ -8,7 +8,7 @@ import pytest
 
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.read_leases import DropCopies, PartialLeaseRequest
+from dynamokv.wire.messages.read_leases import DropCopies, PartialLeaseRequest
 from tests.simulation.leased_ring import MOMENT, TERM
 from tests.simulation.lending_ring import LendingRing
 from tests.simulation.schedules.steps import with_a_settled_key

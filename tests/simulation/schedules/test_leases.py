@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pytest
 
-from dynamokv.protocol.effects import Received
+from dynamokv.protocol.base.effects import Received
 from dynamokv.ring.record import JointOwners
 from dynamokv.runtime.read_table.table import STAMP_BYTES, ReadTable, TableReader
 from dynamokv.testing.simulation.chance import Delay
@@ -16,17 +16,17 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import nanoseconds
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.features import FEATURE_LEVEL
-from dynamokv.wire.keys import BARRIER_BUCKET, name_of, partition_of
-from dynamokv.wire.marks import Mark, Marked
-from dynamokv.wire.polls import Feed
-from dynamokv.wire.read_leases import (
+from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.messages.marks import Mark, Marked
+from dynamokv.wire.messages.polls import Feed
+from dynamokv.wire.messages.read_leases import (
     DropCopies,
     LeaseGranted,
     LeaseRequest,
     LeaseReturned,
 )
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of, partition_of
 from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.faults_leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM, LeasedRing, WrongAnswer

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, Recall
-from dynamokv.wire.polls import Feed
-from dynamokv.wire.read_leases import DropCopies
+from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, Recall
+from dynamokv.wire.messages.polls import Feed
+from dynamokv.wire.messages.read_leases import DropCopies
+from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.borrowers import borrower_of
 from tests.simulation.campaign.faults_leases import RATE_PPM
 from tests.simulation.leased_ring import MOMENT, TERM

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dynamokv.protocol.short_path.submitted import OWN_DISK_SECONDS
+from dynamokv.protocol.fast_path.submitted import OWN_DISK_SECONDS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Claim, ClaimAll, Propose
-from dynamokv.wire.read_leases import DropCopies
-from dynamokv.wire.submissions import Proposal
+from dynamokv.wire.messages.atomic import Claim, ClaimAll, Propose
+from dynamokv.wire.messages.read_leases import DropCopies
+from dynamokv.wire.messages.submissions import Proposal
 from tests.simulation.lending_ring import LendingRing
 from tests.simulation.schedules.steps import with_a_settled_key
 

@@ -6,11 +6,11 @@ from itertools import permutations
 
 import pytest
 
-from dynamokv.protocol.effects import Received
+from dynamokv.protocol.base.effects import Received
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.atomic import Claim, Propose
-from dynamokv.wire.read_leases import (
+from dynamokv.wire.messages.atomic import Claim, Propose
+from dynamokv.wire.messages.read_leases import (
     DropCopies,
     LeaseRequest,
     PartialLeaseRequest,

@@ -19,10 +19,10 @@ NOISE_BYTES: Final = 256
 object that two tables share counts for either."""
 
 SMALL_BOUNDS: Final = {
-    "protocol.atomic.dispatch.SEEN_MAX": 8,
-    "protocol.read_leases.demand.KEYS_MAX": 8,
-    "protocol.lease_state.settled.UNSETTLED_MAX": 64,
-    "protocol.read_leases.comparison.UNSETTLED_MAX": 64,
+    "protocol.extensions.paxos.dispatch.SEEN_MAX": 8,
+    "protocol.extensions.leases.demand.KEYS_MAX": 8,
+    "protocol.extensions.leases.state.settled.UNSETTLED_MAX": 64,
+    "protocol.extensions.leases.comparison.UNSETTLED_MAX": 64,
     "api.feeds.channels.PUBLISHERS_MAX": 8,
 }
 """Tables of the latest requests, reads, writes and publishers. The traffic here is far thinner

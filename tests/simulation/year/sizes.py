@@ -11,10 +11,10 @@ from enum import Enum
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Final
 
-from dynamokv.protocol.effects import Received
+from dynamokv.protocol.base.effects import Received
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire import keys
 from dynamokv.wire.frame import encode_single
+from dynamokv.wire.stored import keys
 
 Sizes = Counter[str]
 """Bytes, by kind."""

@@ -15,8 +15,8 @@ from dynamokv.storage.lsm.options import Compaction, LSMOptions
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.disk_loss import PowerCut
-from dynamokv.wire.blocks import decode_block, encode_block
-from dynamokv.wire.keys import name_of, partition_range, row_key
+from dynamokv.wire.messages.blocks import decode_block, encode_block
+from dynamokv.wire.stored.keys import name_of, partition_range, row_key
 from tests.support.records import record
 
 SMALL = LSMOptions(

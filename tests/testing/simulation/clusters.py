@@ -6,8 +6,8 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire import record as records
-from dynamokv.wire.keys import name_of
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import name_of
 
 QUORUM = Consistency.QUORUM
 

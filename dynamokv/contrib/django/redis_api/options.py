@@ -18,7 +18,7 @@ from dynamokv.contrib.django.cache import _Encoding
 from dynamokv.contrib.django.redis_api.errors import wrong_type
 from dynamokv.contrib.django.redis_api.members import SORTED_SET, SerializedInteger
 from dynamokv.errors import ConfigError
-from dynamokv.interrupts import ignoring
+from dynamokv.util.interrupts import ignoring
 
 WITHOUT_EFFECT: Final = (
     "CLOSE_CONNECTION",

@@ -28,7 +28,7 @@ from dynamokv.contrib.django.redis_api.stored import (
     whole_number,
 )
 from dynamokv.errors import DynamoKVError
-from dynamokv.interrupts import ignoring
+from dynamokv.util.interrupts import ignoring
 
 T = TypeVar("T")
 

@@ -15,7 +15,7 @@ from dynamokv.contrib.django.redis_api.stored import (
     whole_number,
 )
 from dynamokv.errors import UsageError
-from dynamokv.interrupts import ignoring
+from dynamokv.util.interrupts import ignoring
 
 Scored: TypeAlias = list[tuple[Any, float]]
 Cast: TypeAlias = Callable[[Any], Any]

@@ -19,14 +19,14 @@ import math
 from typing import Final
 
 from dynamokv.ports import Row
-from dynamokv.protocol.effects import BallotStored, Effect, Send, TopologyStored, Voted, Write
+from dynamokv.protocol.base.effects import BallotStored, Effect, Send, TopologyStored, Voted, Write
 from dynamokv.protocol.membership.agreeing.paxos import Acceptor, AcceptorState, Chosen, Proposer
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire.messages import KnownEpoch
-from dynamokv.wire.votes import NO_BALLOT, Outvoted, VoteAnswer, VoteRequest
+from dynamokv.wire.messages.votes import NO_BALLOT, Outvoted, VoteAnswer, VoteRequest
+from dynamokv.wire.stored import keys as row_keys
 
 VOTES_VERSION: Final = 1
 

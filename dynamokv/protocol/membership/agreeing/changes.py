@@ -40,10 +40,9 @@ from functools import partial
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
-from dynamokv.protocol.effects import Effect, Origin, answer
-from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.base.effects import Effect, Origin, answer
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.leaving.attendance import Attendance
 from dynamokv.protocol.membership.leaving.departures import Departures
 from dynamokv.protocol.membership.leaving.lost_owners import (
@@ -61,6 +60,7 @@ from dynamokv.ring.record_plan import due_regions, stepped_aside, voters_of
 from dynamokv.ring.regions import is_cut_off
 from dynamokv.ring.replanning import Presence, replan
 from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
 from dynamokv.wire.messages import CopyReport, JoinAnswer, JoinReason, TopologyReply
 

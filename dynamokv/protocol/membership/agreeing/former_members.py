@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from dynamokv.protocol.effects import Disconnect, Effect
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.effects import Disconnect, Effect
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
 
 LINGER_SECONDS: Final = 5.0

@@ -25,9 +25,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TypeAlias
 
-from dynamokv.classes import NamedTuple
 from dynamokv.types import NodeId
-from dynamokv.wire.votes import (
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.votes import (
     NO_BALLOT,
     Accept,
     Accepted,

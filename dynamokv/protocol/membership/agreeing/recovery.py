@@ -13,8 +13,9 @@ Rules:
     - A partition needs N - W + 1 of its N owners. With fewer, acknowledged writes may be lost, and
       the caller has to accept that. The remaining owners then continue alone, or an empty copy if
       no owner remains. Otherwise requests and moves would wait for the lost owners forever.
-    - The remaining owners compare their copies before they serve (``doubt/survivors.py``), so all
-      of them have to be up. The call ends when this member has made its comparisons.
+    - The remaining owners compare their copies before they serve
+      (``repair/recovery/survivors.py``), so all of them have to be up. The call ends when this
+      member has made its comparisons.
     - A call is refused only if no record can come of it. Otherwise it ends as undecided.
     - The first member that is up forces a recovery by itself if most voters were in memory and have
       exited (``departures``): they cannot return with their votes or their data. Silence is not
@@ -30,10 +31,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.doubt.catching_up import doubt_status
-from dynamokv.protocol.effects import Effect, Origin, Report, Send
+from dynamokv.protocol.base.effects import Effect, Origin, Report, Send
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
 from dynamokv.protocol.membership.leaving.lost_owners import (
     lost_members,
@@ -45,11 +44,13 @@ from dynamokv.protocol.membership.leaving.lost_owners import (
 )
 from dynamokv.protocol.membership.replies import done, refused, undecided, unknown_member
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.recovery.catching_up import doubt_status
 from dynamokv.ring.record import RECOVERY_BITS, MemberState, RingRecord, named
 from dynamokv.ring.record_codec import decode, encode
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
 from dynamokv.wire.messages import (
     Failed,

@@ -20,16 +20,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.features import why_too_old
-from dynamokv.protocol.mechanism import Mechanism
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.features import why_too_old
+from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
-from dynamokv.wire.features import FEATURE_LEVEL, Feature, WantLevel
 from dynamokv.wire.messages import JoinAnswer, JoinReason
+from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature, WantLevel
 
 
 class RingLevel(Mechanism):

@@ -14,15 +14,15 @@ from dataclasses import replace
 from typing import Any
 
 from dynamokv import limits
-from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.features import needed_level
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.features import needed_level
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.regions import without_regions
 from dynamokv.types import NodeId
-from dynamokv.wire.features import Feature
 from dynamokv.wire.messages import KnownEpoch, TopologyReply
+from dynamokv.wire.messages.features import Feature
 
 
 class TopologyGossip:

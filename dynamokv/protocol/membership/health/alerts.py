@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Set
 
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.effects import Effect, Report
+from dynamokv.protocol.base.effects import Effect, Report
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.health.regions import region_healths, region_title, why_cut_off
 from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.process_state import ProcessState
 from dynamokv.ring.record import MemberState, RingRecord, undecidable
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.ring.service import GroupService

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.effects import Effect, Report
-from dynamokv.protocol.mechanism import Mechanism
+from dynamokv.protocol.base.effects import Effect, Report
+from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.membership.health import alerts
 from dynamokv.protocol.membership.health.regions import region_fault, region_healths
 from dynamokv.protocol.membership.lifecycle import Lifecycle

@@ -17,8 +17,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.classes import NamedTuple
-from dynamokv.protocol.doubt.catching_up import why_in_doubt
 from dynamokv.protocol.membership.agreeing.progress import blocked_by
 from dynamokv.protocol.membership.health.alerts import why_unavailable, with_cure
 from dynamokv.protocol.membership.health.readiness import why_not_ready
@@ -26,10 +24,12 @@ from dynamokv.protocol.membership.health.regions import why_region_unfit
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.recovery.catching_up import why_in_doubt
 from dynamokv.ring.record_plan import has_share, newcomers
 from dynamokv.ring.service import GroupService, Quantifier
 from dynamokv.types import REGIONAL, Consistency, NodeId
-from dynamokv.wire.probes import ProbedState
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.probes import ProbedState
 
 START_SECONDS: Final = 30.0
 """How long a member that starts expects the members that it has not seen yet."""

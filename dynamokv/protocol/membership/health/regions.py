@@ -9,12 +9,12 @@ from __future__ import annotations
 from shlex import quote
 
 from dynamokv import limits
-from dynamokv.classes import NamedTuple
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.regions import Stage, stage_of
 from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
 
 
 class RegionHealth(NamedTuple):

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dynamokv.protocol.effects import Effect, JoinFailed, Report, Send
+from dynamokv.protocol.base.effects import Effect, JoinFailed, Report, Send
 from dynamokv.protocol.membership.joining.founding import this_member
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.joining.meetings import Meetings

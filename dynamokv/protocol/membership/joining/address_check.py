@@ -18,12 +18,12 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from dynamokv.classes import NamedTuple
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Origin, Send
-from dynamokv.protocol.features import needed_level, why_too_old
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Origin, Send
+from dynamokv.protocol.base.features import needed_level, why_too_old
 from dynamokv.protocol.membership.replies import no
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import AnyJoinRequest, Identified, Identify, JoinReason
 
 CHECK_SECONDS: Final = 5.0

@@ -22,7 +22,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
 
-from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.membership.replies import join_request, member_of
 from dynamokv.protocol.node_state import NodeState

@@ -33,7 +33,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.effects import Connect, Effect, Origin, Report, Send, answer
+from dynamokv.protocol.base.effects import Connect, Effect, Origin, Report, Send, answer
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted, voting_without
 from dynamokv.protocol.membership.health.alerts import why_undecidable, with_cure
 from dynamokv.protocol.membership.joining import region_names

@@ -30,8 +30,8 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Send
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.profile import Profile
 from dynamokv.protocol.membership.joining.remembered import RememberedAddresses
@@ -49,7 +49,13 @@ from dynamokv.protocol.membership.replies import alive
 from dynamokv.ring.record import addresses_of
 from dynamokv.ring.ring_id import founded_ms
 from dynamokv.wire import messages as m
-from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Introduction, Reach, Stake
+from dynamokv.wire.messages.introductions import (
+    ASKS_INTRODUCTION,
+    Intent,
+    Introduction,
+    Reach,
+    Stake,
+)
 
 OBJECTION_SECONDS: Final = 1.0
 """How long a member is outranked before it gives way. Its fellows answer within milliseconds."""

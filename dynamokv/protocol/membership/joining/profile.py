@@ -16,9 +16,9 @@ from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.ring_id import is_provisional
 from dynamokv.ring.service import GroupService
 from dynamokv.types import Consistency
-from dynamokv.wire import keys as row_keys
-from dynamokv.wire.introductions import Introduction, Reach, Stake
 from dynamokv.wire.messages import Identified
+from dynamokv.wire.messages.introductions import Introduction, Reach, Stake
+from dynamokv.wire.stored import keys as row_keys
 
 _TRACES: Final = (
     (b"", row_keys.END_OF_DATA),

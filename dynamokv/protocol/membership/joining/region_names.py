@@ -18,11 +18,11 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.ring.record import RingMember, RingRecord, addresses_of
 from dynamokv.types import NodeId
-from dynamokv.wire.features import Feature
 from dynamokv.wire.messages import AnyJoinRequest, JoinReason, JoinRequest
+from dynamokv.wire.messages.features import Feature
 
 VOTE_SECONDS: Final = 3.0
 """How long a request for a new name counts. A running member repeats it every second."""

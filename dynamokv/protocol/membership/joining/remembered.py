@@ -25,14 +25,14 @@ from dataclasses import replace
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
-from dynamokv.protocol.effects import Effect, Write
+from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord, addresses_of, named, withheld
 from dynamokv.types import NodeId
-from dynamokv.wire import keys as row_keys
-from dynamokv.wire.introductions import Introduction
 from dynamokv.wire.messages import AnyJoinRequest
+from dynamokv.wire.messages.introductions import Introduction
+from dynamokv.wire.stored import keys as row_keys
 
 
 class RememberedAddresses:

@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.process_state import ProcessState
 
 CALL_SECONDS: Final = 3.0
 """Time for the members of an existing ring to call a seed that has started (``seed_check.py``)."""

@@ -41,7 +41,7 @@ from math import inf
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.effects import (
+from dynamokv.protocol.base.effects import (
     Connect,
     Disconnect,
     Effect,
@@ -66,7 +66,6 @@ from dynamokv.protocol.membership.replies import AS_NEW, as_newcomer, join_reque
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingMember, RingRecord, is_withheld
 from dynamokv.types import NodeId
-from dynamokv.wire.introductions import ASKS_INTRODUCTION, Introduction, newcomer
 from dynamokv.wire.messages import (
     AnyJoinRequest,
     Identified,
@@ -74,6 +73,7 @@ from dynamokv.wire.messages import (
     JoinAnswer,
     JoinReason,
 )
+from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Introduction, newcomer
 
 _KEEP_ASKING = (
     *(JoinReason.NO_RING, JoinReason.BUSY, JoinReason.ASK),

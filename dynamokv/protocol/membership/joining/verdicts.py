@@ -28,7 +28,7 @@ from enum import Enum, auto
 from typing import Final
 
 from dynamokv.ring.ring_id import founded_ms
-from dynamokv.wire.introductions import Introduction, Reach, Stake
+from dynamokv.wire.messages.introductions import Introduction, Reach, Stake
 
 
 class RingVerdict(Enum):

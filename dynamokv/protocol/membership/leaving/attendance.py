@@ -17,11 +17,11 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.effects import Effect
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.ring.replanning import Presence
 from dynamokv.types import NodeId
-from dynamokv.wire.stops import StopNotice
+from dynamokv.wire.messages.stops import StopNotice
 
 NOTICE_SECONDS: Final = 3.0
 """A notice holds for this long, while its sender is up."""

@@ -21,8 +21,8 @@ import math
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.effects import Connect, Disconnect, Effect
-from dynamokv.protocol.process_state import ProcessState
+from dynamokv.protocol.base.effects import Connect, Disconnect, Effect
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import VACANT, Identified
 

@@ -40,19 +40,19 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from dynamokv.protocol.effects import Effect, Origin, Report, Send
+from dynamokv.protocol.base.effects import Effect, Origin, Report, Send
 from dynamokv.protocol.membership.agreeing.changes import Changes
 from dynamokv.protocol.membership.leaving.attendance import RESTART_SECONDS
 from dynamokv.protocol.membership.leaving.removals import too_few_without
 from dynamokv.protocol.membership.replies import done, refused
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.ring.record import MemberState, RingRecord
 from dynamokv.ring.record_plan import depends_on, home_of
 from dynamokv.types import NodeId
-from dynamokv.wire.features import Feature
 from dynamokv.wire.messages import LEAVING_IF_SPARE, ChangeRequest
-from dynamokv.wire.stops import CopyProgress, StopNotice
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.stops import CopyProgress, StopNotice
 
 REPEAT_SECONDS: Final = 0.25
 """Time between two notices, and before the first request to leave."""

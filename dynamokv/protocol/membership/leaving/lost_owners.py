@@ -76,8 +76,8 @@ def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:
 def without_lost_owners(record: RingRecord, partitions: list[int]) -> RingRecord:
     """These partitions belong to what is left of their owners, or else of their next owners, or
     else to any member. In a joint move, the next owners have acknowledged writes too, and stay
-    beside the owners. They all compare their copies (``doubt/survivors.py``), and moves then add
-    the missing ones."""
+    beside the owners. They all compare their copies (``repair/recovery/survivors.py``), and moves
+    then add the missing ones."""
     left = [m.node_id for m in record.members if m.state != MemberState.LOST and record.may_own(m)]
     owners, moves = list(record.owners), list(record.moves)
     for partition in partitions:

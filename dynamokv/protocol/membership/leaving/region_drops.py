@@ -19,7 +19,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.protocol.effects import Effect, Origin, Send
+from dynamokv.protocol.base.effects import Effect, Origin, Send
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.protocol.membership.replies import done, not_here, refused, undecided
@@ -27,7 +27,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.regions import is_cut_off
 from dynamokv.wire.messages import JoinAnswer, Management, ManageRequest
-from dynamokv.wire.regions import DropRegion
+from dynamokv.wire.messages.regions import DropRegion
 
 NOTICE_SECONDS: Final = 10.0
 """Within this time, all members have noticed that a distant region is silent."""

@@ -29,8 +29,8 @@ from collections.abc import Collection
 from typing import Final
 
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.effects import Effect, Report, Send
-from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.base.effects import Effect, Report, Send
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
 from dynamokv.protocol.node_state import NodeState
@@ -38,9 +38,9 @@ from dynamokv.ring.record import MemberState, RingRecord, addresses_of
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.ring.regions import is_cut_off
 from dynamokv.types import Consistency, NodeId, replicas_needed
-from dynamokv.wire.features import Feature
-from dynamokv.wire.probes import ProbedState
-from dynamokv.wire.stops import Absence
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.probes import ProbedState
+from dynamokv.wire.messages.stops import Absence
 
 PAUSE_SECONDS: Final = 3.0
 PAUSE_SHARE: Final = 0.1

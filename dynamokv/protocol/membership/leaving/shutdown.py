@@ -16,9 +16,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Send
-from dynamokv.protocol.mechanism import Mechanism
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.membership.own_rows import topology_row
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState

@@ -25,8 +25,6 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 from dynamokv.errors import DiskFull, DynamoKVError, StorageError
-from dynamokv.logs import get_logger
-from dynamokv.resources import start_thread
 from dynamokv.storage.lsm import garbage
 from dynamokv.storage.lsm.compaction.jobs import (
     Built,
@@ -50,7 +48,9 @@ from dynamokv.storage.lsm.options import LazyOptions
 from dynamokv.storage.lsm.store import TableStore
 from dynamokv.storage.lsm.tree import LevelTree, LostRange, TableMeta, TreeEdit
 from dynamokv.storage.lsm.view import View
-from dynamokv.threads import OwnThread
+from dynamokv.util.logs import get_logger
+from dynamokv.util.resources import start_thread
+from dynamokv.util.threads import OwnThread
 
 RETRY_SECONDS: Final = (0.1, 0.3, 1.0, 3.0)
 """Pause after the first failure in a row, the second one, and so on."""

@@ -19,8 +19,8 @@ from dynamokv.storage.lsm.compaction.merge import merge
 from dynamokv.storage.lsm.sstable.format import Index
 from dynamokv.storage.lsm.sstable.table import Table
 from dynamokv.storage.lsm.tree import TableMeta
-from dynamokv.wire import record as records
-from dynamokv.wire.blocks import Block, BlockSummary, decode_block, encode_block
+from dynamokv.wire.messages.blocks import Block, BlockSummary, decode_block, encode_block
+from dynamokv.wire.stored import record as records
 
 SLICE_BYTES: Final = 128 * KiB
 """Memory for read-ahead. What is read beyond the end of a block is read again for the next one."""

@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 
 from dynamokv.storage.lsm.options import Compression, LazyOptions, LSMOptions
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
-from dynamokv.wire.blocks import Block, BlockSummary
+from dynamokv.wire.messages.blocks import Block, BlockSummary
 
 
 @dataclass(frozen=True, slots=True)

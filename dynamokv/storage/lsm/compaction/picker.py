@@ -23,10 +23,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, takewhile
 from typing import Final, TypeAlias
 
-from dynamokv.classes import NamedTuple
 from dynamokv.storage.lsm.compaction.jobs import INGESTED, Merge
 from dynamokv.storage.lsm.options import Compaction, LazyOptions, LSMOptions
 from dynamokv.storage.lsm.tree import LEVELS, LevelTree, TableMeta, TreeEdit, key_range, overlapping
+from dynamokv.util.classes import NamedTuple
 
 LIKE_SIZE: Final = 2
 """Tables are of similar size if the largest is at most this many times the smallest."""

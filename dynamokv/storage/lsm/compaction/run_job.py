@@ -54,7 +54,7 @@ from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.storage.lsm.wal.replay import replay
-from dynamokv.wire.blocks import Block, BlockSummary
+from dynamokv.wire.messages.blocks import Block, BlockSummary
 
 REASONS_MAX: Final = 3
 """Damaged pieces of one table that an error text names."""

@@ -25,10 +25,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from dynamokv import forks
-from dynamokv.logs import get_logger
 from dynamokv.ports import FileSystem
-from dynamokv.resources import SHORTAGE
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.compaction.channel import (
     Garbage,
@@ -40,6 +37,9 @@ from dynamokv.storage.lsm.compaction.channel import (
 from dynamokv.storage.lsm.compaction.jobs import CompactionTask, Job, JobFailed, Outcome
 from dynamokv.storage.lsm.compaction.metered_files import Stopped, Throttle
 from dynamokv.storage.lsm.compaction.run_job import random_salt, remove_unfinished, run
+from dynamokv.util import forks
+from dynamokv.util.logs import get_logger
+from dynamokv.util.resources import SHORTAGE
 
 START_SECONDS: Final = 30.0
 """Time from the start of a process to its greeting. Normally a quarter of a second."""

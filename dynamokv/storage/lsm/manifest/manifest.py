@@ -19,9 +19,7 @@ from typing import Final
 
 from dynamokv.errors import DiskFull
 from dynamokv.limits import KiB, MiB
-from dynamokv.logs import get_logger
 from dynamokv.ports import FileSystem
-from dynamokv.resources import NO_DESCRIPTOR
 from dynamokv.storage.files import FULL
 from dynamokv.storage.lsm.atomic_files import create_file, write_file
 from dynamokv.storage.lsm.file_names import CURRENT, RESERVE, FileType, file_name
@@ -35,6 +33,8 @@ from dynamokv.storage.lsm.framing import (
 from dynamokv.storage.lsm.manifest.codec import encode_edit
 from dynamokv.storage.lsm.record_writer import RecordWriter
 from dynamokv.storage.lsm.tree import LevelTree, TreeEdit
+from dynamokv.util.logs import get_logger
+from dynamokv.util.resources import NO_DESCRIPTOR
 
 MANIFEST_BYTES_MAX: Final = 4 * MiB
 """A manifest larger than this, and larger than twice the size of its tree, is rewritten."""

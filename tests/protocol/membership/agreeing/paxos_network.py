@@ -14,7 +14,7 @@ from random import Random
 
 from dynamokv.protocol.membership.agreeing.paxos import Acceptor, AcceptorState, Chosen, Proposer
 from dynamokv.types import NodeId
-from dynamokv.wire.votes import (
+from dynamokv.wire.messages.votes import (
     NO_BALLOT,
     Accept,
     Outvoted,

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.ballots import (
     ATTEMPT_SECONDS,
     REPEAT_SECONDS,
@@ -17,9 +17,9 @@ from dynamokv.protocol.membership.agreeing.ballots import (
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.ring import record_codec
 from dynamokv.wire import codec
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire.votes import Accept, Accepted, Outvoted, Prepare, Promise, Superseded
+from dynamokv.wire.messages.votes import Accept, Accepted, Outvoted, Prepare, Promise, Superseded
+from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.membership.changing_ring import ChangingRing, phases, record_of
 from tests.protocol.single_node import SingleNode, of, sent
 from tests.ring.records import renewed

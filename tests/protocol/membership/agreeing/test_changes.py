@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.failure_detector.reachability import Reachability
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.membership.agreeing.changes import READY_SECONDS, READY_SHARE, Changes
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.replies import join_request
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.record_codec import decode
@@ -20,7 +20,7 @@ from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import ChangingRing, phases, record_of
-from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
+from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 from tests.protocol.single_node import Bench, SingleNode, of
 from tests.ring.records import ids, newcomer, ring_record, settled_record
 

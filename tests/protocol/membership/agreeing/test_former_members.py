@@ -12,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from dynamokv.protocol.effects import Disconnect
+from dynamokv.protocol.base.effects import Disconnect
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.membership.agreeing.former_members import LINGER_SECONDS, FormerMembers
-from dynamokv.protocol.process_state import ProcessState, Settings
 from dynamokv.testing.simulation.process import Process
 from tests.protocol.membership.changing_ring import ChangingRing, core_of
 from tests.ring.rings import node_id

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.limits import SOURCE_SILENT_SECONDS
-from dynamokv.protocol.failure_detector.reachability import FULL_SECONDS
 from dynamokv.protocol.membership.agreeing.progress import changes
+from dynamokv.protocol.membership.failure_detector.reachability import FULL_SECONDS
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import (
     ChangingRing,

@@ -2,12 +2,12 @@
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.membership.agreeing.move_rate import JOINT_WORK
-from tests.protocol.anti_entropy.pair import held, row
 from tests.protocol.fakes import Store
-from tests.protocol.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
+from tests.protocol.repair.anti_entropy.pair import held, row
+from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 
 ROWS = 10
 

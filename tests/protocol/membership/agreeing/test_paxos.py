@@ -12,7 +12,7 @@ import pytest
 
 from dynamokv.protocol.membership.agreeing.paxos import Acceptor, AcceptorState, Chosen, Proposer
 from dynamokv.types import NodeId
-from dynamokv.wire.votes import (
+from dynamokv.wire.messages.votes import (
     NO_BALLOT,
     Accept,
     Accepted,

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, REMOVE_SECONDS, UPKEEP_SECONDS
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.recovery import CHOICE_SECONDS, SUPERSEDED
 from dynamokv.ring.record import RECOVERY_STEP, MemberState, RingRecord
 from dynamokv.ring.record_codec import encode

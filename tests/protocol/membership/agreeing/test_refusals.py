@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.limits import UPKEEP_SECONDS
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.ballots import ATTEMPT_SECONDS
 from dynamokv.protocol.membership.agreeing.recovery import CHOICE_SECONDS
 from dynamokv.protocol.membership.health.alerts import why_no_majority

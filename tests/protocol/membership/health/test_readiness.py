@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, HEARSAY_SECONDS
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason

@@ -34,8 +34,8 @@ from dynamokv.protocol.membership.joining.verdicts import FOLLOW, LEARN, STOP, T
 from dynamokv.protocol.membership.replies import AS_NEW
 from dynamokv.ring.record import RECOVERY_STEP, MemberState
 from dynamokv.ring.ring_id import new_ring_id
-from dynamokv.wire.introductions import Reach, Stake, newcomer
-from dynamokv.wire.keys import UNCONFIRMED_ROW
+from dynamokv.wire.messages.introductions import Reach, Stake, newcomer
+from dynamokv.wire.stored.keys import UNCONFIRMED_ROW
 
 HOSTS = range(4)
 LAYOUTS = (1, 1), (2, 1), (3, 1), (2, 2), (3, 2)

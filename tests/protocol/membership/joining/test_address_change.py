@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, OLD_PLACE_SECONDS
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.membership.joining.meetings import REFUSAL_SECONDS
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import messages as m

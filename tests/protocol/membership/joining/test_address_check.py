@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.joining.address_check import CHECK_SECONDS, UNREACHED_SECONDS
 from dynamokv.wire import messages as m
 from tests.protocol.joining import ROUTE, answered, found_at_its_address, request

@@ -17,14 +17,14 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, HEARSAY_SECONDS
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.joining.founding import SILENT_SECONDS
 from dynamokv.runtime.process.readiness import all_linked
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
-from dynamokv.wire.votes import Accept, Accepted, Prepare, Promise, Superseded
+from dynamokv.wire.messages.votes import Accept, Accepted, Prepare, Promise, Superseded
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.joining import (
     HERE,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import OLD_PLACE_SECONDS, REPLACE_SECONDS, UPKEEP_SECONDS
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.agreeing.changes import Wanted
 from dynamokv.protocol.membership.joining.join_server import CLAIM_SECONDS
 from dynamokv.ring.record import MemberState, RingRecord

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from dynamokv.limits import FOUND_GRACE_SECONDS, HEARSAY_SECONDS, SEEK_SECONDS
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_codec import encode
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import NAMES_LEVEL
 from dynamokv.wire.messages import JoinReason
+from dynamokv.wire.messages.features import NAMES_LEVEL
+from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.joining import (
     HERE,
     LINK,

@@ -8,15 +8,15 @@ import pytest
 
 from dynamokv.errors import CorruptionError
 from dynamokv.limits import FOUND_GRACE_SECONDS, OLD_PLACE_SECONDS
-from dynamokv.protocol import effects as e
-from dynamokv.protocol import standing
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.joining.meetings import OBJECTION_SECONDS, REFUSAL_SECONDS
+from dynamokv.protocol.replica import eligibility
 from dynamokv.ring.record import RingMember
 from dynamokv.ring.record_codec import decode, encode
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import NAMES_LEVEL
-from dynamokv.wire.introductions import ASKS_INTRODUCTION, Intent, Reach, Stake
+from dynamokv.wire.messages.features import NAMES_LEVEL
+from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Intent, Reach, Stake
+from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.single_node import SingleNode, of, put_request, sent
 from tests.ring import rings
 
@@ -169,8 +169,8 @@ def test_an_outranked_member_serves_nothing_and_its_calls_wait_for_the_outcome()
     assert member.step(e.Request(1, put_request())) == []
     replicate = sent(m.Replicate, SingleNode(3).step(e.Request(1, put_request())))[SECOND]
     assert sent(m.Refused, member.receive(SECOND, replicate))
-    for use in (standing.READ_ALONE, standing.HOLD_LEASE):
-        assert standing.why_not(member.state, use) is standing.REFUSING
+    for use in (eligibility.READ_ALONE, eligibility.HOLD_LEASE):
+        assert eligibility.why_not(member.state, use) is eligibility.REFUSING
     member.receive(SECOND, fellow(member, address="n2:1", stake=Stake.WRITES))
     [again] = of(e.Requeue, member.after(0.1))
     assert of(e.Write, member.step(again.event))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.client import LINK_SECONDS
 from dynamokv.wire import messages as m
 from tests.protocol.membership.changing_ring import ChangingRing, in_order

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dynamokv.limits import HEARSAY_SECONDS
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.joining.seeds import SETTLE_SECONDS, SILENT_SECONDS
 from dynamokv.protocol.membership.joining.seeker import GONE_SECONDS
 from dynamokv.wire import messages as m

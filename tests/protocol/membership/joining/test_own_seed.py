@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dynamokv.limits import FOUND_GRACE_SECONDS
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
 from tests.protocol.joining import (

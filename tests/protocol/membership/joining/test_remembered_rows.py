@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from dynamokv.protocol.membership.joining.remembered import words_in
-from dynamokv.wire import keys
+from dynamokv.wire.stored import keys
 from tests.documents import ROOT
 
 

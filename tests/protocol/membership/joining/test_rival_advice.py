@@ -2,7 +2,7 @@
 
 from dynamokv.protocol.membership.joining.meetings import described
 from dynamokv.ring.ring_id import new_ring_id
-from dynamokv.wire.introductions import Reach, Stake
+from dynamokv.wire.messages.introductions import Reach, Stake
 from tests.protocol.single_node import SingleNode
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.joining.seeds import SETTLE_SECONDS, SILENT_SECONDS
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process

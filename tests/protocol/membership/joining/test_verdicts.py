@@ -17,7 +17,7 @@ from dynamokv.protocol.membership.joining.verdicts import (
     meet,
 )
 from dynamokv.ring.ring_id import new_ring_id
-from dynamokv.wire.introductions import Reach, Stake, newcomer
+from dynamokv.wire.messages.introductions import Reach, Stake, newcomer
 from tests.protocol.membership.joining import model
 
 OLD, NEW = (new_ring_id(bytes(6), founded, is_guess=True) for founded in (1000, 2000))

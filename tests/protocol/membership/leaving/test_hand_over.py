@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.membership.leaving.attendance import (
     NOTICE_SECONDS,
     REJOIN_SECONDS,
@@ -14,9 +14,9 @@ from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import stepped_aside
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.features import Feature
 from dynamokv.wire.messages import Management
-from dynamokv.wire.stops import StopNotice
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.stops import StopNotice
 from tests.protocol.membership.changing_ring import KEYS, ChangingRing, core_of, in_order, record_of
 from tests.testing.simulation.clusters import held, put, values
 

@@ -10,10 +10,10 @@ from dynamokv.limits import REPLACE_SECONDS
 from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.protocol.membership.leaving.removals import RETURN_SECONDS
 from dynamokv.protocol.membership.phase import Phase
-from dynamokv.protocol.stored.doubt import Cause
+from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.ring.record import MemberState
 from dynamokv.wire.messages import Management
-from dynamokv.wire.stops import Absence
+from dynamokv.wire.messages.stops import Absence
 from tests.protocol.joining import seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from math import inf
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.ring.record import MemberState
-from dynamokv.wire import keys as row_keys
 from dynamokv.wire import messages as m
+from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.single_node import (
     CLIENT,
     ELSE,

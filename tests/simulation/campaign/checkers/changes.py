@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dynamokv.protocol import effects as e
+from dynamokv.protocol.base import effects as e
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.votes import Accept, Accepted, Prepare, Promise
+from dynamokv.wire.messages.votes import Accept, Accepted, Prepare, Promise
 
 
 class ChangeChecks:

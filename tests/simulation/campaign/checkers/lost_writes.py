@@ -18,14 +18,14 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.protocol import effects as e
-from dynamokv.protocol.effects import Effect, Event
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Event
 from dynamokv.protocol.worker import LostRequest
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.process import Process
 from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.wire import messages as m
-from dynamokv.wire.context import token_of
+from dynamokv.wire.stored.context import token_of
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import newest, stored
 

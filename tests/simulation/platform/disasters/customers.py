@@ -23,7 +23,7 @@ from dynamokv.errors import DynamoKVError
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.process import Process
-from dynamokv.wire.keys import is_data_row
+from dynamokv.wire.stored.keys import is_data_row
 from tests.simulation.campaign.checkers.locks import OneHolder
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.lock_users import Visit

@@ -1,0 +1,65 @@
+"""What the clear marks of the ring record mean for one atomic key (``clearing/``).
+
+Rules:
+    - A register is cleared if its term is of a version before a mark that covers its key. No clock
+      takes part.
+    - A cleared register still says that its requests were applied, but only to the member that
+      wrote it, and only if the clear has waited for that member. Any other writer may have missed
+      the mark, and taken a request after the clear had returned. Such requests become uncertain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from dynamokv.causality.vector_clock import KeyState, Version
+from dynamokv.ring.record import ClearMark
+from dynamokv.types import Actor, NodeId
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import Register
+from dynamokv.wire.messages.clears import CLEARED_MS
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
+from dynamokv.wire.stored.registers import latest
+
+
+def _over(marks: Sequence[ClearMark], key: bytes, term: bytes) -> list[ClearMark]:
+    """The marks that clear what was written to a row under this term."""
+    name, version = key[ROW_PREFIX_BYTES:], int.from_bytes(term[:8])
+    return [mark for mark in marks if version < mark.epoch and mark.covers(name)]
+
+
+def has_cleared_value(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bool:
+    """Whether a record would have a value but for these marks."""
+    register = latest(record)
+    return bool(register and register.content and _over(marks, key, register.term))
+
+
+def emptied(
+    marks: Sequence[ClearMark], key: bytes, register: Register, node_id: NodeId, actor: Actor
+) -> Register:
+    """A register as this coordinator has to see it."""
+    over = _over(marks, key, register.term)
+    if not over:
+        return register
+    register = register._replace(content=b"", expires_ms=0)
+    if register.term.endswith(actor) and not any(node_id in mark.absent for mark in over):
+        return register
+    return register._replace(applied=b"", crowded_ms=register.youngest_ms())
+
+
+def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
+    """A record for a listing. Its cleared versions have expired, which every release understands.
+    The row stays, because a survey compares its context."""
+    if not _over(marks, key, b""):
+        return record
+    versions, context = records.decode(record)
+    return records.encode(KeyState(tuple([_listed(marks, key, it) for it in versions]), context))
+
+
+def _listed(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
+    with suppress(ValueError):
+        if _over(marks, key, atomic.decode(version.value).term):
+            return version._replace(value=b"", expires_ms=CLEARED_MS)
+    return version

@@ -1,0 +1,538 @@
+"""Events and effects: what goes into the protocol core's ``step``, and what comes out.
+
+Rules:
+    - An effect says what to do. The runtime carries effects out in the order given, and reports
+      results as events.
+    - ``Write.then`` is released when the write is durable: an acknowledgement to a peer, or an
+      event for this node. So no acknowledgement can overtake its fsync, however the runtime is
+      written.
+    - The rows of a ``Write`` are staged (``Reader.stage``) when they are decided. So whatever the
+      same step does next builds on them, and no update is lost.
+    - Events and effects are named tuples: they are made by the million, and tests compare them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, TypeAlias
+
+from dynamokv.limits import TEXT_BYTES_MAX
+from dynamokv.ports import Range, Staged
+from dynamokv.ring.record import RingRecord
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages import ManageRequest, Message, Refused, RefusedReason
+from dynamokv.wire.messages.blocks import Block, BlockSummary
+from dynamokv.wire.messages.read_leases import LeaseGranted
+from dynamokv.wire.messages.votes import Prepare, VoteAnswer
+
+_new: Final = tuple.__new__
+
+LOCAL = b""
+"""The origin of requests made by this process."""
+
+
+class Origin(NamedTuple):
+    """Where a request came from: ``LOCAL`` or a peer, and the sender's id for it."""
+
+    peer: bytes
+    id: int
+
+
+class Coordinated:
+    """A request at its coordinator: the id of its last attempt, and its monotonic times."""
+
+    sent: Sequence[Effect] = ()
+
+    def __init__(self, id: int, origin: Origin, request: Any, now: float) -> None:
+        self.id = id
+        self.origin = origin
+        self.request = request
+        self.began = now
+        self.deadline = self.turn = now + request.budget_ms / 1000
+
+
+# --- events ---------------------------------------------------------------------------------------
+
+
+class Request(NamedTuple):
+    """The application makes a request: ``PutRequest``, ``GetRequest`` or ``StatusRequest``. The
+    answer is a ``Reply`` with this ticket."""
+
+    ticket: int
+    message: Any
+
+
+class Manage(NamedTuple):
+    """The application changes the members of the ring. The answer is a ``Reply`` with this
+    ticket."""
+
+    ticket: int
+    request: ManageRequest
+
+
+class Forget(NamedTuple):
+    """The application no longer waits for this ticket. A later reply to it is dropped."""
+
+    ticket: int
+
+
+class Received(NamedTuple):
+    """A message arrived. ``peer`` is a node id, the name of a connection, or the route of a
+    client."""
+
+    peer: bytes
+    message: Message
+
+
+class PeerUp(NamedTuple):
+    """The connection to this peer works."""
+
+    peer: bytes
+
+
+class PeerDown(NamedTuple):
+    """The connection to this peer broke. Messages in transit may or may not have arrived."""
+
+    peer: bytes
+
+
+class Undelivered(NamedTuple):
+    """This message was never sent, because the peer cannot be reached now."""
+
+    peer: bytes
+    message: Message
+
+
+class Written(NamedTuple):
+    """The local write of the request with this id is durable."""
+
+    id: int
+
+
+class WriteFailed(NamedTuple):
+    """The local write of the request with this id failed. ``reason`` is the class and the text of
+    the engine's error."""
+
+    id: int
+    reason: str
+    no_room: bool = False
+
+
+class Changed(NamedTuple):
+    """A batch that wrote these watched rows is durable."""
+
+    keys: list[bytes]
+
+
+class TopologyStored(NamedTuple):
+    """The topology of this epoch is durable, and with it all writes that were accepted before; 0 if
+    the disk refused it. ``founded``: this node has founded a ring with it."""
+
+    epoch: int
+    founded: RingRecord | None = None
+
+
+class BallotStored(NamedTuple):
+    """The ballot of this node's next attempt is durable, so no later attempt repeats it."""
+
+    prepare: Prepare
+
+
+class Voted(NamedTuple):
+    """This node's answer to its own attempt is durable."""
+
+    answer: VoteAnswer
+
+
+class IdentityStored(NamedTuple):
+    """The identity row with this clock ceiling is durable; ``None`` if the disk refused it."""
+
+    ceiling: int | None
+
+
+class CopiesStored(NamedTuple):
+    """The copies of these partitions are durable, each with the mark of its move."""
+
+    marks: dict[int, int]
+
+
+class ExchangeStored(NamedTuple):
+    """The records that an anti-entropy exchange fetched are durable; with ``stored`` False, the
+    disk refused them. ``salt`` distinguishes exchanges of the same partition."""
+
+    peer: bytes
+    partition: int
+    salt: int
+    stored: bool
+
+
+class BlockRead(NamedTuple):
+    """The result of ``ReadBlock``: the block, or ``None`` and an error."""
+
+    peer: bytes
+    id: int
+    block: Block | None
+    error: str = ""
+
+
+class TableBuilt(NamedTuple):
+    """The result of ``BuildTable``: a summary of each block, or an error."""
+
+    summaries: Sequence[BlockSummary]
+    error: str = ""
+
+
+class TableInstalled(NamedTuple):
+    """The result of ``InstallTable``. If it is not ``done`` and there is no error, the store asks
+    for a later attempt. ``staged``: keys of its ranges whose writes wait for the next batch."""
+
+    done: bool
+    staged: Sequence[bytes] = ()
+    error: str = ""
+
+
+class ChangesStored(NamedTuple):
+    """A page of rows that were written during a stream is durable, or the disk refused it.
+    ``following``: where the next page begins; empty if none is to follow."""
+
+    id: int
+    following: bytes
+
+
+class HintsRefused(NamedTuple):
+    """The disk refused a write that contains hints. ``peer`` is told, if it sent the hints under
+    this ``id``."""
+
+    peer: bytes = LOCAL
+    id: int = 0
+
+
+class ClaimStored(NamedTuple):
+    """What a claim of atomic keys asked for is durable, so it can be answered: the promise of this
+    term, and the records shown. ``term`` is empty if the disk refused."""
+
+    peer: bytes
+    partition: int
+    term: bytes
+    answer: Message
+
+
+class TermsStored(NamedTuple):
+    """The promises of these terms, by partition, are durable."""
+
+    terms: dict[int, bytes]
+
+
+class Confirm(NamedTuple):
+    """What a coordinator has requested is durable. The answer may have to wait for copies."""
+
+    request: Any
+    answer: Send | ClaimStored
+
+
+class GrantDue(NamedTuple):
+    """All writes that this node had accepted when it granted this lease have ended."""
+
+    holder: bytes
+    grant: LeaseGranted
+
+
+class OwnRowsStored(NamedTuple):
+    """This node's own rows in these quarantined ranges are durable again."""
+
+    lost: Sequence[Range]
+
+
+class HorizonsGone(NamedTuple):
+    """The rows of doubtful horizons are deleted, up to this number of doubts."""
+
+    doubts: int
+
+
+class SweepRefused(NamedTuple):
+    """The disk refused to delete dead rows with first <= key < end."""
+
+    first: bytes
+    end: bytes
+
+
+class WriteBarrier(NamedTuple):
+    """Write barrier: every write queued before ``message`` arrived has been applied, and what the
+    message asked for is durable. ``drawn``: number of write fences at its arrival."""
+
+    peer: bytes
+    message: Message
+    drawn: int = 0
+
+
+class SeedResolved(NamedTuple):
+    """The name server has other addresses for a seed. ``addresses``: those of the processes behind
+    its name, or only the seed itself if it stands for one process."""
+
+    seed: str
+    addresses: tuple[str, ...]
+
+
+class Tick(NamedTuple):
+    """Time has passed: run the timers that are due. ``lag``: seconds by which the event loop was
+    late when last measured."""
+
+    lag: float = 0.0
+
+
+class Stop(NamedTuple):
+    """The node starts a clean shutdown. Once the effects are carried out, the next run may keep its
+    actor id."""
+
+
+class WriteCleanShutdown(NamedTuple):
+    """Every write made before the shutdown has succeeded or failed. The clean-shutdown record is
+    written next."""
+
+
+Completion: TypeAlias = (
+    Written
+    | WriteFailed
+    | Changed
+    | TopologyStored
+    | BallotStored
+    | Voted
+    | IdentityStored
+    | CopiesStored
+    | ExchangeStored
+    | BlockRead
+    | TableBuilt
+    | TableInstalled
+    | ChangesStored
+    | HintsRefused
+    | ClaimStored
+    | TermsStored
+    | Confirm
+    | GrantDue
+    | HorizonsGone
+    | SweepRefused
+    | OwnRowsStored
+    | WriteBarrier
+    | WriteCleanShutdown
+)
+"""The events that an effect names, and that come back when it has ended."""
+
+Event: TypeAlias = (
+    Request
+    | Manage
+    | Forget
+    | Received
+    | PeerUp
+    | PeerDown
+    | Undelivered
+    | Completion
+    | SeedResolved
+    | Tick
+    | Stop
+)
+
+
+# --- effects --------------------------------------------------------------------------------------
+
+
+class Send(NamedTuple):
+    """Queue a message. If the peer cannot be reached, ``Undelivered`` comes back."""
+
+    peer: bytes
+    message: Message
+
+
+After: TypeAlias = Send | Completion
+
+
+NO_ROWS: Final = Staged()
+"""Of a write that only waits for the writes before it."""
+
+
+class Write(NamedTuple):
+    """Write these rows atomically, then release ``then``, or ``otherwise`` if the write failed. A
+    row without a value is deleted.
+
+    ``synced``: sync to disk first, whatever the node's durability setting.
+    """
+
+    rows: Staged
+    then: After | None = None
+    otherwise: After | None = None
+    synced: bool = False
+
+
+class Reply(NamedTuple):
+    """The answer to the application: ``PutDone``, ``GetDone``, ``StatusReply`` or ``Failed``."""
+
+    ticket: int
+    message: Message
+
+
+class Forward(NamedTuple):
+    """Let a client run this request of the application, and answer it: the member has left."""
+
+    ticket: int
+    request: Message
+
+
+class Connect(NamedTuple):
+    """Keep a connection to this address, under this name."""
+
+    peer: bytes
+    address: str
+
+
+class Disconnect(NamedTuple):
+    """Close the connection."""
+
+    peer: bytes
+
+
+class Describe(NamedTuple):
+    """Send this node's status to a peer, as a ``StatusReply`` with this id."""
+
+    peer: bytes
+    id: int
+
+
+class Observe(NamedTuple):
+    """Act on a message of ``wire.inspection``, which changes nothing in the core."""
+
+    origin: Origin
+    message: Any
+
+
+class Ready(NamedTuple):
+    """This node is in the ring, and holds the data that it needs to serve."""
+
+
+class NewRing(NamedTuple):
+    """This client or worker belongs to another ring now. Nothing of the old one holds any more."""
+
+
+class AskAnyRing(NamedTuple):
+    """Send a message without the ring's tag, so that a process of another ring answers it too."""
+
+    peer: bytes
+    message: Message
+
+
+class AskAnonymously(NamedTuple):
+    """Send a message without the node id, so that the receiver takes its sender for a client."""
+
+    peer: bytes
+    message: Message
+
+
+class JoinFailed(NamedTuple):
+    """This node cannot join the ring; ``reason`` is a ``JoinReason``."""
+
+    reason: int
+    text: str
+
+
+class Report(NamedTuple):
+    """A log message for operators; ``level`` is a name of ``logging``."""
+
+    area: str
+    level: str
+    text: str
+
+
+class LiftQuarantine(NamedTuple):
+    """Serve these ranges again: other owners have restored the data that the store had quarantined.
+
+    Ranges that were damaged since are not among them, because they were not restored.
+    """
+
+    lost: Sequence[Range]
+
+
+class LossAcknowledged(NamedTuple):
+    """The data loss that the store found when it was opened has been handled durably. The store
+    need not report it again."""
+
+
+class DropRange(NamedTuple):
+    """Delete the rows with start <= key < end in one operation of the store, before any write that
+    is staged later. Until that has ended, the range ``is_changing``. Some rows may be left."""
+
+    start: bytes
+    end: bytes
+
+
+class ReadBlock(NamedTuple):
+    """Encode the first visible rows with start <= key < end as a block, for this request."""
+
+    peer: bytes
+    id: int
+    start: bytes
+    end: bytes
+    size_bytes: int
+
+
+class BuildTable(NamedTuple):
+    """Check these blocks, which are in key order, and make a table of them that is not visible."""
+
+    blocks: tuple[Block, ...]
+    tree_seed: int
+    actor: bytes
+
+
+class InstallTable(NamedTuple):
+    """Make the table that was built last visible, durably, if these ranges around its keys have no
+    rows. The change listener does not get its rows."""
+
+    ranges: Sequence[Range]
+
+
+class DiscardTable(NamedTuple):
+    """Delete the table that was built last, and was not installed."""
+
+
+class Requeue(NamedTuple):
+    """Process this event again after the effects before this one: what it waited for has
+    arrived."""
+
+    event: Received | Request
+
+
+Effect: TypeAlias = (
+    Send
+    | Write
+    | Reply
+    | Forward
+    | Connect
+    | Disconnect
+    | Describe
+    | Observe
+    | Ready
+    | NewRing
+    | AskAnyRing
+    | AskAnonymously
+    | JoinFailed
+    | Report
+    | LiftQuarantine
+    | LossAcknowledged
+    | DropRange
+    | ReadBlock
+    | BuildTable
+    | InstallTable
+    | DiscardTable
+    | Requeue
+)
+"""``step`` returns a list of these."""
+
+
+def answer(origin: Origin, message: Message) -> Send | Reply:
+    """The reply to a request, by the route it came. ``message`` already carries the origin's id."""
+    peer, id = origin
+    return _new(Reply, (id, message)) if peer == LOCAL else _new(Send, (peer, message))
+
+
+def refuse(
+    peer: bytes, id: int, reason: RefusedReason, detail: str, *, no_room: bool = False
+) -> list[Effect]:
+    """Refuse a message, unless its sender expects no answer (id 0)."""
+    return [Send(peer, Refused(id, reason, detail[:TEXT_BYTES_MAX], no_room))] if id else []

@@ -1,0 +1,113 @@
+"""The feature levels of members. A ring is upgraded one member at a time, so they may differ.
+
+A process asks each member once for each connection: it may have been restarted with another
+release. Features only look the level up.
+
+Rules:
+    - A client or a worker uses a connection only once it knows the level. The answer comes on the
+      same connection, so this costs a client one round trip, and a worker none.
+    - A member does not wait, because a peer answers on its own connection, which may never come.
+      A member that has moved must still reach the others, to tell them its address. Until the
+      answer, the peer supports no feature, like one that is down. A start waits for the answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.ring.record import RingRecord
+from dynamokv.wire.messages import Failed, FailedCode, TopologyReply, TopologyRequest
+from dynamokv.wire.messages.features import ASKS_FEATURES, NAMES_LEVEL, RELEASES, Feature, Features
+
+
+class PeerFeatures:
+    """What this process knows of the releases of its members.
+
+    Attributes:
+        levels: the feature level of each member that has answered.
+        last_levels: the same, also after its connection has broken.
+        awaited: the members that have not answered on their present connection.
+        earlier: the connected members that are not known to have regions.
+        refused: the connected members that are too old for the ring, and why. They count as down.
+        question: the message that asks for a level.
+        topology_request: the message that asks for the topology, and names this process's level.
+    """
+
+    def __init__(self, cluster: str) -> None:
+        self.levels: dict[bytes, int] = {}
+        self.last_levels: dict[bytes, int] = {}
+        self.awaited: set[bytes] = set()
+        self.earlier: set[bytes] = set()
+        self.refused: dict[bytes, str] = {}
+        self.question = TopologyRequest(ASKS_FEATURES, cluster)
+        self.topology_request = TopologyRequest(NAMES_LEVEL, cluster)
+
+    def supports(self, member: bytes, feature: Feature) -> bool:
+        """Whether a member is known to have this feature."""
+        return self.levels.get(member, 0) >= feature
+
+    def lacks(self, member: bytes, feature: Feature) -> bool:
+        """Whether a member is known not to have this feature."""
+        return self.levels.get(member, feature) < feature
+
+    def on_peer_up(self, member: bytes) -> list[Effect]:
+        """A connection to a member is new: ask for its level."""
+        self.awaited.add(member)
+        self.earlier.add(member)
+        return self.repeat([member])
+
+    def repeat(self, members: Iterable[bytes]) -> list[Effect]:
+        """Ask those of these members again that have not answered."""
+        return [Send(member, self.question) for member in members if member in self.awaited]
+
+    def receive(self, member: bytes, message: Features | TopologyReply) -> bool:
+        """Keep the level that a message names. Returns whether it is the awaited answer."""
+        is_answer = isinstance(message, Features) or message.id == ASKS_FEATURES
+        if not is_answer or member not in self.awaited:
+            return False
+        self.awaited.remove(member)
+        level = message.level if isinstance(message, Features) else 0
+        self.levels[member] = self.last_levels[member] = level
+        if level >= Feature.REGIONS:
+            self.earlier.discard(member)
+        return True
+
+    def on_peer_down(self, member: bytes) -> None:
+        """The connection to a member broke."""
+        self.levels.pop(member, None)
+        self.awaited.discard(member)
+        self.earlier.discard(member)
+        self.refused.pop(member, None)
+
+
+def needed_level(record: RingRecord | None) -> tuple[int, str]:
+    """The lowest feature level that a member of this ring needs, and what it needs that for."""
+    if record is None:
+        return 0, ""
+    return max(
+        (record.level, "floors in vector clocks, or long read leases"),
+        (Feature.REGIONS * bool(record.regions), "regions"),
+        (Feature.CLEARS * bool(record.clears), "a cleared cache that is still being swept"),
+    )
+
+
+def why_too_old(record: RingRecord | None, level: int) -> str:
+    """Why a member that names this level is refused, and what to do; empty if it is not."""
+    needed, cause = needed_level(record)
+    if level >= needed:
+        return ""
+    release = next((name for name, its in RELEASES.items() if its >= needed), "a later release")
+    return (
+        f"the ring has {cause}, so its members need dynamokv {release}: upgrade this one, keep its "
+        "data directory, and start it without the setting rollback_to"
+    )
+
+
+def unsupported(member: str) -> Failed:
+    """The failure of a request that this member would not understand."""
+    text = (
+        f"{member} runs an earlier release of dynamokv, which has no watches and no channels: "
+        "upgrade all members of the ring first"
+    )
+    return Failed.because(0, FailedCode.UNSUPPORTED, text)

@@ -1,0 +1,58 @@
+"""The interface by which a member passes events to its mechanisms, such as repair or eviction.
+
+``node.py`` has one ordered tuple of them, and passes each event to all. A mechanism overrides what
+concerns it. A new mechanism is added to that tuple, and to no other list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from math import inf
+from typing import Any, TypeAlias
+
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.types import NodeId
+
+MessageHandler: TypeAlias = Callable[[bytes, Any], list[Effect]]
+
+
+class Mechanism:
+    """One concern of a member. By default it ignores every event.
+
+    Attributes:
+        handlers: of its messages, by their types. Each gets the peer and the message.
+        gated: the same for requests, which first pass ``membership/request_gate.py``. These
+            handlers also get the node's state, as their first argument.
+        events: the handlers of the outcomes of its own effects, by their types.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds. It is a float, and
+            may be an attribute or a property.
+        upkeep_needs_ready: ``upkeep`` is called only while the member serves.
+    """
+
+    handlers: Mapping[type[Any], MessageHandler] = {}
+    gated: Mapping[type[Any], Callable[[Any, bytes, Any], list[Effect]]] = {}
+    events: Mapping[type[Any], Callable[[Any], list[Effect]]] = {}
+    due: Any = inf
+    upkeep_needs_ready = False
+
+    def tick(self, now: float) -> list[Effect]:
+        """Do what is due. It is also called when only another mechanism is due."""
+        return []
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Do the periodic work: once a second, and more often until the member serves."""
+        return []
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        """The connection to a peer broke. ``state.up`` shows that already."""
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """The topology is new. These partitions have other owners or moves."""
+
+    def forget(self, ticket: int) -> list[Effect]:
+        """The application no longer waits for this call."""
+        return []
+
+    def close(self) -> list[Effect]:
+        """A clean shutdown begins. Its record is written after these effects."""
+        return []

@@ -1,0 +1,62 @@
+"""Pings: how a process without probes measures its round trips (``overload/round_trips.py``).
+
+A client has no failure detector, and a member does not probe while it joins. They time the question
+for the feature level, which every release answers at once, and which begins each connection anyway.
+
+Rules:
+    - An answer names no question, but a connection keeps their order. So it is timed against the
+      oldest open question. If that one was lost, the time is too long, which does no harm.
+    - After a second with calls, a client asks one member in turn, and those whose round trips
+      seem to rise. An idle client sends nothing.
+"""
+
+from __future__ import annotations
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.process_state import ProcessState
+
+
+class Pings:
+    """The open questions of one process."""
+
+    def __init__(self, state: ProcessState) -> None:
+        self._state = state
+        self._asked: dict[bytes, list[float]] = {}
+        self._turn, self._calls = 0, state.last_id
+
+    def time(self, questions: list[Effect]) -> list[Effect]:
+        """Note that these questions are sent now, and return them."""
+        now = self._state.clock.monotonic()
+        for question in questions:
+            assert type(question) is Send
+            asked = self._asked.get(question.peer, ())
+            recent = [at for at in asked if now - at < limits.ANSWER_LOST_SECONDS]
+            self._asked[question.peer] = [*recent, now]
+        return questions
+
+    def on_answer(self, member: bytes) -> list[Effect]:
+        """Time an answer. Returns the next question, if the distance has yet to be confirmed."""
+        state, asked = self._state, self._asked.get(member)
+        if not asked:
+            return []
+        is_unsure = state.round_trips.measure(member, state.clock.monotonic() - asked.pop(0))
+        return self.time([Send(member, state.features.question)]) if is_unsure else []
+
+    def on_peer_down(self, member: bytes) -> None:
+        """The questions on a broken connection are lost."""
+        self._asked.pop(member, None)
+
+    def upkeep(self, calls: int) -> list[Effect]:
+        """Ask the members whose turn it is. ``calls``: a number that changes with each call."""
+        state, before, self._calls = self._state, self._calls, calls
+        if calls == before:
+            return []
+        up = [member for member in state.member_ids if member in state.up]
+        self._turn += 1
+        due = [
+            member
+            for at, member in enumerate(up)
+            if at == self._turn % len(up) or member in state.round_trips.rising
+        ]
+        return self.time([Send(member, state.features.question) for member in due])

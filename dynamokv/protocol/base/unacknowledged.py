@@ -1,0 +1,94 @@
+"""Replication lag: the writes that a coordinator has sent, and an owner has not acknowledged.
+
+A write at ``LOCAL_QUORUM`` is answered before it reaches the other regions, and only owners that
+are known to be unreachable get hints. So nothing else remembers a write that waits on a slow link,
+or is lost with it. Only rings with several regions keep this account, and only in memory.
+
+Rules:
+    - An owner lacks a write from when it is sent until the owner acknowledges it.
+    - A write is *lost* if it is refused, its link breaks, or its acknowledgement is overdue. The
+      owner then lacks it until anti-entropy has compared the partition with that owner.
+    - Only a comparison that began after the loss counts. An earlier one may have passed the key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Final, TypeAlias
+
+from dynamokv.protocol.base.ring_map import Ownership
+from dynamokv.types import NodeId
+from dynamokv.wire.stored.keys import partition_of
+
+OVERDUE_SECONDS: Final = 10.0
+"""An acknowledgement is awaited for this long, as is the success of a comparison. Repairing sooner
+would send records again that only wait on a slow link."""
+
+Replica: TypeAlias = tuple[NodeId, int]
+"""An owner and a partition."""
+
+
+class UnacknowledgedWrites:
+    """Those of one coordinator. All times are in its clock's monotonic seconds."""
+
+    def __init__(self, ownership: Ownership) -> None:
+        self._ownership = ownership
+        # By owner and request id: when a write was sent, and its keys.
+        self._sent: dict[tuple[bytes, int], tuple[float, Sequence[bytes]]] = {}
+        # When the oldest lost write was sent: before its comparison is scheduled, and afterwards.
+        self._lost: dict[Replica, float] = {}
+        self._repairing: dict[Replica, float] = {}
+        self._retry_at = 0.0
+
+    def send_times(self) -> Iterator[tuple[NodeId, float]]:
+        """The owners that may lack writes, with the times at which those were sent."""
+        sent = ((write, at) for write, (at, _) in self._sent.items())
+        for (owner, _), at in chain(sent, self._lost.items(), self._repairing.items()):
+            yield NodeId(owner), at
+
+    def on_sent(self, owner: bytes, id: int, keys: Sequence[bytes], now: float) -> None:
+        self._sent.setdefault((owner, id), (now, keys))
+
+    def on_acknowledged(self, owner: bytes, id: int) -> None:
+        self._sent.pop((owner, id), None)
+
+    def on_refused(self, owner: bytes, id: int) -> None:
+        self._lose(self._sent.keys() & {(owner, id)})
+
+    def on_peer_down(self, peer: bytes) -> None:
+        self._lose([write for write in self._sent if write[0] == peer])
+
+    def on_compared(self, owner: NodeId, partition: int) -> None:
+        """A comparison has succeeded: the owner has all that this node had when it began."""
+        self._repairing.pop((owner, partition), None)
+
+    def due_comparisons(
+        self, now: float, ready: Container[NodeId], running: Container[Replica]
+    ) -> list[Replica]:
+        """The comparisons to schedule with the owners that are ``ready``. One that is ``running``
+        has to end first."""
+        self._lose([it for it, (at, _) in self._sent.items() if at + OVERDUE_SECONDS <= now])
+        if now >= self._retry_at:
+            self._retry_at = now + OVERDUE_SECONDS
+            for replica in [it for it in self._repairing if it not in running]:
+                _keep_oldest(self._lost, replica, self._repairing.pop(replica))
+        due: list[Replica] = []
+        for replica in [*self._lost]:
+            owner, partition = replica
+            if owner not in self._ownership.other_owners(partition):
+                del self._lost[replica]  # The partition moves, and the move compares the copies.
+            elif owner in ready and replica not in running:
+                _keep_oldest(self._repairing, replica, self._lost.pop(replica))
+                due.append(replica)
+        return due
+
+    def _lose(self, writes: Iterable[tuple[bytes, int]]) -> None:
+        for owner, id in writes:
+            at, keys = self._sent.pop((owner, id))
+            for key in keys:
+                _keep_oldest(self._lost, (NodeId(owner), partition_of(key)), at)
+
+
+def _keep_oldest(times: dict[Replica, float], replica: Replica, at: float) -> None:
+    times[replica] = min(at, times.get(replica, at))

@@ -1,0 +1,207 @@
+"""A lost write: a worker has sent a put, and its member was lost before it answered.
+
+The same goes for a put that the member has forwarded, if its coordinator has stopped in order. One
+that crashed may be away for long, so its put fails at once.
+
+A put has no id that a member could recognise. Applied twice, it would undo the writes that were
+made in between. So the worker looks the put up in the records of its keys.
+
+Rules:
+    - The put was applied if a record holds its version, which has its value and its expiry.
+    - It was not applied if no owner knows any write of the key that was made since the put began.
+      A version vector keeps the dots of replaced versions, so it shows an overwritten put too. Only
+      such a put is repeated.
+    - In every other case the outcome is unknown: a later dot may be that of the put.
+    - A dot is earlier than the put if the put's context covers it, or the context of a write that
+      was acknowledged to this worker before. Only for a put without a context, its time counts too.
+    - Reads show only durable writes. So a *barrier* comes before the read that finds nothing: a
+      delete of an unused key of the same partition. Each owner commits in order, so the barrier's
+      acknowledgement shows that all writes which the owner had received before are durable.
+    - A put that a read shows may be on one replica only. That read repairs the others, and a
+      barrier waits for the repair. It also makes the holders of read leases drop their copies.
+    - Deletes are forgotten after ``tombstone_grace``. From then on, absence proves nothing.
+
+No read shows a copy of the put that is still in the network, or that only a fallback replica has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from enum import Enum, auto
+from itertools import count
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version, covers, join_contexts
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.forward import STOPPED
+from dynamokv.types import MAJORITIES, Consistency, NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import DOT_BYTES, READ_TOKEN, SEAL_BYTES, own_dot, token_of
+from dynamokv.wire.stored.keys import BARRIER_BUCKET, name_of, partition_of
+
+_NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedCode.INDETERMINATE)
+
+
+def is_lost_put(request: Any, answer: m.Failed) -> bool:
+    """Whether a member's answer says that the coordinator of this put has stopped."""
+    return answer.detail == STOPPED and type(request) is m.PutRequest
+
+
+class Next(Enum):
+    """What the worker does after an answer."""
+
+    ASK = auto()
+    """Send the next question."""
+    PAUSE = auto()
+    """Send it after a pause: a member that has just begun may not reach the others yet."""
+    FINISH = auto()
+    """Repeat the names that were not found, if there are any."""
+    GIVE_UP = auto()
+    """The outcome is unknown."""
+
+
+class LostPutLookup:
+    """The search for one lost put.
+
+    Args:
+        began, began_ms: the monotonic and the wall-clock time at which the put was made.
+        member: the id of the worker's member.
+        earlier: contexts that the worker had received by then, of any keys.
+
+    Attributes:
+        found: by position, the contexts of the names whose write was found.
+    """
+
+    def __init__(
+        self,
+        state: ProcessState,
+        put: m.PutRequest,
+        began: float,
+        began_ms: int,
+        member: NodeId,
+        earlier: Iterable[bytes],
+    ) -> None:
+        self._state = state
+        self._put = put
+        self._began, self._began_ms = began, began_ms
+        # A member forwards the puts of keys that it does not own, to one with another clock.
+        is_owner = member in state.locate(put.names[0])[1]
+        self._since_ms = began_ms - (0 if is_owner else limits.CLOCK_DRIFT_MAX_MS)
+        self._earlier = _covered_by(earlier)
+        self._begin(Consistency.ALL)
+
+    def _begin(self, level: int) -> None:
+        self.found: dict[int, bytes] = {}
+        self._level = level
+        self._is_barrier_due = self._has_barrier = False
+        self._repaired: set[bytes] = set()
+        self._read_names = 0  # An answer with large records has the first ones only.
+
+    def question(self, left_ms: int) -> m.GetRequest | m.PutRequest:
+        """The read or the barrier that is due. It leaves time for the case that an owner hangs."""
+        level, budget_ms = self._level, (left_ms + 1) // 2
+        if not self._is_barrier_due:
+            return m.GetRequest(0, 0, budget_ms, level, True, self._put.names[self._read_names :])
+        return m.PutRequest(0, 0, budget_ms, level, False, True, 0, [self._barrier()], [b""], [])
+
+    def on_answer(self, answer: Any) -> Next:
+        """Take the answer to the last question."""
+        if type(answer) is m.GetDone:
+            return self._on_read(answer)
+        if type(answer) is m.PutDone and self._repaired.issubset(answer.replicas):
+            self._is_barrier_due, self._has_barrier = False, True
+            self._repaired.clear()
+            return Next.FINISH if len(self.found) == len(self._put.names) else Next.ASK
+        if type(answer) is m.Failed and answer.code not in _NOT_YET:
+            return Next.GIVE_UP
+        # Without all owners, a majority can still show that the put was applied.
+        level = Consistency.QUORUM if self._put.level == Consistency.ONE else self._put.level
+        self._begin(level if level in MAJORITIES else Consistency.ALL)
+        return Next.PAUSE
+
+    def _on_read(self, read: m.GetDone) -> Next:
+        names, state = self._put.names, self._state
+        if not read.records:
+            return Next.GIVE_UP
+        shown = zip(read.records, read.seals, strict=True)
+        for at, (record, seal) in enumerate(shown, self._read_names):
+            if at in self.found or not record:
+                continue
+            if context := self._context_if_applied(at, record, seal):
+                self.found[at] = context
+                self._repaired.update(read.replicas)
+            elif self._may_be_applied(at, record):
+                return Next.GIVE_UP
+        self._read_names = (self._read_names + len(read.records)) % len(names)
+        if self._read_names:
+            return Next.ASK
+        if len(self.found) < len(names):
+            if state.clock.monotonic() - self._began >= state.settings.tombstone_grace:
+                return Next.GIVE_UP
+            if self._level != Consistency.ALL:
+                self._begin(Consistency.ALL)
+                return Next.ASK
+            if self._has_barrier and not self._repaired:
+                return Next.FINISH
+        self._is_barrier_due = True
+        return Next.ASK
+
+    def _context_if_applied(self, at: int, record: bytes, seal: bytes) -> bytes:
+        """The context for the caller, if the record holds the put, and nothing that it replaces."""
+        token, versions = self._token(at), records.decode(record).versions
+        seen = _covered_by([token])
+        if any(covers(seen, it.dot) for it in versions):
+            return b""
+        own = [it for it in versions if self._is_alike(at, it)]
+        own = [it for it in own if not covers(self._earlier, it.dot)]
+        if own and len(versions) == 1:
+            return token_of(record, seal)
+        # The context of the record would cover siblings which the caller has not seen.
+        return token if any(self._is_recent(it.dot.time) for it in own) else b""
+
+    def _may_be_applied(self, at: int, record: bytes) -> bool:
+        """Whether the record knows a write that may be later than the beginning of the put."""
+        token = self._token(at)
+        earlier = join_contexts(self._earlier, _covered_by([token]))
+        # A floor is no write. If it hides the put, then the write that raised it is later still.
+        dots = [Dot(*it) for it in records.context_of(record).items() if it[0] != FLOOR]
+        return any(token or self._is_recent(it.time) for it in dots if not covers(earlier, it))
+
+    def _token(self, at: int) -> bytes:
+        return self._put.contexts[at] if self._put.contexts else b""
+
+    def _is_recent(self, time: int) -> bool:
+        return wall_ms_of(time) >= self._since_ms
+
+    def _is_alike(self, at: int, version: Version) -> bool:
+        """Whether the put makes such a version of this name."""
+        put = self._put
+        if (version.tombstone, version.value) != (put.delete, put.values[at]):
+            return False
+        if not put.ttl_ms:
+            return version.expires_ms == put.expires_ms
+        return self._began_ms <= version.expires_ms - put.ttl_ms <= self._state.clock.wall_ms()
+
+    def _barrier(self) -> bytes:
+        """An unused name in the partition of the put."""
+        locate = self._state.locate
+        partition = partition_of(locate(self._put.names[0])[0])
+        names = (name_of(BARRIER_BUCKET, b"%d" % number) for number in count())
+        return next(filter(lambda name: partition_of(locate(name)[0]) == partition, names))
+
+
+def _covered_by(tokens: Iterable[bytes]) -> Context:
+    """Covers the writes that were made before these contexts were given out. The times of an actor
+    rise over all keys, so it holds for any key."""
+    covered: Context = {}
+    for token in tokens:
+        own = own_dot(token)
+        start = len(READ_TOKEN) + SEAL_BYTES + (DOT_BYTES if own else 0)
+        with suppress(ValueError):  # the application's context is damaged, and will be refused
+            covered = join_contexts(covered, records.decode_context(token[start:]))
+            covered = join_contexts(covered, dict([own] if own else []))
+    return covered

@@ -1,0 +1,7 @@
+"""What is built on the Dynamo, and is not in its paper.
+
+- ``paxos`` makes atomic keys linearizable. Locks and counters are such keys.
+- ``leases`` lets a member answer quorum reads from its own copy.
+- ``eviction`` and ``clearing`` remove the entries of caches.
+- ``feeds`` tells subscribers of changed keys and of published messages.
+"""

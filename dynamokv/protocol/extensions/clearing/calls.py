@@ -1,0 +1,181 @@
+"""The coordinator of a ``ClearRequest``: a read of the ring's version, or a barrier behind a mark.
+
+Rules:
+    - The version comes from a majority of the owners of each partition. So no write was
+      acknowledged under a later one, and any later mark will do, also that of another caller.
+    - A mark is in force when such majorities have stored it, and their earlier read leases have
+      ended. Then no request of an earlier version succeeds, and no holder shows a cleared value.
+    - The barrier also waits for every member that the mark does not name as absent
+      (``../cleared.py``). If one stays silent, the caller's next mark names it.
+    - A mark is made only if all members can read it. For one that is down, its last release counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.extensions.feeds.watch.agreement import is_majority
+from dynamokv.protocol.membership.request_gate import has_to_wait
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import ClearMark
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import Failed, FailedCode, KnownEpoch, Message
+from dynamokv.wire.messages.clears import (
+    AskVersion,
+    ClearReply,
+    ClearRequest,
+    StoredVersion,
+    WantClear,
+)
+from dynamokv.wire.messages.features import Feature
+
+POLL_SECONDS: Final = 0.005
+"""Time between two checks of a call's progress."""
+
+RESEND_SECONDS: Final = 0.1
+
+PATIENCE_SECONDS: Final = 0.5
+"""How long a barrier that has its majorities waits for the other members."""
+
+TOO_LATE: Final = "too few members have confirmed the clearing of the cache in time: clear it again"
+
+
+@dataclass(slots=True)
+class _ClearCall:
+    """One request. Times are the clock's monotonic seconds.
+
+    Attributes:
+        mark: the first one that does what the request asks for.
+        versions: what each member has stored.
+        sent: the epoch and the time of the last questions.
+    """
+
+    origin: Origin
+    request: ClearRequest
+    deadline: float
+    mark: ClearMark | None = None
+    versions: dict[NodeId, int] = field(default_factory=dict)
+    sent: tuple[int, float] = (0, -inf)
+    patient_until: float = inf
+
+
+class ClearCalls:
+    """The ``ClearRequest`` calls that one member coordinates.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: NodeState, tell_leader: Callable[[Message], list[Effect]]) -> None:
+        self.due = inf
+        self._state, self._tell_leader = state, tell_leader
+        self._calls: dict[int, _ClearCall] = {}
+        self._silent: set[NodeId] = set()
+
+    def begin(self, origin: Origin, request: ClearRequest) -> list[Effect]:
+        self.due = now = self._state.clock.monotonic()
+        self._calls[self._state.new_id()] = _ClearCall(
+            origin, request, now + request.budget_ms / 1000
+        )
+        return self.tick(now)
+
+    def on_version(self, peer: bytes, message: StoredVersion) -> list[Effect]:
+        self._silent.discard(NodeId(peer))
+        if (call := self._calls.get(message.id)) is not None:
+            call.versions[NodeId(peer)] = max(message.version, call.versions.get(NodeId(peer), 0))
+        return []
+
+    def tick(self, now: float) -> list[Effect]:
+        if now < self.due:
+            return []
+        effects: list[Effect] = []
+        for id, call in [*self._calls.items()]:
+            if (reply := self._outcome(call, now)) is None:
+                effects += self._ask(id, call, now)
+            else:
+                del self._calls[id]
+                effects.append(answer(call.origin, reply._replace(id=call.origin.id)))
+        self.due = now + POLL_SECONDS if self._calls else inf
+        return effects
+
+    def _outcome(self, call: _ClearCall, now: float) -> ClearReply | Failed | None:
+        state, after = self._state, call.request.after
+        if now >= call.deadline or state.topology is None:
+            return Failed.because(0, FailedCode.INDETERMINATE, TOO_LATE)
+        if not (has_to_wait(state, AskVersion(0, 0)) or state.doubt.partitions):
+            call.versions[state.node_id] = state.version
+        if not after:
+            return self._version(call)
+        if call.mark is None and (mark := self._mark_for(call.request)) and mark.epoch > after:
+            call.mark = mark
+        if call.mark is not None:
+            return self._barrier(call, call.mark, now)
+        return ClearReply(0, False, state.version) if state.version > after else None
+
+    def _version(self, call: _ClearCall) -> ClearReply | Failed | None:
+        state = self._state
+        if obstacle := self._obstacle(call.request):
+            return Failed.because(0, FailedCode.UNSUPPORTED, obstacle)
+        agree = [peer for peer, version in call.versions.items() if version <= state.version]
+        return ClearReply(0, False, state.version) if self._are_majorities(agree) else None
+
+    def _barrier(self, call: _ClearCall, mark: ClearMark, now: float) -> ClearReply | None:
+        state = self._state
+        stored = [peer for peer, version in call.versions.items() if version >= mark.epoch]
+        if not self._are_majorities(stored):
+            return None
+        missing = set(state.member_ids).difference(stored, mark.absent)
+        call.patient_until = min(call.patient_until, now + state.patience(PATIENCE_SECONDS))
+        if missing and now < call.patient_until:
+            return None
+        self._silent |= missing
+        return ClearReply(0, not missing, state.version)
+
+    def _ask(self, id: int, call: _ClearCall, now: float) -> list[Effect]:
+        state, request = self._state, call.request
+        if call.sent[0] == state.epoch and now < call.sent[1] + state.patience(RESEND_SECONDS):
+            return []
+        call.sent = state.epoch, now
+        peers = sorted(state.member_ids_up() - {state.node_id})
+        # This member may have missed a record.
+        effects: list[Effect] = [Send(peer, KnownEpoch(state.epoch)) for peer in peers]
+        if call.mark is not None or not request.after:
+            able = [peer for peer in peers if state.features.supports(peer, Feature.CLEARS)]
+            effects += [Send(peer, AskVersion(id, state.epoch)) for peer in able]
+        elif state.version == request.after and not self._obstacle(request):
+            absent: list[bytes] = [*sorted(set(state.member_ids) - (self._fit() - self._silent))]
+            want = WantClear(state.epoch, request.prefix, request.lengths, absent)
+            effects += self._tell_leader(want)
+        return effects
+
+    def _mark_for(self, request: ClearRequest) -> ClearMark | None:
+        wanted = request.prefix, tuple(request.lengths)
+        return next((mark for mark in self._state.clears if mark.selection == wanted), None)
+
+    def _obstacle(self, request: ClearRequest) -> str:
+        """Why no mark can be made now."""
+        state, fit = self._state, self._fit()
+        assert state.topology is not None
+        for peer in state.member_ids:
+            if peer != state.node_id and state.features.last_levels.get(peer, 0) < Feature.CLEARS:
+                return f"{state.address_of(peer)} may run an earlier release"
+        if not (self._are_majorities(fit) and is_majority(fit, (state.topology.voters,))):
+            return "too few members can store a change of the ring"
+        if len(state.clears) >= limits.CLEAR_MARKS_MAX and not self._mark_for(request):
+            return f"{len(state.clears)} other caches are still being swept"
+        return ""
+
+    def _fit(self) -> set[NodeId]:
+        """The members that are expected to confirm a mark."""
+        state = self._state
+        fit = state.member_ids_up() - state.full - state.peers_in_doubt
+        return fit if state.writable and not state.doubt.partitions else fit - {state.node_id}
+
+    def _are_majorities(self, members: Collection[NodeId]) -> bool:
+        all_groups = set(map(self._state.groups, range(len(self._state.owners))))
+        return all(is_majority(members, groups) for groups in all_groups)

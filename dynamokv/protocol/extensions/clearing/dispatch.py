@@ -1,0 +1,82 @@
+"""Dispatch of all events of clearing. A ring without clear marks has no timer here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Origin, Send
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.extensions.clearing.calls import ClearCalls
+from dynamokv.protocol.extensions.clearing.proposals import ClearProposals
+from dynamokv.protocol.extensions.clearing.sweep import ClearSweep
+from dynamokv.protocol.membership.agreeing.changes import Changes
+from dynamokv.protocol.membership.request_gate import RequestGate
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages import Message
+from dynamokv.wire.messages.clears import AskVersion, ClearRequest, StoredVersion, Swept, WantClear
+from dynamokv.wire.messages.features import Feature
+
+
+class Clearing(Mechanism):
+    """The clearing of one member.
+
+    Args:
+        coordinate: begins a request.
+        may_write: whether this member may make new versions now.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        pending: PendingRequests[NodeState],
+        gate: RequestGate,
+        changes: Changes,
+        coordinate: Callable[[Origin, Any], list[Effect]],
+        may_write: Callable[[], bool],
+    ) -> None:
+        self._state, self._may_write = state, may_write
+        self.calls = ClearCalls(state, self._tell_leader)
+        self._sweep = ClearSweep(state, pending, coordinate, self._tell_leader)
+        self._proposals = ClearProposals(state, changes.wake)
+        changes.when_idle.append(self._proposals.next_record)
+        self.handlers = {
+            ClearRequest: gate.serve(lambda _, peer, it: coordinate(Origin(peer, it.id), it)),
+            AskVersion: gate.vote(_tell_version),
+            StoredVersion: self.calls.on_version,
+            WantClear: self._proposals.on_want,
+            Swept: self._proposals.on_swept,
+        }
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has something to do, in the clock's monotonic seconds."""
+        return min(self.calls.due, self._sweep.due)
+
+    def tick(self, now: float) -> list[Effect]:
+        effects = self.calls.tick(now)
+        if now < self._sweep.due:
+            return effects
+        if self._state.in_grace or not self._may_write():
+            self._sweep.due = now + limits.UPKEEP_SECONDS
+            return effects
+        return effects + self._sweep.tick(now)
+
+    def on_topology_changed(self, _: frozenset[int]) -> None:
+        self._proposals.reset()
+        self._sweep.on_topology_changed()
+
+    def _tell_leader(self, message: Message) -> list[Effect]:
+        state, leader = self._state, self._state.leader()
+        if leader == state.node_id:
+            return self.handlers[type(message)](state.node_id, message)
+        if leader is None or not state.features.supports(leader, Feature.CLEARS):
+            return []
+        return [Send(leader, message)]
+
+
+def _tell_version(state: NodeState, peer: bytes, question: AskVersion) -> list[Effect]:
+    """A member that may have lost writes may have lost a topology too, and says nothing."""
+    return [] if state.doubt.partitions else [Send(peer, StoredVersion(question.id, state.version))]

@@ -1,0 +1,26 @@
+"""Forwarding of a ``ClearRequest`` by a client, to a member that is known to understand it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.messages.features import Feature
+
+EARLIER_RELEASE: Final = "a member may run an earlier release"
+
+
+class ClearForward(ForwardOp):
+    """One forwarded ``ClearRequest``."""
+
+    def start(self, state: ProcessState) -> list[Effect]:
+        if self._candidates(state):
+            return super().start(state)
+        return self._end(FailedCode.UNSUPPORTED, EARLIER_RELEASE)
+
+    def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
+        return tuple([it for it in state.member_ids if state.features.supports(it, Feature.CLEARS)])

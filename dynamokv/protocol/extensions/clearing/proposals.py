@@ -1,0 +1,65 @@
+"""The leader's part: it adds clear marks to the ring record, and removes them after the sweep.
+
+Rules:
+    - A wish or a report counts only for the record that follows its epoch. A late wish would clear
+      what was written after its call had returned.
+    - The marks go when every owner has found no cleared value, for several rounds, and no partition
+      moves. One round is not enough, because repair may copy a value behind an owner's sweep.
+    - A copy that comes later still cannot bring back a value that was acknowledged or read. A
+      majority held that value, and each of them is clean only with a register that outranks it. So
+      every quorum sees such a register, until the horizon keeps the copy out (``tombstone_gc/``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.ring_map import Ownership
+from dynamokv.ring.record import RingRecord, Selection
+from dynamokv.wire.messages.clears import Swept, WantClear
+
+CLEAN_ROUNDS: Final = 3
+"""Each pass of the third round begins after all passes of the first have ended."""
+
+
+class ClearProposals:
+    """What one member has heard under the present epoch. ``wake`` has the next record proposed."""
+
+    def __init__(self, ring: Ownership, wake: Callable[[], None]) -> None:
+        self._ring, self._wake = ring, wake
+        self.reset()
+
+    def reset(self) -> None:
+        """Another epoch begins."""
+        self._wanted: set[Selection] = set()
+        self._absent: set[bytes] = set()
+        self._clean: set[bytes] = set()
+        self._rounds = 0
+
+    def on_want(self, _: bytes, want: WantClear) -> list[Effect]:
+        wanted = self._wanted | {(want.prefix, tuple(want.lengths))}
+        count = len(wanted.union(mark.selection for mark in self._ring.clears))
+        if want.epoch == self._ring.epoch and count <= limits.CLEAR_MARKS_MAX:
+            self._wanted = wanted
+            self._absent.update(want.absent)
+            self._wake()
+        return []
+
+    def on_swept(self, peer: bytes, report: Swept) -> list[Effect]:
+        if not report.is_clean:
+            self._clean, self._rounds = set(), 0
+        elif report.epoch == self._ring.epoch:
+            self._clean.add(peer)
+            if all(map(self._clean.issuperset, self._ring.owners)):
+                self._clean, self._rounds = set(), self._rounds + 1
+        return []
+
+    def next_record(self, topology: RingRecord) -> RingRecord | None:
+        if self._wanted:
+            return topology.cleared(self._wanted, self._absent)
+        if self._rounds >= CLEAN_ROUNDS and not any(topology.moves):
+            return topology.swept()
+        return None

@@ -1,0 +1,204 @@
+"""The background sweep, which turns cleared values into tombstones, and so frees their space.
+
+Rules:
+    - A value goes by a delete whose condition never holds. That only has the clearing decided, and
+      spares a value that was written meanwhile.
+    - The first owner that is up deletes for all. The others only report what they still hold, and
+      anti-entropy brings them level.
+    - Watched keys come first, and do not wait for the background rate: a watcher reads its key
+      again only after a write.
+    - The parts of a large entry go after its head, because the caller of the clear may have exited.
+      They stay if the key still holds that head, which a repeated write may have stored again.
+    - A pass is clean only if it has read all of this member's copies under one stored topology.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import Range
+from dynamokv.protocol.base.cleared import has_cleared_value
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
+from dynamokv.protocol.extensions.paxos.operation import first_up
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.wire.messages import Message, atomic
+from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
+from dynamokv.wire.messages.clears import Swept
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, partition_of, prefix_range
+from dynamokv.wire.stored.part_names import parts_of
+
+ROWS_AT_ONCE: Final = 64
+"""Rows of one step. Their deletes keep an owner busy for a few milliseconds."""
+
+PARTS_AT_ONCE: Final = 4
+
+STEP_SECONDS: Final = 0.004
+BUDGET_MS: Final = 1000
+
+START_SECONDS: Final = 0.5
+"""The delay of the first pass, which would slow down the rest of the call that clears. A full
+member does not wait, because it refuses writes meanwhile."""
+
+REST_SECONDS: Final = 3.0
+"""The pause between two passes."""
+
+AWAY_SECONDS: Final = 60.0
+"""The pause after a clean pass while a member is away, so that the marks have to stay."""
+
+WATCH_SECONDS: Final = 1.0
+"""Time between two checks of the watched keys, whose first delete may have failed."""
+
+
+class ClearSweep:
+    """The sweep of one member. ``coordinate`` begins a request of this process.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        pending: PendingRequests[NodeState],
+        coordinate: Callable[[Origin, Any], list[Effect]],
+        tell_leader: Callable[[Message], list[Effect]],
+    ) -> None:
+        self.due = inf
+        self._state, self._pending = state, pending
+        self._coordinate, self._tell_leader = coordinate, tell_leader
+        # Two stacks: what the pass has yet to read, and rows to delete, in one batch or not.
+        self._ranges: list[Range] = []
+        self._deletes: list[tuple[list[bytes], bool]] = []
+        # The names of parts: by the row of a head that is being deleted, and those without a head.
+        self._heads: dict[bytes, list[bytes]] = {}
+        self._orphans: list[bytes] = []
+        self._tickets: list[int] = []
+        self._epoch, self._is_clean = 0, False
+        self._pass_at = self._watch_at = 0.0
+
+    def on_topology_changed(self) -> None:
+        """A pass goes on, or frequent clears would keep it from the last partitions."""
+        self.due = self._watch_at = now = self._state.clock.monotonic()
+        if self._state.memory_full:
+            self._pass_at = now
+        elif not now < self._pass_at < now + START_SECONDS:
+            self._pass_at = now + START_SECONDS
+        if not self._state.clears:
+            self.due, self._ranges, self._deletes = inf, [], []
+
+    def tick(self, now: float) -> list[Effect]:
+        """Take the next step. Call it when it is due."""
+        self.due = now + STEP_SECONDS
+        if any(ticket in self._pending.by_ticket for ticket in self._tickets):
+            return []
+        if now >= self._watch_at and not self._deletes:
+            self._watch_at = now + WATCH_SECONDS
+            keys = self._victims([*self._state.watched])
+            starts = range(0, len(keys), ROWS_AT_ONCE)
+            self._deletes = [(keys[at : at + ROWS_AT_ONCE], False) for at in starts]
+        while self._deletes:
+            keys, is_batch = self._deletes.pop()
+            if keys := self._victims(keys):
+                return self._delete(keys, is_batch=is_batch)
+        if parts := self._next_orphans():
+            return self._send([self._request(it, atomic.ANY_VERSION) for it in parts])
+        if self._ranges:
+            return self._scan(now)
+        if now >= self._pass_at:
+            self._begin_pass(now)
+        else:
+            self.due = min(self._pass_at, self._watch_at)
+        return []
+
+    def _begin_pass(self, now: float) -> None:
+        state = self._state
+        held = filter(state.holds, range(len(state.owners)))
+        self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in state.clears]
+        self._epoch, self._is_clean, self._pass_at = state.stored_epoch, True, now + REST_SECONDS
+
+    def _scan(self, now: float) -> list[Effect]:
+        state, rate = self._state, self._state.load.background_rate
+        if not rate.turn(now, "clearing"):
+            self.due = now + rate.pause(now)
+            return []
+        start, end = self._ranges.pop()
+        try:
+            keys = self._read(start, end)
+        except StorageError:
+            state.damaged_read([partition_of(start)])
+            keys, self._is_clean = [], False
+        rate.spend(now, 0, 1 + len(keys))
+        if keys or eligibility.why_not(state, eligibility.LIST, [partition_of(start)]):
+            self._is_clean = False
+        # The first delete wins the term that a batch needs. A batch is refused as a whole.
+        self._deletes = [(keys, False), (keys, True), (keys[:1], False)] if keys else []
+        if self._ranges:
+            return []
+        is_in_vain = self._is_clean and not state.up.issuperset(state.member_ids)
+        if self._epoch == state.epoch:
+            self._pass_at = now + (AWAY_SECONDS if is_in_vain else REST_SECONDS)
+        return self._tell_leader(Swept(self._epoch, self._is_clean))
+
+    def _read(self, start: bytes, end: bytes) -> list[bytes]:
+        """The cleared ones among the first rows of a range. The rest of it is read next."""
+        keys, size_bytes = list[bytes](), 0
+        for count, (key, record) in enumerate(self._state.reader.scan_visible(start, end)):
+            if count == ROWS_AT_ONCE or size_bytes > limits.SCAN_PAGE_BYTES:
+                self._ranges.append((key, end))
+                break
+            size_bytes += len(record)
+            if has_cleared_value(self._state.clears, key, record):
+                keys.append(key)
+        return keys
+
+    def _victims(self, keys: list[bytes]) -> list[bytes]:
+        """Those of these rows that this member has yet to delete."""
+        state = self._state
+        return [
+            key
+            for key in keys
+            if any(mark.covers(key[ROW_PREFIX_BYTES:]) for mark in state.clears)
+            and first_up(state, key[ROW_PREFIX_BYTES:]) == state.node_id
+            and has_cleared_value(state.clears, key, state.readable(key) or b"")
+        ]
+
+    def _parts_of(self, key: bytes) -> list[bytes]:
+        return parts_of(self._state.readable(key) or b"")
+
+    def _next_orphans(self) -> list[bytes]:
+        """Take some parts whose heads have gone."""
+        while self._heads:
+            key, parts = self._heads.popitem()
+            if self._parts_of(key) != parts:
+                self._orphans += parts
+        taken, self._orphans = self._orphans[:PARTS_AT_ONCE], self._orphans[PARTS_AT_ONCE:]
+        return taken
+
+    def _delete(self, keys: list[bytes], *, is_batch: bool) -> list[Effect]:
+        self._heads.update({key: parts for key in keys if (parts := self._parts_of(key))})
+        names = [key[ROW_PREFIX_BYTES:] for key in keys]
+        requests: list[Any] = [*map(self._request, names)]
+        if is_batch:
+            calls = [*map(atomic.encode_call, requests)]
+            requests = [AtomicBatch(0, 0, BUDGET_MS, names, calls, [])]
+        return self._send(requests)
+
+    def _send(self, requests: list[Any]) -> list[Effect]:
+        self._tickets = [BACKGROUND_TICKETS - self._state.new_id() for _ in requests]
+        effects: list[Effect] = []
+        for ticket, request in zip(self._tickets, requests, strict=True):
+            effects += self._coordinate(Origin(LOCAL, ticket), request)
+        return effects
+
+    def _request(self, name: bytes, expected: int = 0) -> AtomicRequest:
+        state = self._state
+        token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
+        call = (Action.WRITE, b"", expected, 0, False, token, False)
+        return AtomicRequest(0, 0, BUDGET_MS, [name], *call)

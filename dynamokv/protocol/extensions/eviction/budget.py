@@ -1,0 +1,118 @@
+"""The eviction budget: the bound that a member evicts for, and when it is passed over instead.
+
+An eviction removes a value from all owners. So a member whose volume other programs have crowded
+(``storage/volume.py``) would empty the others. It evicts nothing while a majority of the owners of
+each of its partitions has more room. It is then full, and they take the writes without it.
+
+Rules:
+    - A member that has used half of its bound tells the other owners that bound. So members on
+      equally crowded volumes evict in time, and none of them becomes full.
+    - An owner that says nothing has room. So has one that is down, or the restart of a second host
+      would empty the cache.
+    - A member that is passed over acts as if its disk refused writes. As a coordinator it would
+      have to store each value that it has missed, even to read it.
+    - A crowded member whose disk refuses writes never evicts. Only the others would lose the value.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from dynamokv.ports import Bounded, CacheBound, SharesVolume
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.vitals import CacheRoom
+
+MORE_ROOM: Final = 1.25
+"""An owner has more room if its bound for each partition is this many times as large."""
+
+TELL_SHARE: Final = 1 / 2
+TELL_SECONDS: Final = 5.0
+TELL_CHANGE: Final = 1 / 16
+"""The bound is told from that share on: at this interval, and after a change by this part."""
+
+HEARD_SECONDS: Final = 3 * TELL_SECONDS
+"""How long a bound counts that is not told again."""
+
+
+class EvictionBudget:
+    """A store as the evictor sees it."""
+
+    def __init__(self, state: NodeState, store: Bounded) -> None:
+        self._state, self._store = state, store
+        self._volume = store if isinstance(store, SharesVolume) else None
+        # By member: the bytes for each partition, and when they were heard or told.
+        self._heard: dict[bytes, tuple[float, float]] = {}
+        self._told: dict[bytes, tuple[float, float]] = {}
+        self._others: set[frozenset[bytes]] = set()
+        self._partitions, self._epoch = 1, -1
+
+    @property
+    def limit_bytes(self) -> float:
+        return self._store.limit_bytes if self._volume is None else self._volume.cache_bound.bytes
+
+    @property
+    def used_share(self) -> float:
+        """0 while the member abstains."""
+        if self._volume is None:
+            return self._store.used_share
+        bound = self._volume.cache_bound  # once, because another thread replaces it
+        return 0.0 if self._abstains(bound) else self._volume.data_bytes / bound.bytes
+
+    def measure(self) -> None:
+        self._store.measure()
+
+    @property
+    def is_passed_over(self) -> bool:
+        """Whether this member is full, and the other owners take the writes without it."""
+        if self._volume is None or not self._state.memory_full:
+            return False
+        bound = self._volume.cache_bound
+        return bound.is_crowded and self._majority_has_room(bound)
+
+    @property
+    def abstains(self) -> bool:
+        """Whether this member makes no room, however full it is."""
+        return self._volume is not None and self._abstains(self._volume.cache_bound)
+
+    def _abstains(self, bound: CacheBound) -> bool:
+        return bound.is_crowded and (not self._state.writable or self._majority_has_room(bound))
+
+    def _majority_has_room(self, bound: CacheBound) -> bool:
+        self._follow_owners()
+        enough_bytes = MORE_ROOM * bound.bytes / self._partitions
+        short = {peer for peer, (room, _) in self._heard.items() if room < enough_bytes}
+        return all(2 * len(others - short) > len(others) + 1 for others in self._others)
+
+    def _follow_owners(self) -> None:
+        state, me = self._state, self._state.node_id
+        if self._epoch != state.epoch:
+            own = [frozenset[bytes](owners) - {me} for owners in state.owners if me in owners]
+            self._others, self._partitions, self._epoch = set(own), len(own) or 1, state.epoch
+
+    def on_room(self, peer: bytes, message: CacheRoom) -> None:
+        self._heard[peer] = message.partition_bytes, self._state.clock.monotonic()
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Forget old bounds of the other owners, and tell them this member's."""
+        if self._volume is None:
+            return []
+        state, limit_bytes = self._state, self.limit_bytes
+        self._heard, self._told = (
+            {peer: it for peer, it in known.items() if peer in state.up and now - it[1] < seconds}
+            for known, seconds in ((self._heard, HEARD_SECONDS), (self._told, TELL_SECONDS))
+        )
+        if self._volume.data_bytes < limit_bytes * TELL_SHARE and not self._told:
+            return []
+        self._follow_owners()
+        room = int(limit_bytes / self._partitions)
+        peers = [
+            peer
+            for peer in sorted(state.up & set[bytes]().union(*self._others))
+            if abs(self._told.get(peer, (inf, now))[0] - room) > room * TELL_CHANGE
+        ]
+        able = [peer for peer in peers if state.features.supports(peer, Feature.CACHE_ROOM)]
+        self._told.update(dict.fromkeys(able, (room, now)))
+        return [Send(peer, CacheRoom(room)) for peer in able]

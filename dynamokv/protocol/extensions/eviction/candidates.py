@@ -1,0 +1,90 @@
+"""Candidates for eviction: which rows hold a value that is marked, or that expires.
+
+Rules:
+    - An ordinary key is marked only if all of its siblings are, and expires with the last of them.
+    - A lock is no candidate: it ends by its owners' timers, not by a wall clock.
+    - Nor is a set: the removals in an expired sibling still count.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row, is_lock_row
+from dynamokv.wire.stored.registers import latest
+from dynamokv.wire.stored.set_values import SET_HEADER
+
+SMALL_BYTES: Final = 256
+"""A smaller value takes less room than its tombstone. Its removal gains little until that is
+collected, and an expired one is collected as soon without it."""
+
+
+class Candidate(NamedTuple):
+    """A row with a value that can be removed, now or when it has expired.
+
+    Attributes:
+        digest: of the record that was judged.
+        version: of an atomic key; 0 for an ordinary one.
+        expires_ms: 0 for never.
+    """
+
+    key: bytes
+    digest: int
+    version: int
+    value_bytes: int
+    written_ms: int
+    expires_ms: int
+    is_marked: bool
+
+    @property
+    def name(self) -> bytes:
+        return self.key[ROW_PREFIX_BYTES:]
+
+    @property
+    def is_small(self) -> bool:
+        return self.value_bytes < SMALL_BYTES
+
+    def has_expired(self, wall_ms: int) -> bool:
+        return 0 < self.expires_ms <= wall_ms
+
+
+def candidate_of(key: bytes, record: bytes) -> Candidate | None:
+    """What can be removed from a row, if anything."""
+    if is_lock_row(key):
+        return None
+    found = _atomic(key, record) if is_atomic_row(key) else _ordinary(key, record)
+    if found is None or found.is_marked:
+        return found
+    return found if found.expires_ms and not found.is_small else None
+
+
+def _atomic(key: bytes, record: bytes) -> Candidate | None:
+    register = latest(record)
+    if register is None or not register.content:
+        return None
+    _, version, expires_ms, _, _, content = register
+    # A touch leaves the version, and makes a new dot.
+    written_ms = wall_ms_of(max(dot.time for dot in records.dots_of(record)))
+    is_marked = content.startswith(evictable.KINDS)
+    digest = records.digest(record)
+    return Candidate(key, digest, version, len(content), written_ms, expires_ms, is_marked)
+
+
+def _ordinary(key: bytes, record: bytes) -> Candidate | None:
+    versions = [it for it in records.decode(record).versions if not it.tombstone]
+    if not versions or any(it.value.startswith(SET_HEADER) for it in versions):
+        return None
+    expiries = [it.expires_ms for it in versions]
+    return Candidate(
+        key,
+        records.digest(record),
+        version=0,
+        value_bytes=sum(len(it.value) for it in versions),
+        written_ms=wall_ms_of(max(it.dot.time for it in versions)),
+        expires_ms=max(expiries) if all(expiries) else 0,
+        is_marked=all(it.value.startswith(evictable.HEADER) for it in versions),
+    )

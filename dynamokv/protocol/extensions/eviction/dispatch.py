@@ -1,0 +1,213 @@
+"""Dispatch of all events of eviction. A member that is far from its bound pays nothing for it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from math import inf
+from typing import Any, Final
+
+from dynamokv.limits import MiB
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.extensions.eviction.backpressure import CHECK_SECONDS, WRITES, WaitingWrites
+from dynamokv.protocol.extensions.eviction.budget import EvictionBudget
+from dynamokv.protocol.extensions.eviction.evictor import Evictor
+from dynamokv.protocol.extensions.eviction.expiry_sweep import ExpirySweep
+from dynamokv.protocol.extensions.eviction.removal import Remover
+from dynamokv.protocol.extensions.eviction.shedding import Shedding
+from dynamokv.protocol.extensions.eviction.use_times import UseTimes
+from dynamokv.protocol.extensions.leases.replies import READS
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages import CALL, Fetch
+from dynamokv.wire.messages.atomic import Claim, ClaimAll
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.submissions import Submit, request_of
+from dynamokv.wire.messages.uses import AskUses, Reads, Uses
+from dynamokv.wire.messages.vitals import CacheRoom
+from dynamokv.wire.schema import is_write
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
+
+NEAR_SHARE: Final = 1 / 2
+NEAR_BYTES: Final = 1024 * MiB
+"""A store is near its bound from this share on, or with this little room, which writes could fill
+between two checks."""
+
+BYTES_PER_SLOT: Final = 512
+SLOTS_MIN: Final = 1 << 12
+SLOTS_MAX: Final = 1 << 20
+"""The use times have a slot for each such part of the room, within these limits."""
+
+
+class Eviction(Mechanism):
+    """The eviction of one member.
+
+    Args:
+        remover: makes a new ``Remover``.
+        on_due: called when a message has changed ``due``.
+        leaving_since: when this member's hand-over began; None without one.
+
+    Attributes:
+        handlers: of the messages, by their types.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        pending: PendingRequests[NodeState],
+        remover: Callable[[], Remover],
+        on_due: Callable[[], None],
+        leaving_since: Callable[[], float | None],
+    ) -> None:
+        self._state, self._pending, self._remover, self._on_due = state, pending, remover, on_due
+        self._sweep = ExpirySweep(state, remover())
+        self._shedding = Shedding(state, remover(), leaving_since)
+        self._budget = None if state.bounded is None else EvictionBudget(state, state.bounded)
+        self._near: tuple[Evictor, WaitingWrites] | None = None
+        self.uses: UseTimes | None = None
+        self._greeted: set[bytes] = set()
+        self.handlers = {
+            AskUses: self._on_ask,
+            Reads: self._on_uses,
+            CacheRoom: self._on_room,
+            Uses: lambda peer, answer: self._on_uses(peer, answer.as_reads()),
+        }
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has something to do, in the clock's monotonic seconds."""
+        if self._near is None:
+            return min(self._sweep.due, self._shedding.due)
+        evictor, waiting = self._near
+        return min(self._sweep.due, self._shedding.due, evictor.due, waiting.due)
+
+    def check_bound(self) -> None:
+        """Make the evictor, if the store has come near its bound."""
+        state, store, budget = self._state, self._state.bounded, self._budget
+        if self._near is not None or store is None or budget is None:
+            return
+        if (
+            max(store.used_share, budget.used_share) >= NEAR_SHARE
+            or store.limit_bytes * (1 - store.used_share) < NEAR_BYTES
+        ):
+            evictor = Evictor(state, budget, self._uses(store.limit_bytes), self._remover())
+            self._near = evictor, WaitingWrites(state, store, evictor, self._pending)
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Notice what no write has shown: growth by repair, a volume that fills, an absence."""
+        self.check_bound()
+        self._sweep.upkeep(now)
+        self._shedding.upkeep(now)
+        if self._near is None or self._budget is None:
+            return []
+        evictor, share = self._near[0], self._budget.used_share
+        if share >= evictor.start_share:
+            evictor.wake(now)
+        return self._budget.upkeep(now) + (self._greet() if share >= NEAR_SHARE else [])
+
+    @property
+    def is_passed_over(self) -> bool:
+        """Whether this member has no room, and leaves the writes to the other owners."""
+        return self._budget is not None and self._budget.is_passed_over
+
+    @property
+    def waiting_writes(self) -> Sequence[Any]:
+        """The writes that wait for room, each with its ``origin`` and ``message``."""
+        return () if self._near is None else self._near[1].writes
+
+    def status(self) -> dict[str, Any]:
+        limit_bytes = inf if self._budget is None else self._budget.limit_bytes
+        bound = None if limit_bytes == inf else int(limit_bytes)
+        return {"eviction_bound": bound, "passed_over": self.is_passed_over}
+
+    def tick(self, now: float) -> list[Effect]:
+        effects = self._sweep.tick(now) + self._shedding.tick(now)
+        if self._near is not None and self._budget is not None:
+            evictor, waiting = self._near
+            was_due = evictor.due <= now
+            effects += evictor.tick(now, waiting.size_bytes)
+            is_done = was_due and evictor.due == inf
+            if waiting.writes and self._budget.abstains:
+                evictor.has_hope = False
+            effects += waiting.release(now)
+            if is_done:
+                # Writes that wait for a purge would wake it again at once, without end.
+                evictor.due = max(evictor.due, now + CHECK_SECONDS)
+        return effects
+
+    def close(self) -> list[Effect]:
+        """Let all waiting writes go on, once the member is closing."""
+        if self._near is None:
+            return []
+        return self._near[1].release(self._state.clock.monotonic())
+
+    def forget(self, ticket: int) -> list[Effect]:
+        """The application no longer waits for this request."""
+        if self._near is not None:
+            self._near[1].forget(Origin(LOCAL, ticket))
+        return []
+
+    def on_peer_down(self, peer: bytes) -> None:
+        self._greeted.discard(peer)
+
+    # --- messages ---------------------------------------------------------------------------------
+
+    def see(self, peer: bytes, id: int | None, message: Any) -> list[Effect] | None:
+        """Note a read, or let a write wait. ``None`` if the message goes on. ``id``: the ticket of
+        a request of this process."""
+        kind = type(message)
+        if kind is Submit:
+            return self._hold(Origin(peer, message.id), request_of(message))
+        if kind in WRITES and is_write(message):
+            return self._hold(Origin(peer, message.id if id is None else id), message)
+        assert self.uses is not None
+        if kind in READS:
+            self.uses.note(message.names)
+        elif kind is ClaimAll or kind is Claim or (kind is Fetch and message.purpose is CALL):
+            self.uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
+        return None
+
+    def _hold(self, origin: Origin, write: Any) -> list[Effect] | None:
+        if self._near is None or self._budget is None:
+            return None
+        evictor, waiting = self._near
+        if self._budget.abstains and not waiting.writes:
+            return None
+        due, effects = evictor.due, waiting.hold(origin, write)
+        if effects is not None or due != evictor.due:
+            self._on_due()
+        return effects
+
+    def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:
+        """Another owner is near its bound."""
+        names, features = [key[ROW_PREFIX_BYTES:] for key in question.keys], self._state.features
+        reads = self._uses(inf).report(question.id, names)
+        is_current = features.supports(peer, Feature.READ_COUNTS)
+        answer = Send(peer, reads if is_current else Uses(reads.id, reads.ages_ms))
+        return [answer] if names else []
+
+    def _on_uses(self, peer: bytes, answer: Reads) -> list[Effect]:
+        if self._near is not None:
+            self._near[0].on_uses(peer, answer)
+        return []
+
+    def _on_room(self, peer: bytes, message: CacheRoom) -> list[Effect]:
+        if self._budget is not None:
+            self._budget.on_room(peer, message)
+        return []
+
+    def _greet(self) -> list[Effect]:
+        """Have the other members note their reads, before the first of them matters."""
+        state, features = self._state, self._state.features
+        others = sorted(state.member_ids_up() - self._greeted - {state.node_id})
+        able = [peer for peer in others if features.supports(peer, Feature.USE_TIMES)]
+        self._greeted.update(able)
+        return [Send(peer, AskUses(0, [])) for peer in able]
+
+    def _uses(self, room_bytes: float) -> UseTimes:
+        state = self._state
+        if self.uses is None:
+            slots = int(max(SLOTS_MIN, min(room_bytes / BYTES_PER_SLOT, SLOTS_MAX)))
+            self.uses = UseTimes(state.clock, state.leases.table, slots)
+            state.note_reads = self.uses.note
+        return self.uses

@@ -1,0 +1,215 @@
+"""The evictor: keeps a bounded store below its bound, in rounds of sample, ask and remove.
+
+::
+
+    share of the room   TARGET 0.87     START 0.90      0.95                  1
+                        eviction ends   it begins       marked writes wait    all new data waits
+
+Rules:
+    - Each member draws the share at which it starts. Owners fill at the same pace, and would
+      otherwise all evict the same values.
+    - Before a value goes, the other owners are asked about their reads of it. An owner that is
+      late, or of an earlier release, has no say.
+    - After several samples of which all were spared, none is. Otherwise reads could keep a store
+      full.
+    - In a store that is crowded with tombstones, small values go only for larger ones. For their
+      like, they would free so little that the cache would end up empty.
+    - Busy values lose their protection only if nothing else keeps room for unmarked data.
+    - If nothing can be removed, writes do not wait, and the evictor rests.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.extensions.eviction.budget import EvictionBudget
+from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, Candidate
+from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
+from dynamokv.protocol.extensions.eviction.sampling import RowScanner, Sample
+from dynamokv.protocol.extensions.eviction.use_times import UseTimes
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.uses import AskUses, Reads
+from dynamokv.wire.stored.keys import partition_of
+
+TARGET: Final = 0.87
+START: Final = 0.90
+JITTER: Final = 0.02
+CLOSE_ENOUGH: Final = 0.01
+LAST_RESORT: Final = 0.99
+"""Shares of the room for data."""
+
+ASK_SECONDS: Final = 0.5
+URGENT_ASK_SECONDS: Final = 0.05
+"""How long the other owners have to say what they have read, and how long if a write waits."""
+
+SPARING_SAMPLES: Final = 5
+"""In this many samples, a member has asked about all values of a small store."""
+
+STEP_SECONDS: Final = 0.0005
+"""Pause between two steps of a scan."""
+
+REST_SECONDS: Final = 1.0
+REST_SCANS: Final = 10
+"""After a sample without victims: the longer of that time, and this many times its duration."""
+
+LARGER_BYTES: Final = 2 * SMALL_BYTES
+"""A write of this many bytes for each key has values that are not small."""
+
+
+class _Question:
+    """Victims about which the other owners are being asked."""
+
+    def __init__(self, id: int, victims: list[Candidate], sample: Sample, began: float) -> None:
+        self.id, self.victims, self.sample, self.began = id, victims, sample, began
+        self.asked: dict[bytes, list[Candidate]] = {}
+
+
+class Evictor:
+    """The evictor of one member.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+        start_share: at which it begins next.
+        has_hope: False from a search in vain until the store has taken new data.
+    """
+
+    def __init__(
+        self, state: NodeState, store: EvictionBudget, uses: UseTimes, remover: Remover
+    ) -> None:
+        self.due = inf
+        self.has_hope = True
+        self._state, self._store, self._uses = state, store, uses
+        self._remover = remover
+        self.start_share = self._draw_start()
+        self._scanner = RowScanner(state)
+        self._sample: Sample | None = None
+        self._question: _Question | None = None
+        self._samples_in_vain = 0
+        self._rests_until = -inf
+        self._expects_larger = self._kept_small = self._kept_any = False
+
+    def expect(self, key_bytes: float) -> None:
+        """A write of this many bytes for each key has arrived. It may be worth the values that the
+        last search has kept."""
+        is_larger = key_bytes >= LARGER_BYTES
+        self._expects_larger |= is_larger
+        if (is_larger and self._kept_small) or (self._kept_any and self._is_last_resort):
+            self.has_hope = True
+
+    @property
+    def _is_last_resort(self) -> bool:
+        return self._store.used_share >= LAST_RESORT
+
+    def wake(self, now: float, *, is_urgent: bool = False) -> None:
+        """Begin a round, unless one is in progress, or it rests. ``is_urgent``: a write waits."""
+        if is_urgent and self._question is not None:
+            self.due = min(self.due, self._question.began + URGENT_ASK_SECONDS)
+        elif self.due == inf and (is_urgent or now >= self._rests_until):
+            self.due = now
+
+    def tick(self, now: float, waiting_bytes: float) -> list[Effect]:
+        """Take the next step. ``waiting_bytes``: of the writes that wait for room."""
+        if now < self.due:
+            return []
+        if self._question is not None:
+            return self._remove(self._question, now)
+        if self._remover.victims:
+            effects, self.due = self._remover.poll(now), now + POLL_SECONDS
+            if self._remover.victims:
+                return effects
+            if not self._remover.changed:
+                return self._rest(now, 0.0)
+            self._samples_in_vain, self.has_hope = 0, True
+        sample = self._sample
+        if sample is not None and not sample.is_complete:
+            return self._scan(sample, now)
+        return self._next_round(now, waiting_bytes)
+
+    def _next_round(self, now: float, waiting_bytes: float) -> list[Effect]:
+        store, sample = self._store, self._sample
+        store.measure()
+        excess = store.used_share + waiting_bytes / store.limit_bytes - TARGET
+        if excess < CLOSE_ENOUGH:
+            self.due, self.start_share, self.has_hope = inf, self._draw_start(), True
+            self._expects_larger = False
+            return []
+        if sample is not None and sample.is_fresh(now):
+            if victims := self._choose(sample, excess * store.limit_bytes):
+                return self._ask(victims, sample, now)
+            self._samples_in_vain += 1
+        self._sample = Sample(self._state, self._scanner, self._uses)
+        return self._scan(self._sample, now)
+
+    @property
+    def _spares(self) -> bool:
+        return self._samples_in_vain <= SPARING_SAMPLES
+
+    def _scan(self, sample: Sample, now: float) -> list[Effect]:
+        sample.step(now)
+        self.due = now + STEP_SECONDS
+        if not sample.is_complete:
+            return []
+        with_small = self._expects_larger or self._is_last_resort or not sample.is_crowded
+        room = TARGET / max(self._store.used_share, CLOSE_ENOUGH)
+        has_victims = sample.select(room, with_small=with_small) or (
+            self._is_last_resort and sample.select(0.0, with_small=True)
+        )
+        self._kept_any = bool(sample.marked) and not has_victims
+        self._kept_small = self._kept_any and not with_small
+        return [] if has_victims else self._rest(now, now - sample.began)
+
+    def _choose(self, sample: Sample, excess_bytes: float) -> list[Candidate]:
+        victims: list[Candidate] = []
+        for victim in sample.victims(spares=self._spares):
+            victims.append(victim)
+            excess_bytes -= victim.value_bytes
+            if excess_bytes <= 0 or len(victims) == VICTIMS_MAX:
+                break
+        return victims
+
+    def _ask(self, victims: list[Candidate], sample: Sample, now: float) -> list[Effect]:
+        state = self._state
+        question = _Question(state.new_id(), victims, sample, now)
+        wall_ms = state.clock.wall_ms()
+        for victim in victims:
+            if self._spares and victim.is_marked and not victim.has_expired(wall_ms):
+                for owner in state.other_owners(partition_of(victim.key)):
+                    if owner in state.up and state.features.supports(owner, Feature.USE_TIMES):
+                        question.asked.setdefault(owner, []).append(victim)
+        if not question.asked:
+            return self._remove(question, now)
+        self._question, self.due = question, now + ASK_SECONDS
+        return [
+            Send(owner, AskUses(question.id, [it.key for it in asked]))
+            for owner, asked in question.asked.items()
+        ]
+
+    def on_uses(self, peer: bytes, answer: Reads) -> None:
+        """Spare the victims that have risen by the reads of another owner."""
+        question, clock = self._question, self._state.clock
+        if question is None or question.id != answer.id:
+            return
+        # Otherwise a late answer would make a known read look like a new one.
+        delay_ms = round((clock.monotonic() - question.began) * 1000)
+        reported = zip(question.asked.pop(peer, ()), *answer[1:], strict=False)
+        for victim, age_ms, reads, span_ms in reported:
+            self._uses.learn(victim.name, age_ms + delay_ms, reads, span_ms)
+            if question.sample.has_risen(victim) and victim in question.victims:
+                question.victims.remove(victim)
+        if not question.asked:
+            self.due = clock.monotonic()
+
+    def _remove(self, question: _Question, now: float) -> list[Effect]:
+        self._question, self.due = None, now + POLL_SECONDS * bool(question.victims)
+        return self._remover.begin(question.victims, now)
+
+    def _rest(self, now: float, scan_seconds: float) -> list[Effect]:
+        self._rests_until = now + max(REST_SECONDS, REST_SCANS * scan_seconds)
+        self.due, self.has_hope, self._sample, self._samples_in_vain = inf, False, None, 0
+        return []
+
+    def _draw_start(self) -> float:
+        return START + JITTER * self._state.rng.random()

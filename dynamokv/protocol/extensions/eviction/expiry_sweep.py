@@ -1,0 +1,122 @@
+"""Active expiry while a member is away: frees the values that collection would have deleted.
+
+Tombstone collection needs all members. Without this sweep, the store of a cache would grow for as
+long as one is down.
+
+Rules:
+    - A value is freed ``tombstone_grace`` after its expiry, as collection would do.
+    - Of the owners that are up, the first one frees it for all.
+    - It reads only what the expiry index (``replica/expiry_index.py``) leads to. The rows stay in
+      the index until they are collected, so a listed one is read by the first sweep after it died,
+      and again only if a removal has failed.
+    - The sweep gives way to requests, and rests far longer than it reads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+from typing import TypeAlias
+
+from dynamokv import limits
+from dynamokv.causality.hlc import time_at
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
+from dynamokv.protocol.extensions.eviction.evictor import REST_SCANS
+from dynamokv.protocol.extensions.eviction.removal import VICTIMS_MAX, Remover
+from dynamokv.protocol.extensions.eviction.sampling import STEP_BYTES
+from dynamokv.protocol.extensions.paxos.operation import first_up_in
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
+
+Rows: TypeAlias = Iterator[tuple[bytes, bytes]]
+
+
+class ExpirySweep:
+    """The sweep of one member.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: NodeState, remover: Remover) -> None:
+        self.due = inf
+        self._state, self._remover = state, remover
+        # The rows that this sweep has yet to read, and the time by which they have expired.
+        self._rows: Rows | None = None
+        self._before_ms = 0
+        # By partition, the horizon up to which its listed rows have been read.
+        self._read_up_to: dict[int, int] = {}
+        self._expired: list[Candidate] = []
+        self._began, self._next_at = 0.0, inf
+
+    def upkeep(self, now: float) -> None:
+        """Begin a sweep, if a member has been away for a while."""
+        state = self._state
+        if state.up.issuperset(state.member_ids) or self._next_at == inf:
+            self._next_at = now + limits.COLLECT_SECONDS
+            self._read_up_to.clear()
+        if self.due == inf and now >= self._next_at:
+            self._before_ms = state.clock.wall_ms() - round(state.settings.tombstone_grace * 1000)
+            self._rows = self._dead_rows(time_at(max(0, self._before_ms)))
+            self._began = self.due = now
+
+    def tick(self, now: float) -> list[Effect]:
+        """Take the next step."""
+        if now < self.due:
+            return []
+        self.due = now + limits.COLLECT_STEP_SECONDS
+        if self._remover.victims:
+            return self._poll(now)
+        if self._expired:
+            victims, self._expired = self._expired[:VICTIMS_MAX], self._expired[VICTIMS_MAX:]
+            return self._remover.begin(victims, now)
+        background_rate = self._state.load.background_rate
+        if self._rows is None:
+            self.due = inf
+            self._next_at = now + max(limits.COLLECT_SECONDS, REST_SCANS * (now - self._began))
+        elif background_rate.turn(now, "freeing"):
+            self._read(self._rows)
+        else:
+            self.due = now + background_rate.pause(now)
+        return []
+
+    def _poll(self, now: float) -> list[Effect]:
+        remover, victims = self._remover, self._remover.victims
+        effects = remover.poll(now)
+        if not remover.victims and remover.changed < len(victims):
+            for victim in victims:
+                self._read_up_to.pop(partition_of(victim.key), None)
+        return effects
+
+    def _read(self, rows: Rows) -> None:
+        """Find the values to free among the next rows."""
+        room = STEP_BYTES
+        for count, (key, record) in enumerate(rows, 1):
+            it = candidate_of(key, record) if records.is_passing(record) else None
+            if it is not None and it.has_expired(self._before_ms) and not it.is_small:
+                self._expired.append(it)
+            room -= len(record)
+            if count == limits.COLLECT_STEP_ROWS or room <= 0:
+                return
+        self._rows = None
+
+    def _dead_rows(self, horizon: int) -> Rows:
+        """The rows that this member frees, as far as they may have died below this horizon."""
+        state = self._state
+        for partition in list(state.trees.by_partition):
+            index = state.trees.expiry_index(partition)
+            if index is None or first_up_in(state, partition) != state.node_id:
+                continue
+            keys = index.dead(horizon, self._read_up_to.get(partition, -1))
+            self._read_up_to[partition] = horizon
+            spans = [span for span in index.spans() if span.at <= horizon]
+            try:
+                yield from ((key, row) for key in keys if (row := state.reader.newest(key)))
+                for span in spans:
+                    yield from state.reader.scan(*span.within(partition))
+            except StorageError:
+                state.damaged_read([partition])
+                self._read_up_to.pop(partition, None)

@@ -1,0 +1,117 @@
+"""Admission by size: an entry that no eviction could make room for is refused before any begins.
+
+Rules:
+    - A part is judged as its whole entry (``wire/stored/part_names.py``), or as much of that as
+      this member owns. Each part alone would fit, and the last would find the cache empty.
+    - A marked entry has to fit beside the data that stays, below the share at which eviction ends.
+      Otherwise it would evict all others, and then itself.
+    - An unmarked one is refused only if it cannot be stored anyway, and others would go for it.
+    - The data that stays is estimated from a bounded scan, and rather too low than too high.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator
+from math import inf
+from typing import Any, Final
+
+from dynamokv.ports import Bounded
+from dynamokv.protocol.extensions.eviction.candidates import candidate_of
+from dynamokv.protocol.extensions.eviction.evictor import START, TARGET
+from dynamokv.protocol.extensions.eviction.sampling import RowScanner
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages import PutRequest
+from dynamokv.wire.messages.atomic import calls_of
+from dynamokv.wire.stored import evictable
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, is_atomic_row
+from dynamokv.wire.stored.part_names import PART_BYTES, parts_beside
+from dynamokv.wire.stored.registers import latest
+
+LARGE_SHARE: Final = 1 / 16
+"""Entries from this share of the room are judged. A smaller one evicts little, even in vain."""
+
+LARGE_BYTES_MIN: Final = 16_384
+"""No smaller value is looked at, whatever the room."""
+
+SURVEY_ROWS: Final = 4096
+SURVEY_BYTES: Final = 32 * PART_BYTES
+SURVEY_SECONDS: Final = 1.0
+"""The most that one survey reads, and how long its result is used."""
+
+PACKED_BYTES: Final = 65_536
+"""This much of the data that stays is compressed, to learn how small a store may make it."""
+
+
+class Oversize:
+    """Finds the entries that cannot fit into one member's store."""
+
+    def __init__(self, state: NodeState, store: Bounded) -> None:
+        self._state, self._store = state, store
+        self._surveyed_at = -inf
+        self._staying_bytes = self._removable_bytes = 0.0
+        self._staying: set[bytes] = set()
+
+    def refused_bytes(self, request: Any) -> int:
+        """The size of an entry of this request that cannot fit; 0 if there is none."""
+        state, store = self._state, self._store
+        for name, value_bytes, is_marked in _values_in(request):
+            parts = parts_beside(name) or {name: value_bytes}
+            owned = {it: size for it, size in parts.items() if state.owns(it)}
+            share = sum(owned.values()) / store.limit_bytes
+            is_crowding = share >= LARGE_SHARE and store.used_share + share >= START
+            if is_crowding and not self._fits(owned, is_marked=is_marked):
+                return sum(parts.values())
+        return 0
+
+    def _fits(self, parts: dict[bytes, int], *, is_marked: bool) -> bool:
+        now, room = self._state.clock.monotonic(), self._store.limit_bytes
+        if now >= self._surveyed_at + SURVEY_SECONDS:
+            self._surveyed_at = now
+            self._survey()
+        staying = min(self._staying_bytes, self._store.used_share * room)
+        needed = sum(size for name, size in parts.items() if name not in self._staying)
+        if is_marked:
+            return staying + needed <= room * TARGET
+        # A member that is not full takes one more value.
+        is_stored = needed <= room and staying + needed - max(parts.values()) < room
+        return is_stored or not self._removable_bytes
+
+    def _survey(self) -> None:
+        scanner, wall_ms = RowScanner(self._state), self._state.clock.wall_ms()
+        rows = read = staying = removable = 0
+        self._staying, sample = set(), bytearray()
+        while not scanner.turns and rows < SURVEY_ROWS and read < SURVEY_BYTES:
+            for key, record in scanner.page():
+                rows, read = rows + 1, read + len(key) + len(record)
+                it = candidate_of(key, record)
+                if it is not None and (it.is_marked or it.has_expired(wall_ms)):
+                    removable += len(key) + len(record)
+                elif _has_value(key, record, wall_ms):
+                    staying += len(key) + len(record)
+                    sample += record[: PACKED_BYTES - len(sample)]
+                    self._staying.add(key[ROW_PREFIX_BYTES:])
+        used = self._store.used_share * self._store.limit_bytes
+        # ``used`` may count garbage, and compressed rows by less than their length.
+        least = staying * len(zlib.compress(sample)) / max(1, len(sample))
+        of_all = min(staying, max(least, used - (read - staying)))
+        self._staying_bytes = of_all if scanner.turns else used * staying / read
+        self._removable_bytes = removable
+
+
+def _has_value(key: bytes, record: bytes, wall_ms: int) -> bool:
+    if is_atomic_row(key):
+        register = latest(record)
+        return register is not None and bool(register.content)
+    return records.latest_value(record, wall_ms) is not None
+
+
+def _values_in(request: Any) -> Iterator[tuple[bytes, int, bool]]:
+    """The name and the size of each value that a request writes, and whether it is marked."""
+    is_put = type(request) is PutRequest
+    values = request.values if is_put else [call.content for call in calls_of(request)]
+    marks = evictable.HEADER if is_put else evictable.KINDS
+    for name, value in zip(request.names, values, strict=False):
+        if len(value) >= LARGE_BYTES_MIN:
+            yield name, len(value), value.startswith(marks)

@@ -1,0 +1,100 @@
+"""The eviction policy: hyperbolic caching, with a protected segment as in segmented LRU.
+
+A value's priority is its rate of use, divided by the square root of its size. The whole size would
+give the most hits, but a large value also costs more to make again. The lowest priorities go first.
+
+Rules:
+    - A single use counts little, so a scan mostly displaces itself.
+    - Busy values are protected. Neither new values nor their tombstones take that room.
+    - The protected segment is bounded, so that other values can become busy.
+    - Protection ends early if a value's reads have stopped, and newer values are being reused. Then
+      the demand has changed. A scan or a pause does not show that.
+
+Source: Blankstein, Sen and Freedman, "Hyperbolic Caching", USENIX ATC 2017.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import sqrt
+from typing import Final
+
+from dynamokv.protocol.extensions.eviction.candidates import Candidate
+from dynamokv.protocol.extensions.eviction.use_times import History
+from dynamokv.util.classes import NamedTuple
+
+RECENCY: Final = 1 / 4
+"""The weight of the last use alone. More is closer to LRU, and less is closer to LFU."""
+
+BUSY_USES: Final = 4
+BUSY_MS: Final = 30_000
+"""A value is busy after this many uses, until it is unused for this long."""
+
+PROTECTED_SHARE: Final = 4 / 5
+"""Of the room that unmarked values leave."""
+
+DEMAND_SHARE: Final = 1 / 32
+"""Reused values that take this share of the room show a demand."""
+
+LOWEST_SHARE: Final = 1 / 4
+"""The part of a sample that may go, by count and by size. So an eviction costs the scan of four
+values."""
+
+ROW_BYTES: Final = 128
+"""About what a row takes beside its key and record: more in memory, and less on disk."""
+
+
+class Rated(NamedTuple):
+    """A marked value with its priority.
+
+    Attributes:
+        due_ms: if it is busy, the wall time by which its usual pace brings further reads; else 0.
+        size_bytes: of its row.
+    """
+
+    priority: float
+    due_ms: int
+    is_reused: bool
+    size_bytes: int
+    candidate: Candidate
+
+
+def rate(candidate: Candidate, size_bytes: int, reads: History, wall_ms: int) -> Rated:
+    """Judge a value as of this time. Its write is a use, unless it follows a read: that was the
+    miss which has caused it."""
+    uses, first_ms, last_ms = reads
+    if not uses or candidate.written_ms < first_ms:
+        uses += 1
+        first_ms = candidate.written_ms if uses <= BUSY_USES else first_ms
+    idle_ms = max(1, wall_ms - max(last_ms, candidate.written_ms))
+    per_ms = (uses - 1) / max(1, wall_ms - first_ms) + RECENCY / idle_ms
+    is_busy = uses >= BUSY_USES and wall_ms - last_ms < BUSY_MS
+    due_ms = last_ms + (last_ms - first_ms) // 2 if is_busy else 0
+    return Rated(per_ms / sqrt(size_bytes), due_ms, uses > 1, size_bytes, candidate)
+
+
+def lowest(values: Sequence[Rated], room_bytes: float) -> list[Rated]:
+    """Those of these values that may go, in that order, if all of them share this much room."""
+    demand_ms = _latest_demand_ms(values, room_bytes * DEMAND_SHARE)
+    busy_bytes = sum(it.size_bytes for it in values if it.due_ms > demand_ms)
+    surplus_bytes = busy_bytes - room_bytes * PROTECTED_SHARE
+    left_bytes = sum(it.size_bytes for it in values) * LOWEST_SHARE
+    found: list[Rated] = []
+    for it in sorted(values):
+        if left_bytes < 0 or len(found) > len(values) * LOWEST_SHARE:
+            break
+        is_busy = it.due_ms > demand_ms
+        if not is_busy or surplus_bytes > 0:
+            found.append(it)
+            left_bytes -= it.size_bytes
+            surplus_bytes -= it.size_bytes * is_busy
+    return found
+
+
+def _latest_demand_ms(values: Sequence[Rated], least_bytes: float) -> int:
+    """The time since which this many bytes were written and reused; 0 if there is none."""
+    reused = [(it.candidate.written_ms, it.size_bytes) for it in values if it.is_reused]
+    for written_ms, size_bytes in sorted(reused, reverse=True):
+        if (least_bytes := least_bytes - size_bytes) < 0:
+            return written_ms
+    return 0

@@ -1,0 +1,182 @@
+"""Removal of values from all owners, by requests that this member makes for itself.
+
+Rules:
+    - An atomic key gets a conditional delete of the judged version, through its coordinator. For an
+      unmarked value, the condition never holds: the request only has the expiry decided, by the
+      coordinator's clock and after any touch.
+    - An ordinary value becomes a tombstone *with its own dot*. A new dot would hide a concurrent
+      write, as a delete does. No version at all would uncover an older sibling.
+    - The tombstone of an unmarked value expires just after it, so a touch wins against it.
+    - The record's context gets a new time of this member. So it is collected only below a later
+      horizon, for which all owners must have it.
+    - That time is not after the value's expiry. Owners that have collected the value refuse its
+      tombstone, so they would never agree on a later horizon.
+    - The own store says what came of the requests, and nobody reads their answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from dynamokv.causality.vector_clock import KeyState, Version
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
+from dynamokv.protocol.extensions.eviction.candidates import Candidate
+from dynamokv.protocol.extensions.eviction.sampling import is_unchanged
+from dynamokv.protocol.extensions.paxos.operation import first_up
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.types import Consistency
+from dynamokv.wire.messages import PutRequest, atomic
+from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.horizon_rules import collectable_at
+from dynamokv.wire.stored.keys import partition_of
+from dynamokv.wire.stored.registers import latest
+
+VICTIMS_MAX: Final = 64
+"""Values of one removal. They keep an owner busy for a few milliseconds."""
+
+BUDGET_MS: Final = 1000
+
+POLL_SECONDS: Final = 0.002
+"""Time between two checks whether a removal has ended."""
+
+
+class Remover:
+    """Removes some values at a time.
+
+    Args:
+        coordinate: begins a request of this process.
+        may_write: whether this member may make new versions now.
+
+    Attributes:
+        victims: of the removal in progress.
+        changed: how many victims of the last removal are gone, or were written meanwhile.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        pending: PendingRequests[NodeState],
+        coordinate: Callable[[Origin, Any], list[Effect]],
+        may_write: Callable[[], bool],
+    ) -> None:
+        self.victims: Sequence[Candidate] = ()
+        self.changed = 0
+        self._state, self._pending = state, pending
+        self._coordinate, self._may_write = coordinate, may_write
+        self._tickets: list[int] = []
+        self._deadline = 0.0
+        self._may_retry = False
+
+    def begin(self, victims: Sequence[Candidate], now: float) -> list[Effect]:
+        """Send the requests, in batches."""
+        self.victims, self._may_retry = victims, self._may_write()
+        if not self._may_retry:
+            return []
+        effects: list[Effect] = []
+        for part in self._groups([it for it in victims if it.version]):
+            calls = [atomic.encode_call(self._delete(it)) for it in part]
+            batch = AtomicBatch(0, 0, BUDGET_MS, [it.name for it in part], calls, [])
+            effects += self._coordinate(self._origin(now), batch)
+        for part in self._groups([it for it in victims if not it.version]):
+            effects += self._free(part, now)
+        return effects
+
+    def poll(self, now: float) -> list[Effect]:
+        """End the removal if its requests have ended, and the store has their writes."""
+        state = self._state
+        if now < self._deadline and (
+            any(ticket in self._pending.by_ticket for ticket in self._tickets)
+            or any(state.reader.is_changing(it.key, it.key + b"\0") for it in self.victims)
+        ):
+            return []
+        self._tickets = []
+        left = [it for it in self.victims if is_unchanged(state, it)]
+        if self._may_retry and (again := [it for it in left if it.version]):
+            # A batch is refused as a whole, for example if its coordinator has no term yet.
+            self._may_retry = False
+            requests = map(self._delete, again)
+            return [it for one in requests for it in self._coordinate(self._origin(now), one)]
+        wall_ms = state.clock.wall_ms()
+        for victim in self.victims:
+            if victim not in left and _has_no_value(state, victim):
+                state.counters["expired_freed" if victim.has_expired(wall_ms) else "evicted"] += 1
+        self.changed, self.victims = len(self.victims) - len(left), ()
+        return []
+
+    def _groups(self, victims: list[Candidate]) -> list[list[Candidate]]:
+        """By their owners. A batch of atomic keys also needs one coordinator."""
+        state, groups = self._state, dict[object, list[Candidate]]()
+        for it in victims:
+            coordinator = first_up(state, it.name) if it.version else None
+            groups.setdefault((state.locate(it.name)[1], coordinator), []).append(it)
+        return [*groups.values()]
+
+    def _origin(self, now: float) -> Origin:
+        self._deadline = now + BUDGET_MS / 1000
+        self._tickets.append(BACKGROUND_TICKETS - self._state.new_id())
+        return Origin(LOCAL, self._tickets[-1])
+
+    def _delete(self, victim: Candidate) -> AtomicRequest:
+        state = self._state
+        token = atomic.dated_token(state.clock.wall_ms(), state.rng.randbytes(atomic.UNIQUE_BYTES))
+        expected = victim.version if victim.is_marked else 0
+        call = (Action.WRITE, b"", expected, 0, False, token, False)
+        return AtomicRequest(0, 0, BUDGET_MS, [victim.name], *call)
+
+    def _free(self, victims: list[Candidate], now: float) -> list[Effect]:
+        state, names = self._state, [it.name for it in victims]
+        if eligibility.why_not(
+            state, eligibility.COORDINATE, [partition_of(it.key) for it in victims]
+        ):
+            return []
+        owners = state.locate(names[0])[1]
+        has_majority = 2 * len(state.up.intersection(owners)) > len(owners)
+        level = Consistency.QUORUM if has_majority else Consistency.ONE
+        request = PutRequest(0, 0, BUDGET_MS, level, True, True, 0, names, [b""] * len(names), [])
+        operation = FreeOp(state.new_id(), self._origin(now), request, now)
+        operation.victims, operation.made_again = victims, True
+        return self._pending.start(operation, now)
+
+
+class FreeOp(PutOp):
+    """The write that turns the values of ordinary keys into tombstones. It is never reissued."""
+
+    victims: Sequence[Candidate] = ()
+
+    def _mint(self, state: NodeState, keys: list[bytes]) -> list[Row]:
+        for at, victim in enumerate(self.victims):
+            if is_unchanged(state, victim):
+                held = state.held(victim.key) or records.ABSENT
+                versions, context = records.decode(held)
+                tombstones = tuple([_tombstone(it, is_marked=victim.is_marked) for it in versions])
+                time = state.mint(context)
+                if (ends := collectable_at(held)) is not None:
+                    time = min(time, ends - 1)
+                context = {**context, state.actor: time}
+                self.keys.append(victim.key)
+                self.records.append(records.encode(KeyState(tombstones, context)))
+                self.indexes.append(at)
+        return list(zip(self.keys, self.records, strict=True))
+
+
+def _tombstone(version: Version, *, is_marked: bool) -> Version:
+    if version.tombstone:
+        return version
+    return Version(version.dot, b"", True, 0 if is_marked else version.expires_ms + 1)
+
+
+def _has_no_value(state: NodeState, victim: Candidate) -> bool:
+    record = state.readable(victim.key)
+    if not record:
+        return False
+    if victim.version:
+        register = latest(record)
+        return register is not None and not register.content
+    return all(it.tombstone for it in records.versions_without_values(record))

@@ -1,0 +1,218 @@
+"""Sampling: a scan collects candidates, and the ``policy`` says which of them may be evicted.
+
+The hash scatters the keys, so any run of rows is a random sample. A small store is one sample, and
+its order is exact. No index is kept, so memory does not grow with the number of keys.
+
+Rules:
+    - A sample is read in steps of a few milliseconds, between which requests are served.
+    - A candidate is judged again when its turn comes. One that was written or read since is spared.
+    - A sample is not used for long, because values expire that it does not know.
+    - Cleared values count as expired. A sample that has some offers no live value, because the next
+      one has more of them. A clear outdates the samples before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.limits import MiB
+from dynamokv.protocol.base.cleared import has_cleared_value
+from dynamokv.protocol.extensions.eviction import policy
+from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, Candidate, candidate_of
+from dynamokv.protocol.extensions.eviction.use_times import UseTimes
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages.clears import CLEARED_MS
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of, partition_range
+from dynamokv.wire.stored.part_names import parts_of
+
+STEP_ROWS: Final = 512
+STEP_BYTES: Final = 2 * MiB
+
+SAMPLE_CANDIDATES: Final = 4096
+SAMPLE_BYTES: Final = 64 * MiB
+"""A sample is complete with this many candidates, or with a few after this many bytes."""
+
+FEW_CANDIDATES: Final = 16
+
+CROWDED_SHARE: Final = 1 / 8
+"""A store is crowded if rows that only wait for their collection take this share of it."""
+
+FRESH_SECONDS: Final = 1.0
+FRESH_SCANS: Final = 20
+"""A sample is used for the longer of that time, and this many times as long as it took."""
+
+SKEW_MS: Final = 1000
+"""An unmarked value counts as expired this much later, for a member whose clock is behind."""
+
+
+class RowScanner:
+    """Reads the rows of the partitions that a member owns, page by page, around and around.
+
+    Attributes:
+        turns: how often it has come to the end.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self.turns = 0
+        self._state = state
+        self._cursor = partition_range(0)[0]
+        # Partitions in one scan of the store. Each has a price, and some engines copy its range.
+        self._span = 1
+
+    @property
+    def position(self) -> tuple[int, bytes]:
+        """Grows with each page."""
+        return self.turns, self._cursor
+
+    def page(self) -> list[tuple[bytes, bytes]]:
+        """The next rows. It may be empty."""
+        state, rows = self._state, list[tuple[bytes, bytes]]()
+        first, count = partition_of(self._cursor), len(state.owners) or 1
+        last = min(first + self._span, count) - 1
+        room = STEP_BYTES
+        try:
+            for key, record in state.reader.scan(self._cursor, partition_range(last)[1]):
+                if len(rows) == STEP_ROWS or room <= 0:
+                    self._cursor, self._span = key, max(1, self._span // 2)
+                    break
+                rows.append((key, record))
+                room -= len(record)
+            else:
+                self._span = min(2 * self._span, count)
+                self._pass(last)
+        except StorageError:
+            # Reads and repair deal with the damage.
+            self._span = 1
+            if first == last:
+                self._pass(last)
+            return []
+        return [row for row in rows if state.node_id in state.owners_of(partition_of(row[0]))]
+
+    def _pass(self, partition: int) -> None:
+        is_last = partition + 1 >= len(self._state.owners)
+        self.turns += is_last
+        self._cursor = partition_range(0 if is_last else partition + 1)[0]
+
+
+class Sample:
+    """The candidates of one run of rows. All are rated as of the time at which it began.
+
+    Attributes:
+        is_complete: ``step`` has read enough.
+        marked: the values that may be evicted, by their rows.
+    """
+
+    def __init__(self, state: NodeState, scanner: RowScanner, uses: UseTimes) -> None:
+        self.is_complete = False
+        self.began = self._fresh_until = state.clock.monotonic()
+        self.marked: dict[bytes, policy.Rated] = {}
+        self._state, self._scanner, self._uses = state, scanner, uses
+        self._began_ms, self._clears = state.clock.wall_ms(), state.clears
+        self._end = scanner.turns + 1, scanner.position[1]
+        self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
+        self._found: dict[bytes, Candidate] = {}
+        self._cleared_parts: set[bytes] = set()
+        self._cutoff = 0.0
+        # The next to go is last in each.
+        self._expiring: list[Candidate] = []
+        self._lowest: list[Candidate] = []
+
+    def step(self, now: float) -> None:
+        """Read the next page."""
+        for key, record in self._scanner.page():
+            # The last page of a turn overlaps the first.
+            if self._scanner.position <= self._end or key < self._end[1]:
+                self._add(key, record)
+        enough = FEW_CANDIDATES if self._read_bytes >= SAMPLE_BYTES else SAMPLE_CANDIDATES
+        if len(self._found) >= enough or self._scanner.position >= self._end:
+            self.is_complete = True
+            self._fresh_until = now + max(FRESH_SECONDS, FRESH_SCANS * (now - self.began))
+
+    def is_fresh(self, now: float) -> bool:
+        return now <= self._fresh_until and self._clears == self._state.clears
+
+    def _add(self, key: bytes, record: bytes) -> None:
+        size_bytes = len(key) + len(record) + policy.ROW_BYTES
+        self._read_bytes += size_bytes
+        is_dead = records.latest_value(record, self._began_ms) is None
+        # A cache may have more tombstones than values, so they are not decoded.
+        it = None if is_dead and len(record) < SMALL_BYTES else candidate_of(key, record)
+        if it is not None and self._clears and has_cleared_value(self._clears, key, record):
+            self._add_cleared(it, record)
+        elif it is not None and it.is_marked:
+            self._found[key], self.marked[key] = it, self._rate(it, size_bytes)
+        elif it is not None and it.has_expired(self._began_ms - SKEW_MS):
+            self._found[key] = it
+        elif is_dead:
+            self._dead_bytes += size_bytes
+        else:
+            self._unmarked_bytes += size_bytes
+
+    def _add_cleared(self, it: Candidate, record: bytes) -> None:
+        """The head of a large entry is left to the sweep, which finds all of its parts by it."""
+        if parts := parts_of(record):
+            self._cleared_parts.update(parts)
+        else:
+            # As unmarked, its delete spares whatever the key's coordinator finds alive.
+            self._found[it.key] = it._replace(expires_ms=CLEARED_MS, is_marked=False)
+
+    def _rate(self, it: Candidate, size_bytes: int) -> policy.Rated:
+        return policy.rate(it, size_bytes, self._uses.history(it.name), self._began_ms)
+
+    @property
+    def is_crowded(self) -> bool:
+        return self._dead_bytes > self._read_bytes * CROWDED_SHARE
+
+    def select(self, room: float, *, with_small: bool) -> bool:
+        """Line up the victims, and return whether there are any.
+
+        Args:
+            room: what the store may hold, as a multiple of what it does.
+            with_small: small values may go too.
+        """
+        room_bytes = self._read_bytes * room - self._unmarked_bytes
+        lowest = policy.lowest([*self.marked.values()], room_bytes)
+        self._cutoff = lowest[-1].priority if lowest else 0.0
+        ranked = [it.candidate for it in reversed(lowest)]
+        for key, it in self._found.items() if self._cleared_parts else ():
+            if it.is_marked and it.name in self._cleared_parts:
+                self._found[key] = it._replace(expires_ms=CLEARED_MS)
+        expiring = [it for it in self._found.values() if it.expires_ms]
+        expiring.sort(key=lambda it: -it.expires_ms)
+        self._lowest = [it for it in ranked if with_small or not it.is_small]
+        self._expiring = [it for it in expiring if with_small or not it.is_small]
+        if self._expiring and self._expiring[-1].expires_ms == CLEARED_MS:
+            self._lowest = []
+        return bool(self._lowest) or self._has_expired()
+
+    def _has_expired(self) -> bool:
+        return bool(self._expiring) and self._expiring[-1].has_expired(self._state.clock.wall_ms())
+
+    def has_risen(self, candidate: Candidate) -> bool:
+        """Whether reads that the sample did not know take a marked value out of the victims."""
+        before = self.marked[candidate.key]
+        rated = self._rate(candidate, before.size_bytes)
+        return rated.priority > self._cutoff or rated.due_ms > before.due_ms
+
+    def victims(self, *, spares: bool) -> Iterator[Candidate]:
+        """Take the victims that are as they were: expired ones, then those of the lowest priority.
+        ``spares``: without those that have risen."""
+        while True:
+            if self._has_expired():
+                it = self._expiring.pop()
+            elif self._lowest:
+                it = self._lowest.pop()
+                if spares and self.has_risen(it):
+                    continue
+            else:
+                return
+            if self._found.pop(it.key, None) and is_unchanged(self._state, it):
+                yield it
+
+
+def is_unchanged(state: NodeState, candidate: Candidate) -> bool:
+    """Whether this member still holds the record that was judged."""
+    return records.digest(state.readable(candidate.key)) == candidate.digest

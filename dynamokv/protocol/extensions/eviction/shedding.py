@@ -1,0 +1,117 @@
+"""Shedding: a hand-over that would not end in time evicts the cache entries that it has to copy.
+
+Only *orphans* need the data of a member that stops: partitions of which no owner stays. Without
+their large cache entries, what is left to copy is versions, tombstones, and values that cannot be
+evicted. These are ordinary evictions, so no older value returns.
+
+Rules:
+    - Only as many orphans are shed as would be late at the pace so far. It begins with the last,
+      because the next owners begin with the first.
+    - Of the owners that are up, the first one sheds for all.
+    - A small entry stays, because its eviction would take longer than its copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.limits import KiB
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
+from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
+from dynamokv.protocol.extensions.eviction.sampling import STEP_BYTES, STEP_ROWS
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import MemberState, MovePhase
+from dynamokv.wire.stored.keys import partition_of, partition_range
+
+START_SHARE: Final = 1 / 4
+FINISH_SHARE: Final = 2 / 3
+"""Shares of the grace period: when the pace is known, and when all copies should be made."""
+
+ENTRY_BYTES_MIN: Final = 2 * KiB
+
+
+class Shedding:
+    """The shedding of one member.
+
+    Args:
+        leaving_since: when its hand-over began; None without one.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(
+        self, state: NodeState, remover: Remover, leaving_since: Callable[[], float | None]
+    ) -> None:
+        self.due = inf
+        self._state, self._remover, self._leaving_since = state, remover, leaving_since
+        self._seen: set[int] = set()
+        self._shed: set[int] = set()
+        self._cursor = b""
+
+    def upkeep(self, now: float) -> None:
+        if self._leaving_since() is not None:
+            self.due = min(self.due, now)
+
+    def tick(self, now: float) -> list[Effect]:
+        """Take the next step."""
+        if now < self.due:
+            return []
+        self.due = now + POLL_SECONDS
+        if self._remover.victims:
+            return self._remover.poll(now)
+        if not self._cursor:
+            if (partition := self._late_orphan(now)) is None:
+                self.due = inf
+                return []
+            self._shed.add(partition)
+            self._cursor = partition_range(partition)[0]
+        return self._remover.begin(self._next_victims(), now)
+
+    def _late_orphan(self, now: float) -> int | None:
+        began, grace = self._leaving_since(), self._state.settings.grace_period
+        if began is None:
+            return None
+        waiting = self._orphans() - self._shed
+        self._seen |= waiting
+        copied, elapsed = len(self._seen - self._shed - waiting), now - began
+        is_late = len(waiting) * elapsed > copied * (FINISH_SHARE * grace - elapsed)
+        return max(waiting, default=None) if is_late and elapsed >= START_SHARE * grace else None
+
+    def _orphans(self) -> set[int]:
+        """Those that are still being copied, and for which this member is responsible."""
+        state, record = self._state, self._state.topology
+        assert record is not None
+        staying = state.up & {m.node_id for m in record.members if m.state is MemberState.UP}
+        return {
+            partition
+            for partition, (owners, move) in enumerate(
+                zip(record.owners, record.moves, strict=True)
+            )
+            if move is not None
+            and move.phase is MovePhase.COPYING
+            and staying.isdisjoint(owners)
+            and next(filter(state.up.__contains__, owners), None) == state.node_id
+        }
+
+    def _next_victims(self) -> list[Candidate]:
+        """The large cache entries among the next rows of the partition."""
+        start, self._cursor = self._cursor, b""
+        victims, room = list[Candidate](), STEP_BYTES
+        try:
+            rows = self._state.reader.scan(start, partition_range(partition_of(start))[1])
+            for count, (key, record) in enumerate(rows):
+                if count == STEP_ROWS or room <= 0 or len(victims) == VICTIMS_MAX:
+                    self._cursor = key
+                    break
+                room -= len(record)
+                found = candidate_of(key, record) if len(record) >= ENTRY_BYTES_MIN else None
+                if found is not None and found.is_marked:
+                    victims.append(found)
+        except StorageError:
+            self._state.damaged_read([partition_of(start)])
+        return victims

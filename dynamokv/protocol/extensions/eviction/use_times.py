@@ -1,0 +1,127 @@
+"""When and how often keys were read: a set-associative table, indexed by the hash of a key's name.
+
+It costs the same for any number of keys. It also knows keys without a value, so a popular one is
+recognized as soon as it is written again.
+
+Rules:
+    - Reads in quick succession count once. They are the steps of one request.
+    - A new key replaces the least read one of its set, so a scan does not erase the busy ones.
+    - Reads from the table of copies do not reach the core. That table counts them until they are
+      taken from it.
+    - Owners see many of the same reads, so their histories are not added: the busier one counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from struct import Struct
+from typing import Final
+
+from xxhash import xxh3_64_intdigest
+
+from dynamokv.ports import Clock, CopyTable
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.uses import COUNT_MASK, STAMP_MASK, UNUSED_MS, Reads, age_of
+
+READS_MAX: Final = 8
+"""A history covers about this many reads, so that it follows a change of their rate."""
+
+BURST_MS: Final = 20
+"""A read counts if the last one that did is this old."""
+
+WAYS: Final = 4
+
+_SLOT: Final = Struct("=3sBII")
+"""Tag, reads, milliseconds from the first to the last of them, stamp of the last."""
+
+_SET_BYTES: Final = WAYS * _SLOT.size
+
+
+class History(NamedTuple):
+    """The recent reads of a key, with the wall times of the first and the last."""
+
+    reads: int
+    first_ms: int
+    last_ms: int
+
+
+_UNREAD: Final = History(0, 0, 0)
+
+
+class UseTimes:
+    """The reads that this member knows of. A race between threads may lose one."""
+
+    def __init__(self, clock: Clock, table: CopyTable | None, slots: int) -> None:
+        self._clock = clock
+        self._table = table
+        self._sets = slots // WAYS
+        self._slots = bytearray(self._sets * _SET_BYTES)
+        if table is not None:
+            table.note_uses(WAYS * slots)  # Its slots have no tags, so they need to be more.
+
+    def note(self, names: Iterable[bytes]) -> None:
+        """These keys are being read. Any thread may call."""
+        wall_ms = self._clock.wall_ms()
+        for name in names:
+            tag, at, (reads, first_ms, last_ms) = self._find(name, wall_ms)
+            if wall_ms - last_ms >= BURST_MS:
+                self._store(tag, at, reads + 1, first_ms or wall_ms, wall_ms)
+
+    def history(self, name: bytes) -> History:
+        """The reads of a key, with those from the table of copies."""
+        wall_ms = self._clock.wall_ms()
+        tag, at, known = self._find(name, wall_ms)
+        if self._table is not None and (stamp := self._table.last_use(name)):
+            reads, first_ms, last_ms = known
+            read_ms = wall_ms - age_of(stamp & ~COUNT_MASK, wall_ms)
+            # Another key of the same slot may have taken the count.
+            more = max(stamp & COUNT_MASK, read_ms > last_ms) - (abs(read_ms - last_ms) < BURST_MS)
+            if more > 0:
+                self._store(tag, at, reads + more, first_ms or read_ms, max(last_ms, read_ms))
+                known = self._find(name, wall_ms)[2]
+        return History(*known)
+
+    def report(self, id: int, names: Iterable[bytes]) -> Reads:
+        """The answer to another owner that asks about these keys."""
+        found = [self.history(name) for name in names]
+        wall_ms = self._clock.wall_ms()
+        ages_ms = [min(max(0, wall_ms - it.last_ms), UNUSED_MS) for it in found]
+        spans_ms = [it.last_ms - it.first_ms for it in found]
+        return Reads(id, ages_ms, [it.reads for it in found], spans_ms)
+
+    def learn(self, name: bytes, age_ms: int, reads: int, span_ms: int) -> None:
+        """Merge what another owner has reported of a key."""
+        if age_ms < UNUSED_MS:
+            wall_ms = self._clock.wall_ms()
+            tag, at, (known, first_ms, last_ms) = self._find(name, wall_ms)
+            read_ms = wall_ms - age_ms
+            is_new = read_ms - last_ms >= BURST_MS
+            if is_new or reads > known:
+                busier = max((known + is_new, first_ms), (max(1, reads), read_ms - span_ms))
+                self._store(tag, at, *busier, max(last_ms, read_ms))
+
+    def _find(self, name: bytes, wall_ms: int) -> tuple[bytes, int, tuple[int, int, int]]:
+        """A key's tag, the offset of its slot, and its history. Without a slot, the offset is the
+        complement of that of its set."""
+        hash = xxh3_64_intdigest(name)
+        tag, start = (hash >> 40).to_bytes(3), hash % self._sets * _SET_BYTES
+        at = self._slots.find(tag, start, start + _SET_BYTES)
+        if at < 0 or at % _SLOT.size:
+            return tag, ~start, _UNREAD
+        _, reads, span_ms, stamp = _SLOT.unpack_from(self._slots, at)
+        last_ms = wall_ms - age_of(stamp, wall_ms)
+        return tag, at, (reads, last_ms - span_ms, last_ms)
+
+    def _store(self, tag: bytes, at: int, reads: int, first_ms: int, last_ms: int) -> None:
+        span_ms = min(last_ms - first_ms, STAMP_MASK)
+        if reads > READS_MAX:
+            reads, span_ms = READS_MAX, span_ms * READS_MAX // reads
+        if at < 0:
+            at = self._least_read(~at, self._clock.wall_ms())
+        _SLOT.pack_into(self._slots, at, tag, reads, span_ms, last_ms & STAMP_MASK)
+
+    def _least_read(self, start: int, wall_ms: int) -> int:
+        """The offset of the slot to give away. Squared, a count outweighs the speed of a scan."""
+        slots = _SLOT.iter_unpack(self._slots[start : start + _SET_BYTES])
+        rates = [reads * reads / (age_of(stamp, wall_ms) + 1) for _, reads, _, stamp in slots]
+        return start + rates.index(min(rates)) * _SLOT.size

@@ -1,0 +1,289 @@
+"""The publishing side of a process: it numbers its messages, and takes each to an owner.
+
+Rules:
+    - Messages of one channel are sent in the order of their calls, to the first owner that can be
+      reached. While one has to wait, so do those after it.
+    - A message without an answer is sent to the next owner. Subscribers recognise it by its number,
+      so it is delivered once. If all attempts fail after that, the outcome is ``INDETERMINATE``.
+    - A message that was certainly not published leaves no gap in the chain of numbers.
+    - A member is sent nothing before it is known to understand ``Publish``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import chain
+from math import inf
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.base.features import unsupported
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored.keys import partition_of
+
+CALLS_MAX: Final = 10_000
+CALLS_BYTES_MAX: Final = 64 * limits.MiB
+"""Unanswered messages of a process, with those that an owner holds back for a moment."""
+
+LATE_SECONDS: Final = 1.0
+"""An owner answers without asking anyone. After this time the next owner is tried as well."""
+
+LOOK_SECONDS: Final = 0.05
+"""Time between two looks at the calls, while there are any."""
+
+
+def owners_in_order(state: ProcessState, name: bytes) -> list[NodeId]:
+    """The owners of a channel, the first owner first. In a move, those that stay come first, and
+    those that go last: subscribers may give these up a moment before they know it themselves."""
+    partition = partition_of(state.locate(name)[0])
+    groups = state.groups(partition)
+    owners = list(dict.fromkeys(chain(state.owners[partition], *groups)))
+    if len(groups) > 1:
+        owners.sort(key=lambda owner: (owner not in groups[1], owner not in groups[0]))
+    return owners
+
+
+class PendingPublish:
+    """One unanswered ``Publish``.
+
+    Attributes:
+        member: who has it; empty while it waits to be sent.
+        late: when the next owner is tried.
+        pause: until when it waits after a failure.
+        epoch: that of the topology which it waits for.
+        tried: why each member has not taken it.
+        is_uncertain: an attempt has had no answer.
+    """
+
+    def __init__(self, id: int, origin: Origin, request: m.Publish, now: float) -> None:
+        self.id = id
+        self.origin = origin
+        self.request = request
+        self.deadline = now + request.budget_ms / 1000
+        self.member = b""
+        self.late = inf
+        self.pause = -inf
+        self.epoch = 0
+        self.tried: dict[bytes, str] = {}
+        self.is_uncertain = False
+
+
+class ChannelPublisher:
+    """The messages that a client publishes. Subclasses are those of workers and members.
+
+    Attributes:
+        calls: the unanswered ones, by the ids under which they are sent.
+        due: when ``flush`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: ProcessState) -> None:
+        self.calls: dict[int, PendingPublish] = {}
+        self.due = inf
+        self._state = state
+        self._bytes = 0
+        self._unsent: set[int] = set()
+
+    def begin(self, origin: Origin, request: m.Publish) -> list[Effect]:
+        """Number a message, unless its publisher has, and send it as soon as possible."""
+        if len(self.calls) >= CALLS_MAX or self._bytes >= CALLS_BYTES_MAX:
+            text = f"{len(self.calls):,} messages wait to be published, in {self._bytes:,} bytes"
+            return [answer(origin, m.Failed.because(origin.id, m.FailedCode.OVERLOADED, text))]
+        id, now = self._state.new_id(), self._state.clock.monotonic()
+        if not request.publisher:
+            numbers = self._state.message_numbers
+            numbers.identity = numbers.identity or int.from_bytes(self._state.rng.randbytes(8)) | 1
+            request = numbers.give(request, now)
+        self.calls[id] = PendingPublish(id, origin, request, now)
+        self._bytes += len(request.value)
+        self._unsent.add(id)
+        self.due = min(self.due, now + LOOK_SECONDS)
+        return self.flush(now)
+
+    def receive(self, member: bytes, message: Any) -> list[Effect]:
+        """An answer whose id is in ``calls``. ``flush`` sends what has to be sent again."""
+        call, kind = self.calls[message.id], type(message)
+        if kind is m.Published:
+            return self._end(call, message)
+        if member != call.member:
+            return []
+        if kind is m.Refresh:
+            call.tried.clear()
+            call.epoch = message.epoch
+            self._again(call)
+            return [Send(member, self._state.features.topology_request)]
+        if kind is m.Failed and self._is_final(call, message):
+            return self._end(call, message)
+        self._again(call, getattr(message, "detail", "sent an unexpected reply"))
+        return []
+
+    def on_peer_down(self, member: bytes) -> None:
+        """The connection to a member broke."""
+        for call in self.calls.values():
+            if call.member == member:
+                call.is_uncertain = True
+                self._again(call, "connection lost")
+
+    def forget(self, ticket: int) -> list[Effect]:
+        """Drop the call that the application no longer waits for."""
+        for call in [it for it in self.calls.values() if it.origin == (LOCAL, ticket)]:
+            self._remove(call, may_be_published=call.is_uncertain or bool(call.member))
+        return []
+
+    def flush(self, now: float) -> list[Effect]:
+        """Fail the calls whose time is over, and send those that can be sent."""
+        effects = self._expire(now) if now >= self.due else []
+        waiting: set[bytes] = set()
+        for call in map(self.calls.__getitem__, sorted(self._unsent)):
+            if call.request.names[0] not in waiting:
+                effects += self._attempt(call, now)
+                if call.id in self._unsent:
+                    waiting.add(call.request.names[0])
+        return effects
+
+    def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
+        """Send a call, fail it, or leave it waiting."""
+        state = self._state
+        if call.epoch > state.epoch or now < call.pause:
+            return []
+        for owner in owners_in_order(state, call.request.names[0]):
+            if owner in call.tried:
+                continue
+            if owner in state.up and (owner in state.features.levels or owner == state.node_id):
+                return self._send(call, owner, now)
+            if state.connecting.get(owner, 0) > now:
+                return []
+        if turn := next_attempt(state, call.request, call.deadline, has_waited=call.pause > -inf):
+            call.tried.clear()
+            call.pause = turn
+            return []
+        return self._fail(call, "no owner of the channel has taken the message")
+
+    def _send(self, call: PendingPublish, member: bytes, now: float) -> list[Effect]:
+        if self._state.features.lacks(member, Feature.CHANNELS):
+            return self._end(call, unsupported("a member"))
+        self._unsent.remove(call.id)
+        call.member, call.late = member, now + self._state.patience(LATE_SECONDS, (member,))
+        budget_ms = max(1, round((call.deadline - now) * 1000))
+        return [Send(member, m.Publish(call.id, self._state.version, budget_ms, *call.request[3:]))]
+
+    def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
+        """Whether another owner could be tried."""
+        owners = self._state.up.intersection(owners_in_order(self._state, call.request.names[0]))
+        return bool(owners.difference(call.tried, [member]))
+
+    def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
+        return failed.code != m.FailedCode.UNAVAILABLE
+
+    def _again(self, call: PendingPublish, why: str = "") -> None:
+        """Let a call wait to be sent again; with a reason, to another member."""
+        if why:
+            call.tried[call.member] = why
+        call.member, call.late = b"", inf
+        self._unsent.add(call.id)
+
+    def _expire(self, now: float) -> list[Effect]:
+        effects: list[Effect] = []
+        for call in list(self.calls.values()):
+            if call.deadline <= now:
+                call.is_uncertain |= bool(call.member)
+                effects += self._fail(call, self._why_late())
+            elif call.member and call.late <= now and self._has_choice(call, call.member):
+                call.is_uncertain = True
+                self._again(call, "no answer in time")
+        self.due = now + LOOK_SECONDS if self.calls else inf
+        return effects
+
+    def _why_late(self) -> str:
+        return "no owner of the channel has answered in time"
+
+    def _fail(self, call: PendingPublish, why: str) -> list[Effect]:
+        failures = [f"{member.hex()[:8]} ({text})" for member, text in call.tried.items()]
+        failure = m.Failed(0, m.FailedCode.UNAVAILABLE, 1, 0, failures, why)
+        return self._end(call, with_advice(self._state, call.request, failure))
+
+    def _end(self, call: PendingPublish, reply: m.Published | m.Failed) -> list[Effect]:
+        if isinstance(reply, m.Failed) and call.is_uncertain:
+            reply = reply._replace(code=m.FailedCode.INDETERMINATE)
+        is_refused = isinstance(reply, m.Failed) and reply.code != m.FailedCode.INDETERMINATE
+        self._remove(call, may_be_published=not is_refused)
+        return [answer(call.origin, reply._replace(id=call.origin.id))]
+
+    def _remove(self, call: PendingPublish, *, may_be_published: bool) -> None:
+        del self.calls[call.id]
+        self._unsent.discard(call.id)
+        self._bytes -= len(call.request.value)
+        if not may_be_published:
+            self._state.message_numbers.take_back(call.request)
+
+
+class WorkerPublisher(ChannelPublisher):
+    """The messages of a worker, which its shared member takes to the owners. While there is no
+    member, they wait for the next one.
+
+    Args:
+        member: returns the link to the member; empty while there is none.
+        why_absent: why no member answers, for error texts.
+    """
+
+    def __init__(
+        self, state: ProcessState, member: Callable[[], bytes], why_absent: Callable[[], str]
+    ) -> None:
+        super().__init__(state)
+        self._member = member
+        self._why_absent = why_absent
+
+    def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
+        if call.tried or not self._member():
+            call.tried.clear()
+            call.pause = now + LOOK_SECONDS
+        return self._send(call, self._member(), now) if self._member() and now >= call.pause else []
+
+    def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
+        return False
+
+    def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
+        # A member that has just taken over may not reach the others yet.
+        return call.pause == -inf or super()._is_final(call, failed)
+
+    def _why_late(self) -> str:
+        return "the shared member did not answer in time" if self._member() else self._why_absent()
+
+
+class MemberPublisher(ChannelPublisher):
+    """The messages of a member and its workers, and those that others send to it as an owner.
+
+    Args:
+        outdated: returns the failure for a ring with a member of an earlier release, if it is one.
+        fan_out: passes a message to the subscribers at this member.
+    """
+
+    def __init__(
+        self,
+        state: ProcessState,
+        outdated: Callable[[], m.Failed | None],
+        fan_out: Callable[[m.Publish], m.Published | m.Failed],
+    ) -> None:
+        super().__init__(state)
+        self._outdated = outdated
+        self._fan_out = fan_out
+
+    def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
+        if failed := self._outdated():
+            return self._end(call, failed)
+        if call.origin.peer != LOCAL:
+            return self._end(call, self._fan_out(call.request))
+        return super()._attempt(call, now)
+
+    def _send(self, call: PendingPublish, member: bytes, now: float) -> list[Effect]:
+        if member != self._state.node_id:
+            return super()._send(call, member, now)
+        reply = self._fan_out(call.request)
+        if isinstance(reply, m.Published):
+            return self._end(call, reply)
+        call.tried[member] = reply.detail
+        return super()._attempt(call, now)

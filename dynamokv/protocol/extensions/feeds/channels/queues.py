@@ -1,0 +1,108 @@
+"""Sessions whose news are queued records, and not states: none is skipped without a mark.
+
+Rules:
+    - A queue that is full drops its oldest message. So nobody waits for a slow subscriber, and the
+      latest message always arrives.
+    - A dropped message leaves a ``GAP`` in its place. Marks are never dropped, and there are at
+      most two of them for each subscription.
+    - If all queues together are too large, the largest one drops messages.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, TypeVar
+
+from dynamokv import limits
+from dynamokv.protocol.extensions.feeds.sessions import FeedSession, FeedSessions, is_full
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages.channels import GAP, is_message
+
+T = TypeVar("T")
+
+QUEUE_MESSAGES_MAX: Final = 10_000
+"""Messages that wait for one session: about a second of a busy publisher."""
+
+QUEUE_BYTES_MAX: Final = 16 * limits.MiB
+"""Their bytes: room for a burst of the largest values."""
+
+TOTAL_BYTES_MAX: Final = 128 * limits.MiB
+"""Bytes in all queues of one feed. A message counts once for each queue that has it."""
+
+ENTRY_BYTES: Final = 100
+"""What an entry of a queue costs beside its record, so that small messages count too."""
+
+_QUEUED: Final = -1
+"""Stands in ``FeedSession.changed`` while its queue has records. No subscription has this
+handle."""
+
+
+class _SessionQueue:
+    """What one session has not been sent yet, as handles with their records.
+
+    Attributes:
+        marks: what is left of the entries that were dropped, in their order.
+    """
+
+    def __init__(self) -> None:
+        self.entries: deque[tuple[int, bytes]] = deque()
+        self.marks: dict[tuple[int, bytes], None] = {}
+        self.bytes = 0
+
+
+class QueuedSessions(FeedSessions[T]):
+    """The sessions of one feed, each with a queue."""
+
+    def __init__(self, state: NodeState) -> None:
+        super().__init__(state)
+        self._queues: dict[FeedSession[T], _SessionQueue] = {}
+        self._bytes = 0
+
+    def put(self, session: FeedSession[T], handle: int, record: bytes) -> None:
+        """Queue a record for a subscription."""
+        queue = self._queues.get(session)
+        if queue is None:
+            queue = self._queues[session] = _SessionQueue()
+        queue.entries.append((handle, record))
+        queue.bytes += len(record) + ENTRY_BYTES
+        self._bytes += len(record) + ENTRY_BYTES
+        self.mark(session, _QUEUED)
+        while len(queue.entries) > QUEUE_MESSAGES_MAX or queue.bytes > QUEUE_BYTES_MAX:
+            self._drop_oldest(queue)
+        while self._bytes > TOTAL_BYTES_MAX:
+            self._drop_oldest(max(self._queues.values(), key=lambda it: it.bytes))
+
+    def take(self, session: FeedSession[T]) -> tuple[list[int], list[bytes]]:
+        """The handles and records of a session's next answer."""
+        queue = self._queues.get(session)
+        if queue is None:
+            return [], []
+        taken, size = list(queue.marks), 0
+        queue.marks.clear()
+        while queue.entries and not is_full(size):
+            taken.append(self._pop(queue))
+            size += len(taken[-1][1])
+        if not queue.entries:
+            del self._queues[session], session.changed[_QUEUED]
+        wanted = [entry for entry in taken if entry[0] in session.subjects]
+        return [handle for handle, _ in wanted], [record for _, record in wanted]
+
+    def _pop(self, queue: _SessionQueue) -> tuple[int, bytes]:
+        entry = queue.entries.popleft()
+        queue.bytes -= len(entry[1]) + ENTRY_BYTES
+        self._bytes -= len(entry[1]) + ENTRY_BYTES
+        return entry
+
+    def _drop_oldest(self, queue: _SessionQueue) -> None:
+        handle, record = self._pop(queue)
+        if is_message(record):
+            self.state.counters["messages_dropped"] += 1
+            record = GAP
+        if record == GAP:
+            queue.marks.pop((handle, GAP), None)  # it has to follow a ``SUBSCRIBED`` before it
+        queue.marks[handle, record] = None
+
+    def _forget(self, session: FeedSession[T]) -> None:
+        super()._forget(session)
+        if queue := self._queues.pop(session, None):
+            self._bytes -= queue.bytes

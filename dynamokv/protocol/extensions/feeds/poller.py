@@ -1,0 +1,108 @@
+"""The subscriber's side of a session: which poll to send next, and what an answer proves.
+
+Rules:
+    - Answers count only in the order of their polls. After a gap or a failure the subscriber
+      begins a new session with all its names, so nothing can be missed without notice.
+    - One poll waits at the member. A second one is sent only to add names, and only past a poll
+      that adds none. So a poll that is refused is always the latest, and can be taken back.
+    - The end of the last subscription is sent too, and that poll keeps the session for a next one.
+      Otherwise each short wait would leave a session behind that is marked at every change.
+    - Times are those of the subscriber's own monotonic clock. The member reports only durations,
+      which are corrected for a clock that runs at another rate.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from dynamokv.ports import Rng
+from dynamokv.wire.messages.polls import Feed, News, Poll
+
+NAMES_PER_POLL: Final = 250
+"""A member reads this many keys in a few milliseconds."""
+
+ANSWER_SECONDS: Final = 2.0
+"""A poll has failed if its answer is this much later than its hold time."""
+
+CLOCK_RATE_ERROR: Final = 0.03
+"""By how much the monotonic clocks of two hosts may differ in rate, as for leases."""
+
+
+class Poller:
+    """One subscriber of one feed at one member.
+
+    Attributes:
+        names: the subscriptions, by their handles.
+    """
+
+    def __init__(self, feed: Feed, rng: Rng) -> None:
+        self.names: dict[int, bytes] = {}
+        self._feed = int(feed)
+        self._rng = rng
+        self.restart()
+
+    def restart(self) -> None:
+        """Begin a new session. Answers to earlier polls no longer count."""
+        self._session = int.from_bytes(self._rng.randbytes(8))
+        self._number = 0
+        self._added = dict(self.names)
+        self._dropped: list[int] = []
+        # By number: the poll, and when it was sent.
+        self._unanswered: dict[int, tuple[Poll, float]] = {}
+
+    def add(self, handle: int, name: bytes) -> None:
+        """Subscribe. For a handle that is known already, the member reports again."""
+        self.names[handle] = self._added[handle] = name
+
+    def drop(self, handle: int) -> None:
+        """End a subscription. The member learns of it with the next poll."""
+        del self.names[handle]
+        self._added.pop(handle, None)
+        if self._number:
+            self._dropped.append(handle)
+
+    def next_poll(self, now: float, hold: float) -> Poll | None:
+        """The poll to send now, if any. The member may keep it waiting for ``hold`` seconds."""
+        waiting = self._unanswered.values()
+        if waiting and (not self._added or len(waiting) > 1 or next(iter(waiting))[0].names):
+            return None
+        if not (self.names or self._dropped):
+            if self._number:
+                self.restart()  # the member forgets a session that is not polled
+            return None
+        handles = list(islice(self._added, NAMES_PER_POLL))
+        names = [self._added.pop(handle) for handle in handles]
+        dropped, self._dropped = self._dropped, []
+        self._number += 1
+        hold_ms, budget_ms = round(hold * 1000), round((hold + ANSWER_SECONDS) * 1000)
+        fields = (self._feed, self._session, self._number, hold_ms, handles, names, dropped)
+        poll = Poll(0, 0, budget_ms, *fields)
+        self._unanswered[poll.number] = poll, now
+        return poll
+
+    def awaits(self, poll: Poll) -> bool:
+        """Whether this poll is of the present session."""
+        return poll.session == self._session
+
+    def answered(self, poll: Poll, news: News) -> float | None:
+        """The time up to which this answer confirms the subscriptions. None if an earlier answer is
+        missing: the caller has to ``restart``."""
+        if poll.number != next(iter(self._unanswered)):
+            return None
+        _, sent = self._unanswered.pop(poll.number)
+        held_ms = news.held_ms * (1 - CLOCK_RATE_ERROR)
+        return sent + (held_ms - news.age_ms * (1 + CLOCK_RATE_ERROR)) / 1000
+
+    def refused(self, poll: Poll) -> bool:
+        """Take back a poll that left its session as it was; the next one repeats its changes.
+        False if a later poll is under way: the caller has to ``restart``."""
+        if poll.number != self._number:
+            return False
+        del self._unanswered[poll.number]
+        self._number -= 1
+        wanted = {handle: self.names[handle] for handle in poll.handles if handle in self.names}
+        self._added = wanted | self._added
+        # Without a first poll there is no session, and nothing to drop from it.
+        self._dropped = self._dropped + poll.dropped if self._number else []
+        return True

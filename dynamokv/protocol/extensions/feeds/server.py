@@ -1,0 +1,160 @@
+"""All feeds of a member: it passes each poll to the sessions of its feed, and lets them work after
+each event.
+
+Rules:
+    - A member without sessions does nothing here.
+    - A member that is an owner itself polls its own copies by the same messages. They do not leave
+      the process, and a step handles only a few of them, so that it stays short.
+    - While any member is of an earlier release, applications can subscribe to nothing, and
+      publish nothing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.base.features import unsupported
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.extensions.feeds.channels.owner import OwnedChannels
+from dynamokv.protocol.extensions.feeds.channels.publisher import MemberPublisher
+from dynamokv.protocol.extensions.feeds.channels.subscribers import SubscribedChannels
+from dynamokv.protocol.extensions.feeds.sessions import FeedSessions
+from dynamokv.protocol.extensions.feeds.watch.keys import KeySessions
+from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.polls import Feed, Poll
+
+OWN_MESSAGES_PER_STEP: Final = 4
+"""Enough for a poll of the member's own copies, its answer, and the poll after that."""
+
+
+class FeedServer(Mechanism):
+    """The feeds of one member.
+
+    Args:
+        why_not: returns why this member serves no applications; empty if it does.
+
+    Attributes:
+        active: whether ``flush`` may have something to do.
+        due: when it certainly has, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: NodeState, reach: Reachability, why_not: Callable[[], str]) -> None:
+        self.active = False
+        self.due = inf
+        self.replicas = WatchedReplicas(state)
+        self.keys = KeySessions(state)
+        self.channels = SubscribedChannels(state, reach)
+        owned = OwnedChannels(state)
+        self.publisher = MemberPublisher(state, self._outdated, owned.fan_out)
+        self._state = state
+        self._why_not = why_not
+        self._for_members: dict[int, FeedSessions[Any]] = {
+            Feed.REPLICAS: self.replicas,
+            Feed.OWNED_CHANNELS: owned,
+        }
+        self._for_applications: dict[int, FeedSessions[Any]] = {
+            Feed.KEYS: self.keys,
+            Feed.CHANNELS: self.channels,
+        }
+        self._feeds = self._for_members | self._for_applications
+        # The feeds that have sessions or deadlines. Only a poll gives a feed its first.
+        self._in_use: list[FeedSessions[Any]] = []
+        self._own_messages: deque[Any] = deque()
+        self.gated = {
+            Poll: lambda _, peer, it: self.on_poll(Origin(peer, it.id), it),
+            m.Publish: lambda _, peer, it: self.on_publish(Origin(peer, it.id), it),
+        }
+
+    def on_poll(self, origin: Origin, poll: Poll) -> list[Effect]:
+        """A poll of this process, of one of its workers or clients, or of a member."""
+        state = self._state
+        is_member = state.is_member(origin.peer)
+        sessions = (self._for_members if is_member else self._for_applications).get(poll.feed)
+        if sessions is None or self._why_not():
+            text = self._why_not() or "this member does not serve that feed to the sender"
+            return [answer(origin, m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text))]
+        self.active = True
+        if sessions not in self._in_use:
+            self._in_use = [it for it in self._feeds.values() if it in (sessions, *self._in_use)]
+        effects = sessions.on_poll(origin, poll)
+        if is_member and poll.version < state.version and origin.peer != state.node_id:
+            effects.append(Send(origin.peer, m.KnownEpoch(state.epoch)))
+        return effects
+
+    def on_publish(self, origin: Origin, publish: m.Publish) -> list[Effect]:
+        """A message of this process or of one of its workers, or one for it as an owner."""
+        self.active = True
+        return self.publisher.begin(origin, publish)
+
+    def on_peer_down(self, peer: bytes) -> None:
+        """The connection to a member broke."""
+        self.publisher.on_peer_down(peer)
+        for sessions in self._feeds.values():
+            sessions.on_peer_down(peer)
+
+    def forget(self, ticket: int) -> list[Effect]:
+        return self.publisher.forget(ticket)
+
+    def flush(self, effects: list[Effect]) -> list[Effect]:
+        """Add to the effects of an event what follows from it for the sessions."""
+        now = self._state.clock.monotonic()
+        effects = self._for_others(effects + self._check_ring() + self.publisher.flush(now))
+        left = OWN_MESSAGES_PER_STEP
+        while True:
+            for sessions in self._in_use:
+                if more := sessions.flush(now):
+                    effects += self._for_others(more)
+            if not self._own_messages or not left:
+                break
+            left -= 1
+            effects += self._for_others(self._deliver(self._own_messages.popleft()))
+        deadlines = [sessions.next_deadline for sessions in self._in_use]
+        if inf in deadlines:
+            self._in_use = [it for it in self._in_use if it.next_deadline < inf]
+        self.due = now if self._own_messages else min([self.publisher.due, *deadlines])
+        self.active = self.due < inf
+        return effects
+
+    def _check_ring(self) -> list[Effect]:
+        """End the sessions that cannot be served."""
+        if why_not := self._why_not():
+            failed = m.Failed.because(0, m.FailedCode.UNAVAILABLE, why_not)
+            return [it for sessions in self._feeds.values() for it in sessions.end_all(failed)]
+        if (self.keys.sessions or self.channels.sessions) and (outdated := self._outdated()):
+            feeds = self._for_applications.values()
+            return [it for sessions in feeds for it in sessions.end_all(outdated)]
+        return []
+
+    def _outdated(self) -> m.Failed | None:
+        """The failure of every request, if a member is known to be of an earlier release."""
+        state = self._state
+        for member, level in state.features.levels.items():
+            if level < Feature.POLLS and state.is_member(member):
+                return unsupported(f"the member at {state.address_of(NodeId(member))}")
+        return None
+
+    def _for_others(self, effects: list[Effect]) -> list[Effect]:
+        """The effects without the messages to this member itself, which are queued."""
+        kept: list[Effect] = []
+        for effect in effects:
+            if type(effect) is Send and effect.peer == self._state.node_id:
+                self._own_messages.append(effect.message)
+            else:
+                kept.append(effect)
+        return kept
+
+    def _deliver(self, message: Any) -> list[Effect]:
+        state = self._state
+        if type(message) is Poll:
+            return self.on_poll(Origin(state.node_id, message.id), message)
+        answered = state.calls.get(message.id)
+        return [] if answered is None else answered(state.node_id, message)

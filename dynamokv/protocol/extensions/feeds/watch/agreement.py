@@ -1,0 +1,101 @@
+"""Which state of a key a watch shows, given the copies that its owners have reported.
+
+A record is *agreed* if a majority has it or a later one, and a majority has it or an earlier one.
+Of three owners, that is the median.
+
+- The first majority makes it stay. Every later quorum includes an owner that has it, so neither a
+  ``get`` nor another member's watch shows an earlier state afterwards.
+- The second majority makes it complete. A write that was acknowledged at ``QUORUM`` before those
+  owners reported is on one of them, so the record includes it.
+
+Copies are compared, and never merged with what the watch has shown before. Otherwise a key whose
+tombstone was collected while the watch was cut off would keep its old value.
+
+The copies of a busy key may never agree, because each owner reports at another moment. Then a
+*sample* takes the two steps one after the other: it merges the copies of a majority, as a read
+does, and is shown once a majority has reported that it has all of that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from functools import lru_cache, reduce
+from math import inf
+from typing import Final, TypeAlias
+
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.stored import record as records
+
+Groups: TypeAlias = tuple[tuple[NodeId, ...], ...]
+"""The owners of a key. While its partition moves, the next owners are a second group."""
+
+CACHED_BYTES_MAX: Final = 32 * 1024
+"""Each report of an owner compares the same few records again. Up to this size of a pair, the last
+results are kept."""
+
+_join_small: Final = lru_cache(maxsize=8)(records.join_records)
+
+
+class TimedRecord(NamedTuple):
+    """A record that includes all that was acknowledged before ``time``."""
+
+    record: bytes
+    time: float
+
+
+def includes(record: bytes, other: bytes) -> bool:
+    """Whether ``record`` is the same state as ``other``, or a later one."""
+    if record == other or not other:
+        return True
+    join = _join_small if len(record) + len(other) <= CACHED_BYTES_MAX else records.join_records
+    return bool(record) and join(record, other) == record
+
+
+def is_majority(owners: Collection[NodeId], groups: Groups) -> bool:
+    """Whether these are more than half of each group."""
+    for group in groups:  # noqa: SIM110 (generators would take three times as long)
+        if 2 * sum(map(owners.__contains__, group)) <= len(group):
+            return False
+    return True
+
+
+def agreed(copies: Mapping[NodeId, bytes], groups: Groups) -> bytes | None:
+    """The agreed record among the copies of these owners; None if there is none."""
+    for record in dict.fromkeys(copies.values()):
+        if stays(record, copies, groups) and is_majority(not_ahead(copies, record), groups):
+            return record
+    return None
+
+
+def stays(record: bytes, copies: Mapping[NodeId, bytes], groups: Groups) -> bool:
+    """Whether a majority has this record or a later one."""
+    return is_majority([owner for owner, copy in copies.items() if includes(copy, record)], groups)
+
+
+def merged(copies: Iterable[bytes]) -> bytes:
+    """The record that includes all of these."""
+    return reduce(records.join_records, filter(None, copies), records.ABSENT)
+
+
+def not_ahead(copies: Mapping[NodeId, bytes], record: bytes) -> list[NodeId]:
+    """The owners whose copies have nothing that this record lacks."""
+    return [owner for owner, copy in copies.items() if includes(record, copy)]
+
+
+def majority_time(times: Mapping[NodeId, float], groups: Groups) -> float:
+    """The latest time that a majority of each group has reached."""
+    return min(
+        sorted([times.get(owner, -inf) for owner in group])[(len(group) - 1) // 2]
+        for group in groups
+    )
+
+
+def sample_of(
+    copies: Mapping[NodeId, bytes], times: Mapping[NodeId, float], groups: Groups
+) -> TimedRecord | None:
+    """The sample of the majority that has answered last; None without a majority. An older copy may
+    have a value whose tombstone was collected since."""
+    time = majority_time(times, groups)
+    recent = [copy for owner, copy in copies.items() if times[owner] >= time]
+    return TimedRecord(merged(recent), time) if time > -inf else None

@@ -1,0 +1,87 @@
+"""The owner's side of watches: it reports its own copy of a key, and then each change of it.
+
+Rules:
+    - Subscribing and reading are one step, so no write falls between them.
+    - Only durable records are reported. Every applied batch counts, so writes that arrive by
+      repair, by hints or with a moving partition are reported too.
+    - A session ends when any partition has new owners, as other requests are refused then.
+    - A copy that cannot be read, or is in doubt, is not reported, and confirms nothing meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.wire.messages import Failed, FailedCode
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
+
+MOVED: Final = "partitions have new owners since the session began"
+
+
+class WatchedReplicas(FeedSessions[bytes]):
+    """The sessions of ``Feed.REPLICAS``. The subject of a subscription is a row key."""
+
+    def __init__(self, state: NodeState) -> None:
+        super().__init__(state)
+        self._watchers = state.watched
+        self._unread: dict[FeedSession[bytes], list[int]] = {}
+
+    def on_changed(self, keys: Iterable[bytes]) -> None:
+        """A batch with these rows has been applied."""
+        for key in keys:
+            for session, handle in self._watchers.get(key, ()):
+                self.mark(session, handle)
+
+    def subscribe(self, session: FeedSession[bytes], handle: int, name: bytes) -> bytes:
+        key, _ = self.state.locate(name)
+        self._watchers.setdefault(key, {})[session, handle] = None
+        self.mark(session, handle)
+        return key
+
+    def unsubscribe(self, session: FeedSession[bytes], handle: int, subject: bytes) -> None:
+        watchers = self._watchers[subject]
+        del watchers[session, handle]
+        if not watchers:
+            del self._watchers[subject]
+        if not session.subjects:
+            self._unread.pop(session, None)
+
+    def objection(self, session: FeedSession[bytes]) -> Failed | None:
+        if session.version == self.state.version:
+            return None
+        return Failed.because(0, FailedCode.REGROUP, MOVED)
+
+    def contents(self, session: FeedSession[bytes], now: float) -> Contents:
+        again = [it for it in self._unread.pop(session, ()) if it in session.subjects]
+        handles, found, unread, size = list[int](), list[bytes](), list[int](), 0
+        for handle in dict.fromkeys([*again, *session.changed]):
+            if is_full(size):
+                session.changed[handle] = None
+                continue
+            session.changed.pop(handle, None)
+            record = self._read(session.subjects[handle])
+            if record is None:
+                unread.append(handle)
+            else:
+                handles.append(handle)
+                found.append(record)
+                size += len(record)
+        if unread:
+            self._unread[session] = unread
+        return Contents(now, handles, found, [], [*unread, *session.changed])
+
+    def _read(self, key: bytes) -> bytes | None:
+        state, partition = self.state, partition_of(key)
+        if eligibility.why_not(state, eligibility.COUNT, (partition,)):
+            return None
+        try:
+            return state.reader.visible(key) or records.ABSENT
+        except StorageError:
+            state.damaged_read([partition])
+            return None

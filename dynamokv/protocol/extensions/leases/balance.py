@@ -1,0 +1,106 @@
+"""Whether a holder's leases pay: the reads that they save, against what they cost.
+
+The unit is a quorum read in a local network that was not made. A write costs a part of that,
+because it waits for the slowest holder, and so does a renewal. Between far members, a read is worth
+the time that it would take, and a write costs a part of the time by which this holder may delay it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sized
+from typing import Final
+
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+
+UNIT_SECONDS: Final = 0.001
+"""About what a quorum read takes in a local network."""
+
+COST: Final = 0.25
+"""Of a write, and of a renewal."""
+
+TRIAL_COST: Final = 1.0
+"""Of a write, until leases begin. They begin only where reads outnumber writes, because a read
+soon after a write saves nothing."""
+
+ADVANCE: Final = 500.0
+"""What leases may cost before the first copies are hit."""
+
+SAVINGS_MAX: Final = 5000.0
+"""What earlier hits may pay for, such as a burst of writes."""
+
+PAUSE_SECONDS: Final = (1.0, 16.0)
+"""The least and the most time without leases, after they have cost more than they saved."""
+
+
+COPIES_PER_SECOND: Final = 1000
+COPIES_AT_ONCE: Final = 4096
+"""The token bucket of new keys in the table. Reads of keys that are never read again must not each
+pay for one, and displace the others. Each hit in the table earns another."""
+
+
+class Stakes(NamedTuple):
+    """What distance adds to the worth of a read and to the cost of a write, in units."""
+
+    read: float = 0.0
+    write: float = 0.0
+
+
+def stakes_of(state: ProcessState, shares: Mapping[frozenset[NodeId], Sized]) -> Stakes:
+    """The average over a holder's partitions. ``shares`` has these by their other owners."""
+    trips, partitions = state.round_trips, sum(map(len, shares.values()))
+    if not (trips.distances and partitions and state.topology):
+        return Stakes()
+    places = {it.node_id: (it.region, it.zone) for it in state.topology.members}
+    read = write = 0.0
+    for others, shared in shares.items():
+        saved = trips.to_majority([state.node_id, *others])
+        far = [places[it] for it in others if it in trips.distances]
+        # A write waits for its majority anyway, unless that is in one place.
+        is_gathered = 2 * max(map(far.count, far), default=0) > len(others) + 1
+        delay = max([trips.distances.get(it, 0.0) for it in others], default=0.0)
+        read += len(shared) * saved
+        write += len(shared) * (delay if is_gathered else delay - saved)
+    return Stakes(read / partitions / UNIT_SECONDS, COST * write / partitions / UNIT_SECONDS)
+
+
+class Balance:
+    """The account of one holder.
+
+    Args:
+        least: what leases would have had to save before they begin.
+
+    Attributes:
+        pays: leases are worth asking for.
+        stakes: the weights of reads and writes; its holder keeps them current.
+    """
+
+    def __init__(self, least: float) -> None:
+        self.pays, self.stakes = False, Stakes()
+        self._least = least
+        self._amount = self._paused_until = 0.0
+        self._pause = PAUSE_SECONDS[0]
+
+    def estimate(self, reads: int, writes: int, now: float) -> None:
+        """Account for a time without leases, as if each read could have been saved."""
+        self._add(reads - writes * TRIAL_COST + self._by_distance(reads, writes))
+        if self._amount <= 0:
+            self.pays, self._amount = False, 0.0
+        elif not self.pays and self._amount >= self._least and now >= self._paused_until:
+            self.pays, self._amount = True, ADVANCE
+
+    def count(self, hits: int, writes: int, renewals: int, now: float) -> None:
+        """Account for a time with leases."""
+        self._add(hits - (writes + renewals) * COST + self._by_distance(hits, writes))
+        if self._amount >= 2 * ADVANCE:
+            self._pause = PAUSE_SECONDS[0]
+        elif self._amount < 0:
+            self.pays, self._amount, self._paused_until = False, 0.0, now + self._pause
+            self._pause = min(2 * self._pause, PAUSE_SECONDS[1])
+
+    def _by_distance(self, reads: int, writes: int) -> float:
+        return reads * self.stakes.read - writes * self.stakes.write
+
+    def _add(self, amount: float) -> None:
+        self._amount = min(self._amount + amount, SAVINGS_MAX)

@@ -1,0 +1,319 @@
+"""The borrower's side of loans: a client, or a member, keeps copies of keys that it does not own.
+
+Reads know nothing of loans: they find a copy in the table, or go their usual way. The borrower
+counts those misses, and asks for the frequent keys with its next renewal.
+
+Rules:
+    - A loan counts from when it was asked for. A grant of another generation voids all copies of
+      its lender.
+    - A recall also voids the copies that are on their way.
+    - A key has one lender: the first of its nearest owners that lends. That one usually coordinates
+      its writes, so the recall runs beside the replication. One that has renewed late is asked
+      last.
+    - While an owner refuses all new borrowers, its keys are not asked of the others. A process that
+      is killed again and again would delay writes through each of them in turn.
+    - A loan is returned when it has cost more than its hits have saved. A recall costs one hit. A
+      renewal costs a part of one, because no call waits for it, unless the loan has no keys. The
+      farther the lender, the more a hit is worth beside a renewal.
+    - So is a loan that is not renewed in time, because its end would close the whole table.
+    - A process that has just started borrows nothing: it may be a short script.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import islice, takewhile
+from math import inf
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.extensions.leases.balance import COST, UNIT_SECONDS
+from dynamokv.protocol.extensions.leases.demand import READS_MIN, Demand
+from dynamokv.protocol.extensions.leases.state.gate import TableGate
+from dynamokv.protocol.extensions.leases.state.pauses import Pauses
+from dynamokv.wire.messages import loans as wire
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.loans import NoLoan
+from dynamokv.wire.messages.uses import COUNT_MASK
+from dynamokv.wire.stored.keys import partition_of
+
+LENDERS_MAX: Final = 16
+
+WANTED_MAX: Final = 4096
+"""Keys that wait to be asked of one lender."""
+
+ASKED_KEYS: Final = 256
+SAMPLE_KEYS: Final = 64
+"""Of one request: the keys that it asks for, and those whose hits it looks up."""
+
+USE_SLOTS: Final = 1 << 16
+
+UNANSWERED_MAX: Final = 3
+"""A loan lasts for about this many periods. Requests count, and not seconds, so a stall of the
+borrower itself costs it no copy."""
+
+ADVANCE: Final = 16.0
+SAVINGS_MAX: Final = 120.0
+"""Round trips that a loan may cost before its first hit, and that earlier hits may pay for."""
+
+AGE_SECONDS_MIN: Final = 1.5
+
+PAUSE_SECONDS: Final = 2.0
+"""The first pause after a loan has not paid."""
+
+LATE_SECONDS: Final = 10.0
+"""A late lender is asked last for this long, the first time."""
+
+TOO_FEW_READS: Final = "loans would cost more than they save: too few repeated reads"
+
+_REFUSALS: Final[dict[int, str]] = {
+    NoLoan.SWITCHED_OFF: "has read_loans=False or read_lease=0",
+    NoLoan.RATE_LIMITED: "has a rate limit",
+    NoLoan.NO_LEASES: "holds no read leases",
+    NoLoan.TOO_MANY: "has too many borrowers",
+    NoLoan.SLOW_BORROWER: "refuses for a while, because its writes have waited for this process",
+    NoLoan.SLOW_OTHERS: "refuses for a while, because its writes have waited for other borrowers",
+}
+
+
+class _Borrowed:
+    """The loan from one lender. Times are the clock's monotonic seconds.
+
+    Attributes:
+        generation: of the last grant; ``None`` before one.
+        names: the borrowed keys with their last known hits, in the order in which they are sampled.
+        wanted: keys for the next requests, each with the time in which it was read several times.
+        asked: the unanswered requests, by number: when by both clocks, and for which keys.
+        savings: its hits, less its renewals and recalls.
+    """
+
+    def __init__(self) -> None:
+        self.generation: int | None = None
+        self.names: dict[bytes, float] = {}
+        self.wanted: dict[bytes, int] = {}
+        self.asked: dict[int, tuple[float, int, set[bytes]]] = {}
+        self.savings = ADVANCE
+
+
+class Borrower:
+    """The loans of one process.
+
+    Attributes:
+        due: when ``tick`` has to renew them. Without loans, a tick about once a second is enough.
+        loans: by lender.
+        handlers: of the messages, by their types.
+    """
+
+    def __init__(self, state: ProcessState, gate: TableGate) -> None:
+        self.due = inf
+        self.loans: dict[bytes, _Borrowed] = {}
+        self.handlers: dict[type[Any], Callable[[bytes, Any], list[Effect]]] = {
+            wire.LoanGranted: self._on_granted,
+            wire.LoanRefused: self._on_refused,
+            wire.Recall: self._on_recall,
+        }
+        self._state, self._gate, self._table = state, gate, gate.table
+        self._run, self._number = state.load.queue_delay.life, 0
+        self._scale, now = state.settings.lease_time_scale, state.clock.monotonic()
+        self.demand = Demand(now)
+        self._period = limits.READ_LEASE_SECONDS / 4
+        self._not_before = now + AGE_SECONDS_MIN * self._scale
+        self._pauses = Pauses[bytes](PAUSE_SECONDS, self._scale)
+        self._late = Pauses[bytes](LATE_SECONDS, self._scale)
+        self._refusals: dict[bytes, tuple[float, int]] = {}
+        # By member without a loan: what one would have saved, and until when that is counted.
+        self._estimates: dict[bytes, tuple[float, float]] = {}
+
+    @property
+    def table_hits(self) -> int:
+        return self._table.hits
+
+    @property
+    def why_not(self) -> str:
+        """Why a member lends nothing to this process; empty if it has the loans that it wants.
+        Any thread may ask."""
+        state, now = self._state, self._state.clock.monotonic()
+        for peer in state.member_ids:
+            until, reason = self._refusals.get(peer, (-inf, 0))
+            if now < until + limits.UPKEEP_SECONDS:
+                return f"{state.address_of(peer)} {_REFUSALS.get(reason, 'refuses')}"
+            if state.features.lacks(peer, Feature.LOANS):
+                return f"{state.address_of(peer)} runs an earlier release"
+        return "" if any(loan.names for loan in self.loans.copy().values()) else TOO_FEW_READS
+
+    def has(self, name: bytes) -> bool:
+        """Whether a read of this key would find a copy. Any thread may ask."""
+        return self._table.has(name)
+
+    def tick(self, now: float) -> list[Effect]:
+        """Begin and renew the loans that pay, and return the others."""
+        if self._state.topology is None:
+            return self.return_all()
+        if now < self._not_before:
+            return []
+        self._not_before = now + self._period
+        others = (it for it in self._state.member_ids if it != self._state.node_id)
+        if any(self._may_ask(peer, now) for peer in others):
+            for name, seconds in self.demand.frequent(now):
+                self._want(name, seconds, now)
+        effects: list[Effect] = []
+        for lender in [*self.loans]:
+            effects += self._renew(lender, now)
+        self.due = self._not_before if self.loans else inf
+        return effects
+
+    def _want(self, name: bytes, seconds: float, now: float) -> None:
+        state = self._state
+        owners = state.owners[partition_of(state.locate(name)[0])]
+        present = [it for it in owners if it in self.loans and name in self.loans[it].names]
+        in_turn = sorted(state.nearest_first(owners), key=lambda it: self._late.left_ms(it, now))
+        others = takewhile(lambda it: not self._refuses_newcomers(it, now), in_turn)
+        lender = next((it for it in (*present, *others) if self._may_ask(it, now)), None)
+        if lender is None or state.node_id in owners:
+            return
+        if lender not in self.loans:
+            saved, at = self._estimates.pop(lender, (0.0, now))
+            saved = max(0, saved - (now - at) / self._period * COST)
+            saved += READS_MIN * self._worth(lender)
+            if saved < state.settings.lease_reads_min:
+                self._estimates[lender] = saved, now
+                return
+            self.loans[lender] = _Borrowed()
+            self._table.note_uses(USE_SLOTS)
+        if len(wanted := self.loans[lender].wanted) < WANTED_MAX:
+            wanted[name] = round(seconds * 1000)
+
+    def _worth(self, lender: bytes) -> float:
+        """What a hit saves, in round trips of a local network."""
+        return 1 + self._state.round_trips.distances.get(lender, 0.0) / UNIT_SECONDS
+
+    def _refuses_newcomers(self, peer: bytes, now: float) -> bool:
+        until, reason = self._refusals.get(peer, (now, 0))
+        return now < until and reason == NoLoan.SLOW_OTHERS
+
+    def _may_ask(self, peer: bytes, now: float) -> bool:
+        state = self._state
+        if peer not in state.up or not state.features.supports(peer, Feature.LOANS):
+            return False
+        is_paused = self._pauses.left_ms(peer, now) or now < self._refusals.get(peer, (now, 0))[0]
+        return not is_paused and (peer in self.loans or len(self.loans) < LENDERS_MAX)
+
+    def _renew(self, lender: bytes, now: float) -> list[Effect]:
+        loan, state = self.loans[lender], self._state
+        used, hits, unused = self._sample(loan, now)
+        cost = COST / self._worth(lender) if loan.names else 1
+        loan.savings = min(loan.savings + hits - cost, SAVINGS_MAX)
+        if loan.savings < 0:
+            self._pauses.begin(lender, now)
+        is_late = loan.generation is not None and len(loan.asked) >= UNANSWERED_MAX
+        if is_late:
+            self._late.begin(lender, now)
+        if is_late or not self._may_ask(lender, now):
+            return self._return(lender)
+        self._number += 1
+        wanted = dict(islice(loan.wanted.items(), ASKED_KEYS))
+        if loan.generation is not None:
+            loan.wanted = dict(islice(loan.wanted.items(), ASKED_KEYS, None))
+        loan.asked[self._number] = now, state.clock.wall_ms(), set(wanted)
+        asks = [*wanted], [*wanted.values()]
+        return [Send(lender, wire.LoanRequest(self._run, self._number, *asks, used, hits, unused))]
+
+    def _sample(self, loan: _Borrowed, now: float) -> tuple[list[bytes], int, list[bytes]]:
+        """Of the next keys: those that were read since, how often, and those that are dropped."""
+        used, hits, unused = list[bytes](), 0, list[bytes]()
+        idle_since = now - limits.READ_LEASE_IDLE_SECONDS * self._scale
+        for name in [*islice(loan.names, SAMPLE_KEYS)]:
+            count, last = self._table.last_use(name) & COUNT_MASK, loan.names.pop(name)
+            loan.names[name] = now if count else last
+            hits += count
+            if count:
+                used.append(name)
+            elif last < idle_since:
+                unused.append(name)
+        self._drop(loan, unused)
+        return used, hits, unused
+
+    def _on_granted(self, lender: bytes, grant: wire.LoanGranted) -> list[Effect]:
+        loan = self.loans.get(lender)
+        if loan is None or grant.run != self._run or grant.number not in loan.asked:
+            return []
+        if grant.generation != loan.generation:
+            self._evict(loan, [*loan.names])
+            loan.generation = grant.generation
+        sent, sent_ms, wanted = loan.asked[grant.number]
+        loan.asked = {number: it for number, it in loan.asked.items() if number > grant.number}
+        self._gate.set(lender, (sent + grant.term_ms / 1000, sent_ms + grant.term_ms))
+        self._period = grant.period_ms / 1000
+        self._refusals.pop(lender, None)
+        for name, copy in zip(grant.names, grant.copies, strict=True):
+            if name in wanted:
+                loan.names[name] = sent
+                loan.wanted.pop(name, None)
+                self._table.put(name, copy)
+        return []
+
+    def _on_refused(self, lender: bytes, refusal: wire.LoanRefused) -> list[Effect]:
+        if lender not in self.loans:
+            return []
+        until = self._state.clock.monotonic() + refusal.pause_ms / 1000
+        self._refusals[lender] = until, refusal.reason
+        if refusal.reason == NoLoan.SLOW_BORROWER:
+            # It would delay the writes of the other lenders next.
+            self._not_before = until
+            return self.return_all()
+        return self._return(lender) if refusal.pause_ms else []
+
+    def _on_recall(self, lender: bytes, recall: wire.Recall) -> list[Effect]:
+        if (loan := self.loans.get(lender)) is not None:
+            loan.savings -= 1
+            under_way = (name for _, _, wanted in loan.asked.values() for name in wanted)
+            self._drop(loan, recall.names or [*loan.names, *under_way])
+        return [Send(lender, wire.Recalled(recall.id))]
+
+    def distrust(self, name: bytes) -> None:
+        """A watch has shown a write of this key, which its lender may not have yet."""
+        # A client has no such setting, and a far lender has a longer time.
+        lease_seconds = max(self._state.settings.read_lease, 4 * self._period)
+        self.demand.ignore(name, self._state.clock.monotonic() + 2 * lease_seconds)
+        for loan in self.loans.values():
+            loan.wanted.pop(name, None)
+            self._drop(loan, [name])
+
+    def _drop(self, loan: _Borrowed, names: list[bytes]) -> None:
+        """Drop copies, also those that are on their way."""
+        self._evict(loan, names)
+        for _, _, wanted in loan.asked.values():
+            wanted.difference_update(names)
+
+    def _evict(self, loan: _Borrowed, names: Iterable[bytes]) -> None:
+        for name in names:
+            if loan.names.pop(name, None) is not None:
+                self._table.drop(name)
+
+    def _return(self, lender: bytes) -> list[Effect]:
+        loan = self.loans.pop(lender)
+        self._evict(loan, [*loan.names])
+        self._gate.set(lender, None)
+        if not self._state.features.supports(lender, Feature.LOANS):
+            return []
+        return [Send(lender, wire.LoanReturned(self._run, self._number))]
+
+    def return_all(self) -> list[Effect]:
+        self.due = inf
+        return [effect for lender in [*self.loans] for effect in self._return(lender)]
+
+    def on_topology_changed(self) -> None:
+        """Keys may have other owners, and this member may be one of them."""
+        self._estimates.clear()
+        self._refusals = {at: it for at, it in self._refusals.items() if self._state.is_member(at)}
+        for loan in self.loans.values():
+            loan.wanted.clear()
+            loan.asked.clear()
+            self._evict(loan, [*loan.names])
+
+    def close(self) -> list[Effect]:
+        """Return the loans, and ask for no more."""
+        self._not_before = inf
+        return self.return_all()

@@ -1,0 +1,148 @@
+"""A holder compares its store with those of its grantors, so that it may answer from it.
+
+One round trip compares many partitions, branch by branch, and reads no row. It ends under any load,
+because a branch that differs is left to a later *pass*. Until then, quorums read its keys.
+
+Rules:
+    - A branch that equals that of each grantor is current, if the holder has lost no knowledge
+      since it asked (``extensions/leases/state/settled.py``).
+    - It is decided too if a grantor has all of it settled, or if all owners take part, and the
+      partition is fenced (``summaries.py``). Otherwise its coordinator is asked to take a term.
+    - Passes also settle the keys whose notices never came. Without those, they send nothing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from dynamokv.merkle.tree import differing
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES, UNSETTLED_MAX
+from dynamokv.protocol.extensions.leases.summaries import is_fenced, summary_of, take_terms
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.read_leases import AskSummary, StoreSummary, TakeTerms
+from dynamokv.wire.stored.keys import partition_of
+
+PARTITIONS_AT_ONCE: Final = 64
+"""Of one question. Their summary takes about a millisecond."""
+
+QUESTIONS_AT_ONCE: Final = 4
+"""Of one step, for an only owner, which waits for nobody."""
+
+PAUSE_LEASES: Final = (1 / 8, 16)
+"""The least and the most time between two passes. It doubles with each, until knowledge is lost."""
+
+
+class _OpenQuestion(NamedTuple):
+    """``summaries`` has those that have come, and the own one."""
+
+    id: int
+    began: float
+    partitions: list[int]
+    grantors: frozenset[NodeId]
+    summaries: dict[bytes, StoreSummary]
+
+
+class Comparisons:
+    """The comparisons of one holder, one at a time."""
+
+    def __init__(self, state: NodeState) -> None:
+        self._state, self._settled = state, state.leases.copies.settled
+        self._queue: deque[tuple[frozenset[NodeId], list[int]]] = deque()
+        self._question: _OpenQuestion | None = None
+        self._losses = -1
+        self._pause = self._next_pass = 0.0
+
+    def tick(self, now: float) -> list[Effect]:
+        """Begin a pass, or go on with one. Call it with each renewal."""
+        settled, lease_seconds = self._settled, self._state.settings.read_lease
+        if len(settled.unsettled) > UNSETTLED_MAX:
+            settled.prune()
+        if self._losses != settled.losses:
+            self._losses, self._question = settled.losses, None
+            self._pause, self._next_pass = PAUSE_LEASES[0], now
+            self._queue.clear()
+        if self._question is not None and now < self._question.began + lease_seconds:
+            return []
+        if not self._queue and now >= self._next_pass and self._state.leases.leased:
+            self._next_pass = now + self._pause * lease_seconds
+            self._pause = min(2 * self._pause, PAUSE_LEASES[1])
+            self._plan(now - lease_seconds)
+        return self._ask(now)
+
+    def _plan(self, overdue: float) -> None:
+        """Queue the partitions that are not whole, or have keys that are unsettled since then."""
+        state, settled = self._state, self._settled
+        settled.prune()
+        lingering = {partition_of(key) for key, it in settled.unsettled.items() if it < overdue}
+        absent = {state.node_id, *state.leases.copies.without}
+        groups: dict[frozenset[NodeId], list[int]] = {}
+        for partition in sorted(state.leases.copies.partitions):
+            if partition in lingering or not settled.is_whole(partition):
+                groups.setdefault(frozenset(state.owners[partition]) - absent, []).append(partition)
+        for grantors, partitions in groups.items():
+            if all(state.features.supports(it, Feature.SUMMARIES) for it in grantors):
+                for at in range(0, len(partitions), PARTITIONS_AT_ONCE):
+                    self._queue.append((grantors, partitions[at : at + PARTITIONS_AT_ONCE]))
+
+    def _ask(self, now: float) -> list[Effect]:
+        state, self._question = self._state, None
+        for _ in range(min(len(self._queue), QUESTIONS_AT_ONCE)):
+            (grantors, partitions), id = self._queue.popleft(), state.new_id()
+            own = summary_of(state, id, partitions)
+            question = _OpenQuestion(id, now, partitions, grantors, {state.node_id: own})
+            if grantors:
+                self._question = question
+                return [
+                    Send(it, AskSummary(id, state.epoch, partitions)) for it in sorted(grantors)
+                ]
+            self._conclude(question)
+        return []
+
+    def on_summary(self, peer: bytes, summary: StoreSummary) -> list[Effect]:
+        question = self._question
+        if question is None or summary.id != question.id or self._losses != self._settled.losses:
+            return []
+        if peer in question.grantors and len(summary.branches) == len(question.partitions):
+            question.summaries[peer] = summary
+        if len(question.summaries) <= len(question.grantors):
+            return []
+        return self._conclude(question) + self._ask(self._state.clock.monotonic())
+
+    def _conclude(self, question: _OpenQuestion) -> list[Effect]:
+        state, summaries = self._state, [*question.summaries.values()]
+        found, wanted = dict[int, tuple[int, int]](), dict[NodeId, dict[int, bytes]]()
+        for at, partition in enumerate(question.partitions):
+            owners, equal, decided = state.owners[partition], _equal(summaries, at), 0
+            for summary in summaries:
+                decided |= summary.decided[at]
+            if len(summaries) == len(owners) and equal & ~decided:
+                if len(owners) == 1 or is_fenced(summaries, at):
+                    decided = ALL_BRANCHES
+                else:
+                    first = min(owners, key=state.full.__contains__)
+                    wanted.setdefault(first, {})[partition] = max(it.terms[at] for it in summaries)
+            found[partition] = equal, equal & decided
+        self._settled.on_compared(question.began, found)
+        effects: list[Effect] = []
+        for first, terms in wanted.items():
+            message = TakeTerms(state.epoch, [*terms], [*terms.values()])
+            is_own = first == state.node_id
+            effects += take_terms(state, first, message) if is_own else [Send(first, message)]
+        return effects
+
+
+def _equal(summaries: list[StoreSummary], at: int) -> int:
+    """The branches of a partition that are the same in all summaries."""
+    equal, own = ALL_BRANCHES, summaries[0].branches[at]
+    for summary in summaries:
+        equal &= ~summary.busy[at]
+        if len(summary.branches[at]) != len(own):
+            return 0
+        if summary.branches[at] != own:
+            equal &= ~sum(1 << branch for branch in differing(own, summary.branches[at]))
+    return equal

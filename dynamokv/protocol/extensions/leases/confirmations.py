@@ -1,0 +1,74 @@
+"""A replica's confirmations wait for the copies that their coordinator does not know of.
+
+Those of its borrowers are recalled while its disk writes.
+
+A holder may go without the lease of an owner that is away. Each quorum of that owner includes the
+holder or one of its grantors, so the grantors wait for the holder in its place. The owner itself
+needs no rule, and may be slow, cut off from the holder, or of an earlier release.
+
+Rules:
+    - The holder is asked when the record is durable here. So its next read finds that record.
+    - Repair and regional writes promise nothing to readers of copies, and locks have no copies.
+      None of them waits.
+    - A member without such copies does not come here on the fast path (``is_needed``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from dynamokv.protocol.base.effects import ClaimStored, Confirm, Effect, Send, Write
+from dynamokv.protocol.extensions.leases.state.answers import CONFIRMING
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages import CALL, Replicate
+from dynamokv.wire.messages.atomic import Claim, ClaimAll, Propose, ProposeAll
+from dynamokv.wire.stored.keys import is_lock_row
+
+_QUESTIONS: Final = (Replicate, Propose, ProposeAll, Claim, ClaimAll)
+
+
+def is_needed(state: NodeState) -> bool:
+    """Whether a confirmation of this member may have to wait."""
+    return bool(state.leases.grants.left_out or state.leases.loans.running)
+
+
+def guarded(state: NodeState, handlers: dict[type[Any], Any]) -> dict[type[Any], Any]:
+    """These handlers of messages, with confirmations that wait."""
+    return handlers | {kind: partial(_serve, state, handlers[kind]) for kind in _QUESTIONS}
+
+
+def _serve(
+    state: NodeState, handler: Callable[[bytes, Any], Any], peer: bytes, request: Any
+) -> list[Effect] | None:
+    effects: list[Effect] | None = handler(peer, request)
+    return effects and delayed(state, peer, request, effects)
+
+
+def delayed(state: NodeState, peer: bytes, request: Any, effects: list[Effect]) -> list[Effect]:
+    """The effects of a peer's request, with a confirmation that waits if it has to."""
+    if not (peer in state.leases.grants.left_out or state.leases.recalls):
+        return effects
+    if getattr(request, "purpose", CALL) is not CALL or all(map(is_lock_row, request.keys)):
+        return effects
+    diverted = state.leases.loans.flush()
+    for effect in effects:
+        if type(effect) is Send and type(effect.message) in CONFIRMING:
+            diverted += on_confirm(state, Confirm(request, effect))
+        elif type(effect) is Write and isinstance(effect.then, (Send, ClaimStored)):
+            diverted.append(effect._replace(then=Confirm(request, effect.then)))
+        else:
+            diverted.append(effect)
+    return diverted
+
+
+def on_confirm(state: NodeState, event: Confirm) -> list[Effect]:
+    """Send a replica's answer, now or when no copy can be older."""
+    request, answer = event
+    if isinstance(answer, ClaimStored):
+        state.terms.stored[answer.partition] = answer.term
+        answer = Send(answer.peer, answer.answer)
+    if type(answer.message) not in CONFIRMING:
+        return [answer]
+    return state.leases.answers.confirm(request, *answer)

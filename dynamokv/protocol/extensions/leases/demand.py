@@ -1,0 +1,58 @@
+"""Which keys a borrower reads again and again without having a copy."""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from dynamokv.wire.stored.keys import is_lease_name
+
+READS_MIN: Final = 3
+"""A key is worth borrowing if it is read this often between two writes."""
+
+SAMPLE_READS: Final = 4096
+"""Only the latest misses are counted at a time."""
+
+KEYS_MAX: Final = 8192
+"""Keys whose misses are remembered."""
+
+
+class Demand:
+    """The misses of one borrower.
+
+    Attributes:
+        misses: how many there were. A race between threads may lose one.
+    """
+
+    def __init__(self, now: float) -> None:
+        self.misses = 0
+        self._latest: deque[bytes] = deque(maxlen=SAMPLE_READS)
+        self._counted = now
+        # By key: since when its misses count, and their number.
+        self._reads: OrderedDict[bytes, tuple[float, int]] = OrderedDict()
+
+    def note(self, names: Sequence[bytes]) -> None:
+        """These keys are read from other processes. Any thread may call."""
+        self.misses += len(names)
+        self._latest.extend(names)
+
+    def ignore(self, name: bytes, until: float) -> None:
+        """Count the misses of a key from this time on."""
+        self._remember(name, until, 0)
+
+    def frequent(self, now: float) -> Iterator[tuple[bytes, float]]:
+        """The keys that have just had ``READS_MIN`` misses, and within how many seconds."""
+        before, self._counted = self._counted, now
+        for _ in range(len(self._latest)):
+            name = self._latest.popleft()
+            since, reads = self._reads.pop(name, (before, 0))
+            if reads + 1 < READS_MIN:
+                self._remember(name, since, reads + (since <= now))
+            elif not is_lease_name(name):
+                yield name, now - since
+
+    def _remember(self, name: bytes, since: float, reads: int) -> None:
+        self._reads[name] = since, reads
+        if len(self._reads) > KEYS_MAX:
+            self._reads.popitem(last=False)

@@ -1,0 +1,377 @@
+"""The holder's side of read leases: it asks for them, renews them, and opens the table.
+
+Rules:
+    - The table is open until the first lease ends, by the monotonic and by the wall clock, because
+      the first stands still while a machine is suspended. Without other owners it is open for a
+      lease time, since workers go on reading the table of a member that was killed.
+    - A holder asks only owners whose leases complete those of some partition. Any other lease would
+      delay writes for nothing.
+    - It goes without an owner that is down, or has granted nothing for a lease time, where the
+      others are a majority together with it. It never goes without one that refuses.
+    - A grant counts only if it was asked for under the present topology, without the owners that
+      are left out now, and after the holder has heard of the grantor's present run.
+    - No lease is asked for while a member runs an earlier release. It may coordinate a write of
+      keys that it does not own.
+    - Requests and returns wait until the copies of earlier leases are recalled. With them, grantors
+      would stop waiting for those.
+    - A member that is not read has no timer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from math import ceil, inf
+from operator import sub
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.extensions.leases.balance import (
+    COPIES_AT_ONCE,
+    COPIES_PER_SECOND,
+    Balance,
+    stakes_of,
+)
+from dynamokv.protocol.extensions.leases.comparison import Comparisons
+from dynamokv.protocol.extensions.leases.state.gate import TableGate
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.read_leases import (
+    LeaseGranted,
+    LeaseRefused,
+    LeaseRequest,
+    LeaseReturned,
+    PartialLeaseRequest,
+    RefusalReason,
+)
+
+RENEWALS: Final = 4
+"""Requests to each grantor in a lease time."""
+
+PROBATION_LEASES: Final = 2
+"""A late grantor is left out until it has been in time for this long."""
+
+NOT_READ: Final = "this member's keys are not being read"
+
+_REFUSALS: Final[dict[int, str]] = {
+    RefusalReason.SWITCHED_OFF: "has read_lease=0",
+    RefusalReason.SHORT_TIMEOUT: "has a request_timeout of less than twice its read_lease",
+    RefusalReason.SLOW_HOLDER: (
+        "refuses for a while, because its writes have waited for this member"
+    ),
+}
+
+
+class _Grantor:
+    """What a holder has from one grantor.
+
+    Attributes:
+        after: grants for requests up to this number do not count.
+        generation: the grantor's run and generation; ``None`` before a grant.
+        until, until_ms: the end of the lease, by the monotonic and the wall clock.
+        lease_seconds: the duration of its last grant.
+        late_until: it is asked, but left out until then.
+    """
+
+    __slots__ = ("after", "generation", "late_until", "lease_seconds", "until", "until_ms")
+
+    def __init__(self, after: int, late_until: float = -inf) -> None:
+        self.after, self.late_until = after, late_until
+        self.generation: tuple[int, int] | None = None
+        self.until, self.until_ms = -inf, 0
+        self.lease_seconds = inf
+
+
+class LeaseHolder:
+    """The leases that one member holds.
+
+    Attributes:
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+        misses: reads of its own keys that no copy could answer.
+        why_not: why some or all of its partitions have no leases; empty if all have.
+    """
+
+    def __init__(
+        self, state: NodeState, gate: TableGate, run: int, on_due: Callable[[], None]
+    ) -> None:
+        self.due = inf
+        self.misses = 0
+        self.why_not = NOT_READ
+        self.comparisons = Comparisons(state)
+        self._state = state
+        self._gate, self._table = gate, gate.table
+        self._run = run
+        self._on_due = on_due
+        self._lease_seconds = state.settings.read_lease
+        self._balance = Balance(state.settings.lease_reads_min)
+        self._copies_per_renewal = ceil(COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
+        self._grantors: dict[NodeId, _Grantor] = {}
+        self._runs: dict[NodeId, int] = {}
+        self._refusals: dict[NodeId, tuple[float, str]] = {}
+        # By other owners: the partitions that this member shares with them, and that do not move.
+        self._shares: dict[frozenset[NodeId], list[int]] = {}
+        self._number = self._borrowed = 0
+        self._sent: dict[int, tuple[float, int]] = {}
+        self._counted = (0, 0, 0, 0)
+        self._last_read = 0.0
+        # What leases save and cost, and the distances for which that holds.
+        self._stakes = self._balance.stakes
+        self._weighed: object = None
+        self._is_asking = self._is_closed = False
+
+    @property
+    def grantors(self) -> list[NodeId]:
+        """The members whose leases are running."""
+        now = self._state.clock.monotonic()
+        return [peer for peer, grantor in self._grantors.items() if grantor.until > now]
+
+    def on_miss(self, count: int) -> None:
+        """Count reads that a lease might have saved."""
+        self.misses += count
+        if self.due == inf and not self._is_closed:
+            self._last_read = self.due = self._state.clock.monotonic()
+            self._state.leases.copies.follow_writes(follows=True)
+            self._on_due()
+
+    def on_borrowed(self, count: int) -> None:
+        """Count reads that its loans have saved, or might save."""
+        self._borrowed += count
+        self.on_miss(0)
+
+    def tick(self, now: float) -> list[Effect]:
+        """Renew the leases that pay, and return the others."""
+        if now < self.due:
+            return []
+        state = self._state
+        self._lease_seconds = state.leases.term.seconds
+        lease_seconds = min(
+            [self._lease_seconds, *(grantor.lease_seconds for grantor in self._grantors.values())]
+        )
+        self.due = now + lease_seconds / RENEWALS
+        self._account(now)
+        idle_seconds = limits.READ_LEASE_IDLE_SECONDS * state.settings.lease_time_scale
+        if now - self._last_read >= idle_seconds:
+            return self._rest()
+        state.leases.copies.settle_ended()
+        return self._renew(now) + self.comparisons.tick(now)
+
+    def _renew(self, now: float) -> list[Effect]:
+        self.why_not = self._why_none()
+        return self._ask((), now) if self.why_not else self._choose(now)
+
+    def _choose(self, now: float) -> list[Effect]:
+        """Decide whose leases to ask for, and whom to go without."""
+        state, peers = self._state, sorted(frozenset[NodeId]().union(*self._shares))
+        away = {peer: text for peer in peers if (text := self._why_away(peer))}
+        refusing = {peer: text for peer, (until, text) in self._refusals.items() if now < until}
+        late = {peer: "grants late" for peer in peers if self._is_late(peer, now)}
+        without, reasons = frozenset(away | late), late | away | refusing
+        shares = []
+        for owners in self._shares:
+            if owners.isdisjoint(refusing) and self._can_spare(owners, away):
+                shares.append(owners.difference(away))
+            if not (owners.isdisjoint(refusing) and self._can_spare(owners, without)):
+                peer = min(owners.intersection(refusing) or owners & without)
+                self.why_not = f"{state.address_of(peer)} {reasons[peer]}"
+        if not self._shares:
+            self.why_not = "this member owns no partition that is not moving"
+        return self._ask(shares, now, without if shares else frozenset())
+
+    def _account(self, now: float) -> None:
+        copies = self._state.leases.copies
+        counted = self.misses, self._table.hits, copies.store_reads + self._borrowed, copies.writes
+        misses, hits, others, writes = map(sub, counted, self._counted)
+        self._counted = counted
+        if misses or hits or others:
+            self._last_read = now
+        if (distances := self._state.round_trips.distances) is not self._weighed:
+            self._stakes, self._weighed = stakes_of(self._state, self._shares), distances
+        self._balance.stakes = self._stakes
+        if copies.partitions:
+            self._balance.count(hits + others, writes, len(self._grantors), now)
+            earned = copies.allowance + hits
+        else:
+            self._balance.estimate(misses + others, writes, now)
+            earned = 0
+        copies.allowance = min(earned + self._copies_per_renewal, COPIES_AT_ONCE)
+
+    def _why_none(self) -> str:
+        state = self._state
+        if state.settings.request_timeout < 2 * self._lease_seconds:
+            return f"this member {_REFUSALS[RefusalReason.SHORT_TIMEOUT]}"
+        if unfit := eligibility.why_not(state, eligibility.HOLD_LEASE):
+            return unfit.text
+        if not self._balance.pays:
+            return "leases would cost more than they save: too few reads"
+        # The last level counts also while a member is down.
+        levels, needed = state.features.last_levels, Feature.READ_LEASES
+        outdated = [peer for peer in state.member_ids if levels.get(peer, needed) < needed]
+        return f"{state.address_of(min(outdated))} runs an earlier release" if outdated else ""
+
+    def _why_away(self, peer: NodeId) -> str:
+        """Why this member cannot be asked for a lease."""
+        state = self._state
+        if peer not in state.up:
+            return "is down"
+        is_silent = peer in state.unheard or peer not in state.features.levels
+        return "has not answered yet" if is_silent else ""
+
+    def _is_late(self, peer: NodeId, now: float) -> bool:
+        """Requests count, and not seconds, so a stall of the holder itself makes nobody late."""
+        grantor = self._grantors.get(peer) or _Grantor(self._number)
+        if self._number - grantor.after >= RENEWALS:
+            grantor.late_until = now + PROBATION_LEASES * self._lease_seconds
+        is_returning = peer in self._state.leases.copies.without and not grantor.generation
+        return is_returning or now < grantor.late_until
+
+    def _can_spare(self, owners: frozenset[NodeId], absent: Iterable[NodeId]) -> bool:
+        """Whether the rest of these other owners are enough."""
+        rest, supports = owners.difference(absent), self._state.features.supports
+        is_majority = 2 * len(rest) >= len(owners)
+        return rest == owners or (
+            is_majority and all(supports(peer, Feature.PARTIAL_LEASES) for peer in rest)
+        )
+
+    def _ask(
+        self,
+        shares: Iterable[frozenset[NodeId]],
+        now: float,
+        without: frozenset[NodeId] = frozenset(),
+    ) -> list[Effect]:
+        """Ask these sets of owners for their leases, and return all others."""
+        state, shares = self._state, [*shares]
+        wanted = sorted(frozenset().union(*shares))
+        returned = [peer for peer in self._grantors if peer not in wanted]
+        had_granted = [self._grantors.pop(peer).generation for peer in returned]
+        was_asking, self._is_asking = self._is_asking, bool(shares)
+        before, state.leases.copies.without = state.leases.copies.without, without
+        if without - before:
+            self._forget(self._grantors)
+        if any(had_granted) or was_asking != self._is_asking or without != before:
+            self._reset()
+        self._open(now)
+        effects: list[Effect] = [
+            Send(peer, LeaseReturned(self._run, self._number)) for peer in returned
+        ]
+        for peer in wanted:
+            self._grantors.setdefault(peer, _Grantor(self._number))
+        self._number += 1
+        self._sent[self._number] = now, state.clock.wall_ms()
+        self._sent.pop(self._number - RENEWALS, None)
+        term_ms = round(self._lease_seconds * 1000)
+        request = LeaseRequest(self._run, self._number, state.epoch, 0, term_ms)
+        partial = PartialLeaseRequest(*request, sorted(without))
+        for peer in wanted:
+            is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
+            effects.append(Send(peer, partial if is_partial else request))
+        return state.leases.loans.after(state.leases.loans.total(), effects.copy)
+
+    def _granted(self) -> dict[NodeId, _Grantor]:
+        """The grantors whose leases count."""
+        without, grantors = self._state.leases.copies.without, self._grantors.items()
+        return {peer: it for peer, it in grantors if it.generation and peer not in without}
+
+    def _reset(self) -> None:
+        """Drop all copies, and make new ones where enough owners have granted."""
+        granted, without = self._granted().keys(), self._state.leases.copies.without
+        complete = [
+            partitions
+            for owners, partitions in (self._shares.items() if self._is_asking else ())
+            if owners - without <= granted and self._can_spare(owners, without)
+        ]
+        self._state.leases.copies.reset(frozenset().union(*complete))
+
+    def _open(self, now: float) -> None:
+        """Let the table be read until the first lease ends."""
+        granted = self._granted().values()
+        seconds = self._lease_seconds if self._state.leases.leased else 0
+        wall_ms = self._state.clock.wall_ms()
+        self._state.leases.copies.until = until = (
+            min([now + seconds, *(grantor.until for grantor in granted)]),
+            min([wall_ms + round(seconds * 1000), *(grantor.until_ms for grantor in granted)]),
+        )
+        self._gate.set(self._state.node_id, until if self._state.leases.leased else None)
+
+    def on_granted(self, peer: bytes, message: LeaseGranted) -> list[Effect]:
+        grantor, sent = self._grantors.get(NodeId(peer)), self._sent.get(message.number)
+        if grantor is None or sent is None or message.run != self._run:
+            return []
+        if message.number <= grantor.after:
+            return []
+        generation = message.grantor_run, message.generation
+        grantor.after = message.number
+        if generation != grantor.generation:
+            grantor.generation = generation
+            if peer not in self._state.leases.copies.without:
+                self._reset()
+        grantor.lease_seconds = message.term_ms / 1000
+        grantor.until = sent[0] + grantor.lease_seconds
+        grantor.until_ms = sent[1] + message.term_ms
+        self._open(self._state.clock.monotonic())
+        return []
+
+    def on_refused(self, peer: bytes, message: LeaseRefused) -> list[Effect]:
+        if peer in self._grantors:
+            now = self.due = self._state.clock.monotonic()
+            text = _REFUSALS.get(message.reason, "refuses")
+            self._refusals[NodeId(peer)] = now + message.pause_ms / 1000, text
+            self._on_due()
+        return []
+
+    def on_features(self, peer: NodeId) -> None:
+        """A member has named its release."""
+        if self._state.features.lacks(peer, Feature.READ_LEASES):
+            self._forget(self._grantors)  # they were asked before this answer came
+
+    def on_run(self, peer: NodeId, run: int) -> None:
+        """A member names its run. A new one does not know what the last has granted."""
+        if self._runs.get(peer) != run:
+            self._runs[peer] = run
+            self._forget([peer])
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        """The member may return with other settings."""
+        self._refusals.pop(peer, None)
+
+    def on_topology_changed(self) -> None:
+        state, self._shares, self._weighed = self._state, {}, None
+        for partition, owners in enumerate(state.owners):
+            if state.node_id not in owners:
+                continue
+            if (
+                eligibility.why_not(state, eligibility.HOLD_LEASE, (partition,))
+                is not eligibility.MOVING
+            ):
+                others = frozenset(owners) - {state.node_id}
+                if others.issubset(state.member_ids):
+                    self._shares.setdefault(others, []).append(partition)
+        self._runs = {peer: run for peer, run in self._runs.items() if state.is_member(peer)}
+        self._forget(self._grantors)
+        self._reset()
+        if self.due < inf:
+            self.due = state.clock.monotonic()
+
+    def _forget(self, peers: Iterable[NodeId]) -> None:
+        """Stop using the leases of these members, also those that are under way."""
+        known = {
+            peer: _Grantor(self._number, it.late_until)
+            for peer in peers
+            if (it := self._grantors.get(peer))
+        }
+        if known:
+            self._grantors |= known
+            self._reset()
+
+    def _rest(self) -> list[Effect]:
+        effects = self._ask((), self._state.clock.monotonic())
+        self.due, self.why_not = inf, NOT_READ
+        self._balance = Balance(self._state.settings.lease_reads_min)
+        self._state.leases.copies.follow_writes(follows=False)
+        return effects
+
+    def close(self) -> list[Effect]:
+        """Close the table permanently, and return the leases."""
+        self._is_closed = True
+        return self._rest()

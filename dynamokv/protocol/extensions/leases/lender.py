@@ -1,0 +1,158 @@
+"""The lender's side of loans: a holder passes its copies on, to clients and to other members.
+
+Rules:
+    - A loan ends with the lender's leases. The borrower is told less, by the margin for its clock.
+    - No loan is granted before the lending row is durable, or renewed while a recall is overdue.
+    - A key is lent only if it has not changed while the borrower read it several times. So a
+      counter is never lent, nor a session that changes with each request.
+    - A borrower's hits count as reads of the lender, for its leases and for eviction.
+    - A member with a rate limit lends nothing, because it could not count those hits.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.protocol.base.effects import Effect, Send, Write
+from dynamokv.protocol.extensions.leases.holder import RENEWALS, LeaseHolder
+from dynamokv.protocol.extensions.leases.state.answers import OVERDUE_SHARE
+from dynamokv.protocol.extensions.leases.state.loans import LENDING, NEWCOMERS, Loan
+from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages.loans import LoanGranted, LoanRefused, LoanRequest, LoanReturned, NoLoan
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import LENDING_ROW, partition_of
+
+BORROWERS_MAX: Final = 64
+"""Of one lender. Each costs it two messages for each renewal."""
+
+LENT_MAX: Final = 131_072
+"""Keys of all its loans together."""
+
+COPY_BYTES_MAX: Final = 120 * 1024
+"""A larger copy would not fit into the table of a client."""
+
+GRANT_BYTES: Final = 512 * 1024
+"""A grant takes no further copy beyond this size."""
+
+REFUSAL_MS: Final = 30_000
+
+GAP_LEASES: Final = 4
+"""A loan that has run out can be renewed for this long, unless a key was recalled meanwhile."""
+
+
+class Lender:
+    """Answers the borrowers of one member."""
+
+    def __init__(self, state: NodeState, holder: LeaseHolder | None) -> None:
+        self._state, self._loans = state, state.leases.loans
+        self._lease_seconds = state.settings.read_lease
+        self._holder = holder if state.settings.read_loans else None
+        self._has_row = False
+
+    def start(self) -> None:
+        """Honour what the earlier run may have lent."""
+        state = self._state
+        self._has_row = state.leases.copies.durable(LENDING_ROW) != b""
+        if self._has_row or (state.store_damaged and self._holder is not None):
+            self._loans.assume(state.leases.term.assumed_until)
+
+    def on_renewal(self, peer: bytes, request: LoanRequest) -> list[Effect] | None:
+        """``on_request`` for the fast path. A new loan may change the node's handlers."""
+        return self.on_request(peer, request) if request.run in self._loans.running else None
+
+    def on_request(self, peer: bytes, request: LoanRequest) -> list[Effect]:
+        state, loans, now = self._state, self._loans, self._state.clock.monotonic()
+        if refusal := self._refusal(request.run, now):
+            return [Send(peer, refusal)]
+        assert self._holder is not None
+        self._holder.on_borrowed(request.hits + len(request.wanted))
+        left = state.leases.copies.seconds_left()
+        if left <= 0 or not state.leases.leased:
+            return [Send(peer, LoanRefused(NoLoan.NO_LEASES, 0))]
+        if (loan := loans.running.get(request.run)) is None:
+            if state.leases.copies.durable(LENDING_ROW) != LENDING:
+                return self._write_row()
+            loan = loans.running[request.run] = Loan(request.run, state.new_id(), now)
+        patience = state.patience(self._lease_seconds * OVERDUE_SHARE, (peer,))
+        if request.number <= loan.number or loans.is_overdue(loan, now - patience):
+            return []
+        loan.peer, loan.number = peer, request.number
+        loan.until = max(loan.until, state.leases.copies.until[0])
+        loans.take_back(loan, [state.locate(name)[0] for name in request.unused])
+        if state.note_reads is not None:
+            state.note_reads(request.used)
+        lent = self._lend(loan, request) if request.wanted else {}
+        times_ms = int(left / MARGIN * 1000), round(state.leases.term.seconds / RENEWALS * 1000)
+        grant = LoanGranted(*request[:2], loan.generation, *times_ms, [*lent], [*lent.values()])
+        return [Send(peer, grant)]
+
+    def _refusal(self, run: int, now: float) -> LoanRefused | None:
+        loans, pause_ms = self._loans, round(REFUSAL_MS * self._state.settings.lease_time_scale)
+        if self._holder is None:
+            return LoanRefused(NoLoan.SWITCHED_OFF, pause_ms)
+        if self._state.has_rate_limits:
+            return LoanRefused(NoLoan.RATE_LIMITED, pause_ms)
+        if left_ms := loans.pauses.left_ms(run, now):
+            return LoanRefused(NoLoan.SLOW_BORROWER, left_ms)
+        if run in loans.running:
+            return None
+        if left_ms := loans.pauses.left_ms(NEWCOMERS, now):
+            return LoanRefused(NoLoan.SLOW_OTHERS, left_ms)
+        return (
+            LoanRefused(NoLoan.TOO_MANY, pause_ms) if len(loans.running) >= BORROWERS_MAX else None
+        )
+
+    def _lend(self, loan: Loan, request: LoanRequest) -> dict[bytes, bytes]:
+        """The copies of those wanted keys that are worth lending, by name."""
+        state, copies, lent = self._state, self._state.leases.copies, dict[bytes, bytes]()
+        in_all = sum(len(it.keys) for it in self._loans.running.values())
+        room, size = min(LENT_MAX - in_all, limits.LOAN_KEYS_MAX - len(loan.keys)), 0
+        wall_ms = max(state.clock.wall_ms(), wall_ms_of(state.hybrid.last))
+        for name, span_ms in zip(request.wanted, request.spans_ms, strict=True):
+            key = state.locate(name)[0]
+            has_room = size < GRANT_BYTES and (key in loan.keys or len(lent) < room)
+            if not has_room or partition_of(key) not in copies.partitions:
+                continue
+            record = copies.durable(key)
+            if record and (len(record) > COPY_BYTES_MAX or _written_ms(record) > wall_ms - span_ms):
+                continue
+            if (copy := copies.get(name)) is not None:
+                self._loans.lend(loan, key)
+                lent[name], size = copy, size + len(copy)
+        return lent
+
+    def on_returned(self, _: bytes, message: LoanReturned) -> list[Effect]:
+        loan = self._loans.running.get(message.run)
+        return self._loans.end(loan) if loan is not None and loan.number <= message.number else []
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Forget the loans that nobody renews, and delete the lending row once nobody reads. That
+        waits until the disk is in use anyway: a row that is left over only makes the run after a
+        crash wait for one lease time."""
+        state, loans, effects = self._state, self._loans, list[Effect]()
+        forgotten_before = now - GAP_LEASES * self._lease_seconds
+        for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
+            effects += loans.end(loan)
+        is_resting = state.clock.wall_ms() > wall_ms_of(state.hybrid.ceiling)
+        is_kept = loans.running or state.leases.leased or is_resting
+        return effects if is_kept else effects + self.close()
+
+    def _write_row(self) -> list[Effect]:
+        reader, self._has_row = self._state.reader, True
+        if LENDING_ROW in reader.staged:
+            return []
+        return [Write(reader.stage([(LENDING_ROW, LENDING)]), synced=True)]
+
+    def close(self) -> list[Effect]:
+        """Spare the next run its wait, if all copies are back. The member holds no leases."""
+        if not self._has_row or self._loans.recalls:
+            return []
+        self._has_row = False
+        return [Write(self._state.reader.stage([(LENDING_ROW, None)]))]
+
+
+def _written_ms(record: bytes) -> int:
+    return wall_ms_of(max(records.context_of(record).values(), default=0))

@@ -1,0 +1,108 @@
+"""Replies from the table of copies. Members and their workers use them, in any thread."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.ports import CopyReader
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.ring.record import JointOwners
+from dynamokv.types import MAJORITIES, Consistency, NodeId, replicas_needed
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Action, decode_outcome
+from dynamokv.wire.stored.context import SEAL_BYTES
+from dynamokv.wire.stored.keys import is_lease_name
+
+READS: Final = frozenset({m.GetRequest, m.AtomicRequest, m.AtomicBatch})
+"""The requests that may be reads."""
+
+MISS_CAUSES: Final = ("no_lease", "unsettled", "not_borrowed")
+"""Why a read has asked other hosts: the first two for a key that its member owns."""
+
+_MAJORITIES: Final = MAJORITIES | {int(Consistency.TWO)}
+
+
+def reply_from(table: CopyReader, state: ProcessState, id: int, request: Any) -> m.Message | None:
+    """The reply to a request of ``READS``, if it only reads, and the table has all of its keys."""
+    if type(request) is m.GetRequest:
+        return _records(table, state, id, request)
+    if not only_reads(request) or (copies := _copies(table, request.names)) is None:
+        return None
+    outcomes, wall_ms = [decode_outcome(id, copy) for copy in copies], state.clock.wall_ms()
+    if any(0 < outcome.expires_ms <= wall_ms for outcome in outcomes):
+        # An expiry has to be decided before it is shown.
+        return None
+    return outcomes[0] if type(request) is m.AtomicRequest else m.AtomicBatchDone(id, copies)
+
+
+def only_reads(request: m.AtomicRequest | m.AtomicBatch) -> bool:
+    """Whether any owner may serve the request. A repeated read has failed at an owner, which may
+    lack the Paxos term or the value: only a round of the coordinator brings it those."""
+    if isinstance(request, m.AtomicRequest):
+        return request.action == Action.READ and not request.again
+    return all(call[0] == Action.READ for call in request.calls)
+
+
+def may_be_local(state: ProcessState, request: Any) -> bool:
+    """Whether a copy would save this request of ``READS`` its quorum."""
+    if type(request) is m.GetRequest:
+        return request.level in _MAJORITIES and request.level not in state.regional
+    return only_reads(request) and not is_lease_name(request.names[0])
+
+
+def is_nearer(state: ProcessState, request: Any) -> bool:
+    """Whether a member should pass its get on: it is no owner, and a quorum is far, but an owner
+    that may hold a copy is near."""
+    if type(request) is not m.GetRequest or not (
+        state.settings.read_lease and may_be_local(state, request)
+    ):
+        return False
+    owners, trips = state.locate_all(request.names)[1], state.round_trips
+    if not owners or state.node_id in owners or not trips.to_majority(owners):
+        return False
+    return bool(state.up.intersection(owners).difference(state.slow, trips.distances))
+
+
+def overlaps_local_quorum(state: ProcessState, level: int, owners: Sequence[NodeId]) -> bool:
+    """Whether this level is a number of owners that overlaps the ``LOCAL_QUORUM`` of one of several
+    regions. Such a read cannot use a copy, because those writes wait for no holder."""
+    assert state.topology is not None
+    if level in MAJORITIES:
+        return False
+    parts = state.topology.by_region(owners).values()
+    smallest = replicas_needed(Consistency.LOCAL_QUORUM, min(map(len, parts)))
+    return len(parts) > 1 and level + smallest > len(owners)
+
+
+def _records(
+    table: CopyReader, state: ProcessState, id: int, request: m.GetRequest
+) -> m.GetDone | None:
+    # A write at LOCAL_QUORUM waits for no holder, so a read that has to see it cannot use a copy.
+    if request.level == Consistency.ALL or request.level in state.regional or not state.topology:
+        return None
+    if (copies := _copies(table, request.names)) is None:
+        return None
+    owners = state.shared_owners or state.locate(request.names[0])[1]
+    needed = replicas_needed(request.level, len(owners))
+    # A reader that has missed the end of a move would name the wrong owners.
+    if needed > len(owners) // 2 + 1 or type(owners) is JointOwners:
+        return None
+    if state.regional and overlaps_local_quorum(state, request.level, owners):
+        return None
+    found = [copy[SEAL_BYTES:] for copy in copies]
+    seals = [copy[:SEAL_BYTES] for copy in copies] if request.sealed else []
+    # By its lease, each owner vouches for a copy.
+    return m.GetDone(id, state.epoch, needed, [*owners], found, seals)
+
+
+def _copies(table: CopyReader, names: list[bytes]) -> list[bytes] | None:
+    """The copies of all these keys, if they fit into one answer."""
+    copies, room = [], limits.ANSWER_BYTES_MAX
+    for name in names:
+        copy = table.get(name)
+        if copy is None or (room := room - len(copy)) < 0:
+            return None
+        copies.append(copy)
+    return copies

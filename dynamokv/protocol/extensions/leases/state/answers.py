@@ -1,0 +1,300 @@
+"""Held answers: an answer that has its quorum waits until no holder can show anything older.
+
+A holder confirms an answer in one of two ways. It answers the request that it got as an owner: it
+has stored the write, or holds the very record that was read. Or it is asked to drop its copies. Its
+next read then asks a quorum, and finds the value.
+
+Rules:
+    - The leases that count are those at the moment of the quorum, not those at the start. A lease
+      of a later generation begins without copies.
+    - A holder for which an answer has waited a tenth of the lease time gets no renewal, so the
+      wait ends. This time, like all here, is longer for a far holder (``ProcessState.patience``).
+    - An answer also waits for this member's own recalls of its keys, as if for one more holder.
+    - If the request's time is over first, it fails as if the quorum had not answered.
+    - A coordinator that has lost the key does not know its holders. The owners wait for them in its
+      place (``Invalidate``).
+    - Holders are told of writes that have ended, so that their next read is local again. Such a
+      notice waits for another message to the holder: a reply, a write, or the next grant. A frame
+      of its own would cost as much as the read that it might save. A single key that this member
+      does not read itself waits for the next grant, where it shares a notice with many others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from functools import partial
+from math import inf
+from typing import Any, Final
+
+from dynamokv.protocol.base.effects import LOCAL, Coordinated, Effect, Origin, Send, answer, refuse
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.extensions.leases.state.copies import LeasedCopies
+from dynamokv.protocol.extensions.leases.state.grants import ASSUMED, GrantedLease, Grants
+from dynamokv.protocol.extensions.leases.state.term import MARGIN
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.loans import Recalling
+from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, Invalidate
+from dynamokv.wire.schema import code_without_answer
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import is_barrier_row, partition_of
+
+LATE_SHARE: Final = 1 / 25
+"""After this share of the lease time, a holder that has not answered is asked to drop its copies.
+That needs no disk."""
+
+OVERDUE_SHARE: Final = 1 / 10
+"""After this share, its lease is not renewed."""
+
+_new: Final = tuple.__new__
+
+TIME_IS_OVER: Final = (
+    "a process that holds a read lease or a loan did not answer, and that outlasted the timeout: "
+    "use a timeout of at least twice read_lease"
+)
+
+CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.Same})
+
+
+class Shown(NamedTuple):
+    """What an answer shows, and who has it.
+
+    Attributes:
+        confirmed: the owners that have stored the records, or hold them.
+        awaited: owners that have yet to answer a request which asks for that.
+        is_read: the records were read.
+        is_new: they were written.
+    """
+
+    keys: Sequence[bytes]
+    records: Sequence[bytes]
+    confirmed: Collection[bytes]
+    awaited: Collection[bytes]
+    is_read: bool = False
+    is_new: bool = False
+
+
+NOTHING: Final = Shown((), (), (), ())
+
+
+class _Confirmation(Coordinated):
+    """A coordinator's request to this member as a replica."""
+
+
+class _Held(NamedTuple):
+    """An answer, and the leases that it waits for. ``asked``: holders that got ``DropCopies``."""
+
+    operation: Coordinated
+    message: m.Message
+    shown: Shown
+    leases: dict[NodeId, GrantedLease]
+    since: float
+    asked: list[NodeId]
+
+
+class HeldAnswers:
+    """The answers of one coordinator.
+
+    Attributes:
+        held: by request id, the oldest first.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: ProcessState, grants: Grants, copies: LeasedCopies) -> None:
+        self.held: dict[int, _Held] = {}
+        self.due = inf
+        self._state = state
+        self._grants = grants
+        self._copies, self._loans = copies, copies.loans
+        self._late = state.settings.read_lease * LATE_SHARE or inf
+
+    def answer(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
+        """Answer a request that has its quorum, now or when the holders have confirmed it."""
+        state = self._state
+        now, owners = state.clock.monotonic(), state.shared_owners or self._owners(shown.keys)
+        if shown.keys and is_barrier_row(shown.keys[0]):
+            # It stands for a write of other keys, which no coordinator has answered.
+            self._copies.clear()
+            shown = NOTHING
+        leases = self._grants.unconfirmed(owners, shown.confirmed, now)
+        effects: list[Effect] = []
+        if self._loans.recalls and (recalls := self._loans.awaited(shown.keys)):
+            leases[state.node_id] = GrantedLease(ASSUMED, 0, inf)
+            effects = self._loans.after(recalls, partial(self._on_recalled, operation.id))
+            if type(operation) is _Confirmation:
+                effects += self.excuse(*operation.origin)
+        if not leases:
+            return self._release(operation, message, shown)
+        held = self.held[operation.id] = _new(_Held, (operation, message, shown, leases, now, []))
+        for holder, lease in leases.items():
+            self.due = min(self.due, now + self._late, lease.until, operation.deadline)
+            if holder not in shown.awaited:
+                effects += self._ask(holder, held)
+        state.idle_until = min(state.idle_until, self.due)
+        return effects
+
+    def invalidate(self, peer: bytes, request: Invalidate) -> list[Effect]:
+        """Wait for the holders in place of a former owner."""
+        id = self._state.new_id()
+        try:
+            self._owners(request.keys)
+            for record in request.records:
+                records.decode(record)
+        except (IndexError, ValueError) as error:
+            self._state.counters["poison_records"] += 1
+            return refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
+        now, origin = self._state.clock.monotonic(), Origin(peer, request.id)
+        operation = Coordinated(id, origin, request, now)
+        shown = Shown(request.keys, request.records, (), ())
+        return self.answer(operation, m.Replicated(request.id), shown)
+
+    def confirm(self, request: Any, peer: bytes, message: m.Message) -> list[Effect]:
+        """Answer as a replica, and wait for the holders that go without this coordinator."""
+        state, origin = self._state, Origin(peer, request.id)
+        operation = _Confirmation(state.new_id(), origin, request, state.clock.monotonic())
+        known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
+        shown = Shown(request.keys, getattr(request, "records", ()), known, ())
+        return self.answer(operation, message, shown)
+
+    def _on_recalled(self, id: int) -> list[Effect]:
+        state, held = self._state, self.held.get(id)
+        return [] if held is None else self._without(state.node_id, held, state.clock.monotonic())
+
+    def excuse(self, peer: bytes, id: int) -> list[Effect]:
+        """Tell a coordinator that its request waits for borrowers, and not for this member."""
+        if not self._state.features.supports(peer, Feature.LOANS):
+            return []
+        return [Send(peer, Recalling(id))]
+
+    def on_recalling(self, holder: bytes, message: Recalling) -> list[Effect]:
+        if lease := self._grants.leases.get(NodeId(holder)):
+            until = self._state.clock.monotonic() + self._grants.term.seconds * MARGIN
+            lease.excused.setdefault(message.id, until)
+        return []
+
+    def _owners(self, keys: Sequence[bytes]) -> Iterable[NodeId]:
+        owners = self._state.owners
+        return dict.fromkeys([owner for key in keys for owner in owners[partition_of(key)]])
+
+    def _ask(self, holder: NodeId, held: _Held) -> list[Effect]:
+        # An assumed holder may be of a release that does not know the message.
+        if holder in held.asked or held.leases[holder].is_assumed:
+            return []
+        held.asked.append(holder)
+        keys, digests = [*held.shown.keys], [*map(records.digest, held.shown.records)]
+        if keys and not digests:
+            digests = held.operation.request.digests  # of a claim
+        return [Send(holder, DropCopies(held.operation.id, keys, digests))]
+
+    def on_reply(self, holder: NodeId, message: Any) -> list[Effect]:
+        """An owner has answered a request whose own answer is held."""
+        held, kind = self.held[message.id], type(message)
+        # This member's own entry stands for its recalls, which its disk cannot confirm.
+        if holder not in held.leases or holder == self._state.node_id:
+            return []
+        if kind is CopiesDropped or (kind in CONFIRMING and holder in held.shown.awaited):
+            return self._without(holder, held, self._state.clock.monotonic())
+        return self._ask(holder, held)
+
+    def on_lease_ended(self, holder: NodeId, now: float) -> list[Effect]:
+        """Forget a lease, and give the answers that have waited only for it."""
+        self._grants.end(holder)
+        effects: list[Effect] = []
+        for held in [it for it in self.held.values() if holder in it.leases]:
+            effects += self._without(holder, held, now)
+        return effects
+
+    def _without(self, holder: NodeId, held: _Held, now: float) -> list[Effect]:
+        operation, message, shown, leases, since, _ = held
+        if operation.id not in (lease := leases.pop(holder)).excused:
+            trips = self._state.round_trips
+            due = min(now, trips.patience(since, (holder,))) if trips.distances else since
+            lease.waits.append(now - due)
+        if leases:
+            return []
+        del self.held[operation.id]
+        if not self.held:
+            self.due = inf
+        counters = self._state.counters
+        counters["held_answers"] += 1
+        counters["held_answers_us"] += round((now - since) * 1_000_000)
+        return self._release(operation, message, shown)
+
+    def _release(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
+        copies, origin = self._copies, operation.origin
+        if shown.is_read and copies.partitions:
+            copies.after_read(operation.began, shown.keys, shown.records, shown.confirmed)
+        if shown.is_new:
+            # The holders may settle the keys of a write. This one hurries for those of its table.
+            digests = [*map(records.digest, shown.records)]
+            self._grants.settled.append(write := (shown.keys, digests))
+            copies.ended.append(write)
+            is_in_use = not copies.dropped.isdisjoint(shown.keys) and copies.settle_ended()
+            if is_in_use or len(digests) > 1:
+                self._grants.make_notices()
+                return [*self._grants.notices((origin.peer,)), answer(origin, message)]
+        return [answer(origin, message)]
+
+    def forget(self, ticket: int) -> list[Effect]:
+        """Drop the answer that the application no longer waits for."""
+        origin = Origin(LOCAL, ticket)
+        for id in [id for id, held in self.held.items() if held.operation.origin == origin]:
+            del self.held[id]
+        return []
+
+    def is_overdue(self, holder: NodeId, now: float) -> bool:
+        """Whether an answer has waited so long for this holder that its lease must run out."""
+        state = self._state
+        since = now - state.patience(state.settings.read_lease * OVERDUE_SHARE, (holder,))
+        return any(
+            it.since < since
+            and holder in it.leases
+            and it.leases[holder].excused.get(id, now) <= now
+            for id, it in self.held.items()
+        )
+
+    def tick(self, now: float) -> list[Effect]:
+        """End the leases that have run out, and ask late holders."""
+        if now < self.due:
+            return []
+        effects: list[Effect] = []
+        for held in [*self.held.values()]:
+            for holder, lease in [*held.leases.items()]:
+                if lease.until <= now:
+                    self._outwaited(holder, lease, now)
+                    effects += self._without(holder, held, now)
+        self.due = inf
+        for held in [*self.held.values()]:
+            effects += self._remind_or_fail(held, now)
+        return effects
+
+    def _outwaited(self, holder: NodeId, lease: GrantedLease, now: float) -> None:
+        """An answer has waited until this lease ran out. Another may have ended it already."""
+        self._state.counters["lease_waits"] += 1
+        if not lease.is_assumed:
+            self._grants.pause(holder, now)
+        if self._grants.leases.get(holder) is lease:
+            self._grants.end(holder)
+
+    def _remind_or_fail(self, held: _Held, now: float) -> list[Effect]:
+        operation, late = held.operation, held.since + self._state.patience(self._late, held.leases)
+        if now >= operation.deadline:
+            return self._fail(held, now)
+        ends = [lease.until for lease in held.leases.values()]
+        self.due = min(self.due, operation.deadline, late if now < late else inf, *ends)
+        holders = held.leases if now >= late else ()
+        return [effect for holder in holders for effect in self._ask(holder, held)]
+
+    def _fail(self, held: _Held, now: float) -> list[Effect]:
+        del self.held[held.operation.id]
+        for holder, lease in held.leases.items():
+            is_excused = lease.is_assumed or held.operation.id in lease.excused
+            if not is_excused and now - held.since >= self._state.patience(self._late, (holder,)):
+                # Or answers that give up early would let it keep its lease, and fail forever.
+                self._grants.pause(holder, now)
+        if type(held.operation) is _Confirmation:
+            return []  # The time of its coordinator is over too.
+        origin, code = held.operation.origin, code_without_answer(held.operation.request)
+        return [answer(origin, m.Failed.because(origin.id, code, TIME_IS_OVER))]

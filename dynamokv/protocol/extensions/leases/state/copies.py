@@ -1,0 +1,218 @@
+"""The copies of one holder: the settled records of its store, and a table that caches them.
+
+Rules:
+    - A key is unsettled, leaves the table, and is recalled, when a write of it is staged. That is
+      before any message shows or acknowledges the write.
+    - While an owner is absent, a staged barrier drops all copies. That owner and the holder may be
+      its whole quorum, so that no grantor asks for this.
+    - A quorum read settles a key if its result is the holder's own record. Where the rest of the
+      branch is not settled, only the table remembers that.
+    - A read that began before ``since`` settles nothing. It may have missed a write that this
+      holder lacks, and that has been answered meanwhile.
+    - Nor does a read in which an absent owner has counted. That owner may be about to store a write
+      for which the grantors have waited already.
+    - The notice of a write settles its record, unless the holder has missed a write of the key. The
+      key returns to the table only if it was there, so keys that are only written take no room.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence, Set
+from math import inf
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.ports import CopyTable, Reader, Row
+from dynamokv.protocol.base.cleared import has_cleared_value
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.extensions.leases.state.loans import Loans
+from dynamokv.protocol.extensions.leases.state.settled import SettledKeys
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.atomic import AtomicDone, encode_outcome
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import seal_of
+from dynamokv.wire.stored.keys import (
+    ROW_PREFIX_BYTES,
+    is_atomic_row,
+    is_barrier_row,
+    is_lock_row,
+    partition_of,
+)
+from dynamokv.wire.stored.registers import latest
+
+DROPPED_MAX: Final = 4096
+ENDED_MAX: Final = 1024
+
+_NO_VALUE: Final = encode_outcome(False, 0, b"", 0)
+
+
+class LeasedCopies:
+    """The copies of one member; without a table, it has none.
+
+    Attributes:
+        distrust_borrowed: drops the borrowed copy of a key, by its name.
+        partitions: those that have all the leases they need, though these may have run out.
+        until: when the first of these leases ends, by the monotonic and by the wall clock.
+        without: the owners whose leases it goes without.
+        since: reads that began before this time settle no key; in the clock's monotonic seconds.
+        writes: rows that were staged while it followed them.
+        table_reads, store_reads: copies that ``get`` has found in the table, and in the store.
+        dropped: keys that return to the table when their write has ended.
+        ended: the keys and digests of own writes, which are settled later, after their answers.
+        allowance: how many keys reads may still add to the table (``balance.py``).
+    """
+
+    def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
+        self.table = table
+        self.settled, self.loans = SettledKeys(), Loans(state)
+        self.distrust_borrowed: Callable[[bytes], None] = lambda _: None
+        self.partitions: set[int] = set()
+        self.until = -inf, 0
+        self.without: frozenset[NodeId] = frozenset()
+        self.since = inf
+        self.writes = self.table_reads = self.store_reads = self.allowance = 0
+        self.dropped: set[bytes] = set()
+        self.ended: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=ENDED_MAX)
+        self._state, self._clock = state, state.clock
+        self._reader = reader
+
+    def seconds_left(self) -> float:
+        """Of the leases. The monotonic clock stands still while a machine is suspended."""
+        until, until_ms = self.until
+        return min(until - self._clock.monotonic(), (until_ms - self._clock.wall_ms()) / 1000)
+
+    def get(self, name: bytes) -> bytes | None:
+        """``ports.CopyReader``, for the member's own thread."""
+        assert self.table is not None
+        if (copy := self.table.get(name)) is not None:
+            self.table_reads += 1
+            return copy
+        key = self._state.locate(name)[0]
+        if self.ended and key in self.settled.unsettled:
+            self.settle_ended()
+        if key not in self.settled or self.seconds_left() <= 0:
+            return None
+        record, clears = self.durable(key), self._state.clears
+        if record is None or (clears and has_cleared_value(clears, key, record)):
+            return None
+        self.store_reads += 1
+        copy = self._copy_of(key, record)
+        if self.allowance:
+            self.allowance -= 1
+            self.table.put(name, copy)
+        return copy
+
+    def durable(self, key: bytes) -> bytes | None:
+        """The own record; ``None`` if it is being written, or cannot be read."""
+        try:
+            return None if key in self._reader.staged else self._reader.visible(key) or b""
+        except StorageError:
+            return None
+
+    # --- what unsettles ---------------------------------------------------------------------------
+
+    def reset(self, partitions: Set[int]) -> None:
+        """Drop all copies. New ones are made in these partitions."""
+        if self.table is not None and self.partitions:
+            self.table.clear()
+        self.partitions &= partitions  # in place, because it is a flag of ``Leases``
+        self.partitions |= partitions
+        self.dropped.clear()
+        self.settled.distrust()
+        self.loans.recall_all()
+        self.since = self._clock.monotonic()
+
+    def clear(self) -> None:
+        """Drop all copies."""
+        self.reset(self.partitions)
+
+    def follow_writes(self, *, follows: bool) -> None:
+        """Begin or end listening to the store. There are no copies without that."""
+        self._reader.on_stage = self._on_stage if follows else None
+        self.settled.forget(range(len(self._state.owners)))
+
+    def _on_stage(self, rows: Sequence[Row]) -> None:
+        self.writes += len(rows)
+        if self.without and any(is_barrier_row(key) for key, _ in rows):
+            self.clear()
+        if self.loans.lent:
+            self.loans.recall(dict(rows))
+        now = self._clock.monotonic()
+        for key, _ in rows:
+            self.settled.unsettled[key] = now
+            if self.partitions and self.table.drop(key[ROW_PREFIX_BYTES:]):  # type: ignore[union-attr]
+                self.dropped.add(key)
+                if len(self.dropped) > DROPPED_MAX:
+                    self.dropped.clear()
+
+    def drop_others(self, keys: Sequence[bytes], digests: Sequence[int]) -> None:
+        """Drop the copies of those keys of which this holder lacks the record with this digest."""
+        if not self.partitions:
+            return
+        assert self.table is not None
+        for key, digest in zip(keys, digests, strict=True):
+            if self._record_with(key, digest) is None:
+                self.table.drop(key[ROW_PREFIX_BYTES:])
+                self.dropped.discard(key)
+                self.loans.recall([key])
+                self.settled.missed.add(key)
+                self.settled.unsettled[key] = self.since = self._clock.monotonic()
+
+    # --- what settles -----------------------------------------------------------------------------
+
+    def after_read(
+        self, began: float, keys: Iterable[bytes], found: Iterable[bytes], quorum: Iterable[bytes]
+    ) -> None:
+        """Settle the records that a quorum read has found."""
+        if began > self.since and self.without.isdisjoint(quorum):
+            for key, shown in zip(keys, found, strict=False):
+                if not self.allowance and key not in self.settled.unsettled:
+                    continue
+                if (record := self._record_with(key, records.digest(shown))) is not None:
+                    self.settled.settle(key)
+                    self.allowance = max(0, self.allowance - 1)
+                    self._cache(key, record)
+
+    def after_write(self, keys: Iterable[bytes], digests: Iterable[int]) -> bool:
+        """Settle the records of writes that have ended. Returns whether the table has had any."""
+        settled, is_in_use = self.settled, False
+        for key, digest in zip(keys, digests, strict=True):
+            if key not in settled.missed and (record := self._record_with(key, digest)):
+                settled.unsettled.pop(key, None)
+                if key in self.dropped:
+                    self._cache(key, record)
+                    is_in_use = True
+        return is_in_use
+
+    def settle_ended(self) -> bool:
+        """``after_write`` for all of ``ended``."""
+        in_use = [self.after_write(*write) for write in self.ended] if self.partitions else ()
+        self.ended.clear()
+        return any(in_use)
+
+    def after_forwarded_read(self, began: float, key: bytes, done: AtomicDone) -> None:
+        """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
+        record = self.settled.unsettled.get(key, -inf) < began and self.durable(key)
+        if record and self._copy_of(key, record) == encode_outcome(*done[1:]):
+            self.after_read(began, [key], [record], self._state.owners[partition_of(key)])
+
+    def _record_with(self, key: bytes, digest: int) -> bytes | None:
+        record = self.durable(key)
+        return record if records.digest(record) == digest else None
+
+    def _cache(self, key: bytes, record: bytes) -> None:
+        assert self.table is not None
+        self.dropped.discard(key)
+        if partition_of(key) in self.partitions and not is_lock_row(key):
+            self.table.put(key[ROW_PREFIX_BYTES:], self._copy_of(key, record))
+
+    def _copy_of(self, key: bytes, record: bytes) -> bytes:
+        if not is_atomic_row(key):
+            topology = self._state.topology
+            assert topology is not None
+            return seal_of(records.context_bytes(record), key, topology.context_key) + record
+        register = latest(record)
+        if register is None or not register.content:
+            return _NO_VALUE
+        return encode_outcome(True, register.version, register.content, register.expires_ms)

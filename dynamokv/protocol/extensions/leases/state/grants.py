@@ -1,0 +1,248 @@
+"""The leases that one member has granted, and to whom it grants none.
+
+Rules:
+    - A lease belongs to one run of its holder. Another run gets one when that has ended, so no late
+      message of an earlier run can return it.
+    - A lease is granted only under a topology that is on the disk. After a restart, this member
+      then knows whom it may have granted one, and all writes of earlier topologies are visible.
+    - A lease without an owner is granted through the log. Writes of that owner which were accepted
+      before will not wait for the holder, so the holder has to find them.
+    - A holder for which answers wait long, or whose lease they have had to outwait, is refused for
+      a while. Its distance does not count, nor the time for which it waits for its borrowers.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Iterable, Sequence
+from itertools import islice
+from math import inf
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import NO_ROWS, Effect, GrantDue, Send, Write
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.extensions.leases.state.pauses import Pauses, StallBudget
+from dynamokv.protocol.extensions.leases.state.term import MARGIN, LeaseTerm
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.read_leases import (
+    LeaseGranted,
+    LeaseRefused,
+    LeaseRequest,
+    LeaseReturned,
+    PartialLeaseRequest,
+    RefusalReason,
+    WritesSettled,
+)
+from dynamokv.wire.stored.keys import partition_of
+
+SLOW_SHARE: Final = 1 / 50
+"""A holder is slow if answers wait for it for this share of the lease time, on average."""
+
+STRIKES_MAX: Final = 4
+"""A holder is refused once its slow intervals between renewals outnumber its quick ones by this
+many."""
+
+STALLS_SHARE: Final = 1 / 20
+"""A holder may stall answers for this share of the time. It is refused once it has exceeded that by
+a lease time."""
+
+PAUSE_SECONDS: Final = 2.0
+"""The first pause of a slow holder."""
+
+NOTICE_KEYS_MAX: Final = 1024
+
+ASSUMED: Final = 0
+"""The run of a holder that may have a lease from the earlier run of this member."""
+
+
+class GrantedLease(StallBudget):
+    """One generation of a holder's leases. Times are the clock's monotonic seconds.
+
+    Attributes:
+        run, number: of the last request that was granted.
+        takes_notices: its holder is of a release that knows what it has missed.
+        without: the owners whose leases the holder goes without.
+        barrier: the request that has last added to them, until its grant is sent; then 0.
+        waits: the seconds that each answer has waited for the holder since ``judged``.
+        excused: by request id, until when the holder may wait for its borrowers.
+    """
+
+    def __init__(self, run: int, generation: int, until: float) -> None:
+        self.run, self.generation, self.until = run, generation, until
+        self.number = self.strikes = self.barrier = 0
+        self.without: frozenset[bytes] = frozenset()
+        self.takes_notices = False
+        self.waits: list[float] = []
+        self.excused: dict[int, float] = {}
+
+    @property
+    def is_assumed(self) -> bool:
+        return self.run == ASSUMED
+
+
+class Grants:
+    """The leases of one grantor.
+
+    Attributes:
+        leases: by holder. One that has run out stays until an answer misses its holder.
+        left_out: the owners that some lease goes without.
+        outdated: holders of a lease of an earlier topology, during moves and under clear marks.
+        former: holders that are no members any more. A forced recovery does not move their
+            partitions, so they count as holders of every key.
+        pauses: by holder, until when it is refused, and for how many seconds.
+        settled: the latest answered writes: their keys, and their records' digests.
+        untold: by holder, those digests of which it is yet to be told.
+    """
+
+    def __init__(self, state: ProcessState, term: LeaseTerm) -> None:
+        self.term = term
+        self.leases: dict[NodeId, GrantedLease] = {}
+        self.left_out: frozenset[bytes] = frozenset()
+        self.outdated: set[NodeId] = set()
+        self.former: set[NodeId] = set()
+        self.pauses = Pauses[NodeId](PAUSE_SECONDS, state.settings.lease_time_scale)
+        self.settled: deque[tuple[Sequence[bytes], list[int]]] = deque(maxlen=NOTICE_KEYS_MAX)
+        self.untold: dict[NodeId, dict[bytes, int]] = {}
+        self._state = state
+        self._generation = 0
+
+    def assume(self, holders: Iterable[NodeId]) -> None:
+        """These members may hold leases of the earlier run, also without any other owner."""
+        until = self.term.assumed_until
+        self.leases |= {holder: GrantedLease(ASSUMED, 0, until) for holder in holders}
+        for holder, lease in self.leases.items():
+            lease.without = frozenset(self.leases) - {holder}
+        self._find_left_out()
+        self.on_topology_changed()
+
+    def on_topology_changed(self) -> None:
+        state = self._state
+        moves = state.topology is not None and any(state.topology.moves)
+        self.outdated = set(self.leases) if moves or state.clears else set()
+        self.former = set(self.leases).difference(state.member_ids)
+        for peer in self.pauses.keys() - state.member_ids:
+            del self.pauses[peer]
+
+    @property
+    def due(self) -> float:
+        """When the first outdated lease ends."""
+        return min([self.leases[holder].until for holder in self.outdated], default=inf)
+
+    def on_request(
+        self, holder: NodeId, request: LeaseRequest | PartialLeaseRequest, now: float
+    ) -> list[Effect]:
+        """Grant or refuse a lease. The request is of the stored topology, and of the run of the
+        holder's lease, if it has one."""
+        lease = self.leases.get(holder)
+        if lease is not None:
+            self._judge(holder, lease, now)
+        if refusal := self._refusal(holder, now):
+            return [Send(holder, refusal)]
+        if lease is None:
+            self._generation += 1
+            lease = self.leases[holder] = GrantedLease(request.run, self._generation, now)
+        if request.number <= lease.number:
+            return []
+        term_ms = min(request.term_ms, round(self.term.seconds * 1000))
+        lease.number = request.number
+        lease.until = max(lease.until, now + term_ms / 1000 * MARGIN)
+        lease.takes_notices = not request.stamp
+        self.make_notices()
+        self.outdated.discard(holder)
+        run = self._state.load.queue_delay.life
+        granted = LeaseGranted(request.run, request.number, term_ms, run, lease.generation)
+        without = frozenset(getattr(request, "without", ()))
+        if without != lease.without:
+            if without - lease.without:
+                lease.barrier = request.number
+            lease.without = without
+            self._find_left_out()
+        if lease.barrier:
+            return [Write(NO_ROWS, GrantDue(holder, granted), GrantDue(holder, granted))]
+        return [Send(holder, granted), *self.notices((holder,))]
+
+    def on_due(self, event: GrantDue) -> list[Effect]:
+        """Send a grant that has passed the log."""
+        lease, grant = self.leases.get(NodeId(event.holder)), event.grant
+        if lease and lease.generation == grant.generation and lease.barrier <= grant.number:
+            lease.barrier = 0
+        return [Send(*event)]
+
+    def _find_left_out(self) -> None:
+        self.left_out = frozenset().union(*[lease.without for lease in self.leases.values()])
+
+    def make_notices(self) -> None:
+        """Sort the settled writes by their holders."""
+        owners = self._state.owners
+        for holder, lease in self.leases.items() if owners else ():
+            news = (
+                (key, digest)
+                for keys, digests in self.settled
+                if lease.takes_notices
+                for key, digest in zip(keys, digests, strict=True)
+                if holder in owners[partition_of(key)]
+            )
+            if new := dict(islice(news, NOTICE_KEYS_MAX - len(self.untold.get(holder, ())))):
+                self.untold.setdefault(holder, {}).update(new)
+        self.settled.clear()
+
+    def notices(self, peers: Iterable[Any]) -> list[Effect]:
+        """The notices that wait for these peers, which get another message now."""
+        effects: list[Effect] = []
+        for peer in filter(self.untold.__contains__, peers):
+            lease, settled = self.leases[peer], self.untold.pop(peer)
+            notice = WritesSettled(lease.run, 0, [*settled], [*settled.values()])
+            effects.append(Send(peer, notice))
+        return effects
+
+    def _judge(self, holder: NodeId, lease: GrantedLease, now: float) -> None:
+        """Pause a holder that was slow again and again."""
+        lease_seconds = self._state.settings.read_lease
+        is_slow = sum(lease.waits) > len(lease.waits) * lease_seconds * SLOW_SHARE
+        lease.strikes = max(0, lease.strikes + (1 if is_slow else -bool(lease.waits)))
+        lease.add_stall(max(lease.waits) if is_slow else 0, STALLS_SHARE, now)
+        lease.waits = []
+        lease.excused = {id: until for id, until in lease.excused.items() if now < until}
+        if lease.strikes >= STRIKES_MAX or lease.stalled > lease_seconds:
+            lease.strikes, lease.stalled = 0, 0.0
+            self.pause(holder, now)
+
+    def _refusal(self, holder: NodeId, now: float) -> LeaseRefused | None:
+        settings, pause_ms = self._state.settings, limits.READ_LEASE_IDLE_SECONDS * 1000
+        if not settings.read_lease:
+            return LeaseRefused(RefusalReason.SWITCHED_OFF, pause_ms)
+        if settings.request_timeout < 2 * settings.read_lease:
+            return LeaseRefused(RefusalReason.SHORT_TIMEOUT, pause_ms)
+        left_ms = self.pauses.left_ms(holder, now)
+        return LeaseRefused(RefusalReason.SLOW_HOLDER, left_ms) if left_ms else None
+
+    def pause(self, holder: NodeId, now: float) -> None:
+        """Refuse a holder that has delayed answers."""
+        self._state.counters["lease_pauses"] += self.pauses.begin(holder, now)
+
+    def is_returned(self, holder: NodeId, message: LeaseReturned) -> bool:
+        """Whether the message is about the holder's present lease."""
+        lease = self.leases.get(holder)
+        return lease is not None and lease.run == message.run and lease.number <= message.number
+
+    def end(self, holder: NodeId) -> None:
+        """Forget a lease that was returned or has run out. The next one is a new generation."""
+        del self.leases[holder]
+        self._find_left_out()
+        self.untold.pop(holder, None)
+        self.outdated.discard(holder)
+        self.former.discard(holder)
+
+    def unconfirmed(
+        self, owners: Iterable[NodeId], confirmed: Collection[bytes], now: float
+    ) -> dict[NodeId, GrantedLease]:
+        """The running leases of those owners that have not confirmed an answer."""
+        found = {}
+        for holder in {*owners, *self.former} if self.former else owners:
+            if holder not in confirmed and (lease := self.leases.get(holder)):
+                if lease.until > now:
+                    found[holder] = lease
+                else:
+                    self.end(holder)
+        return found

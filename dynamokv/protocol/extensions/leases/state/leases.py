@@ -1,0 +1,100 @@
+"""The facade of read leases: all that reads, writes and moves need to know of them.
+
+Rule: only ``extensions/leases/state/`` and ``extensions/leases/`` use the parts, and the status
+reads them. So a change of the rules for leases stays within these two folders.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sized
+
+from dynamokv.ports import CopyTable, Reader
+from dynamokv.protocol.base.effects import Coordinated, Effect
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.extensions.leases.state.answers import HeldAnswers
+from dynamokv.protocol.extensions.leases.state.copies import LeasedCopies
+from dynamokv.protocol.extensions.leases.state.grants import Grants
+from dynamokv.protocol.extensions.leases.state.term import LeaseTerm
+from dynamokv.types import NodeId
+from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES, partition_of
+from dynamokv.wire.stored.record import digest
+
+
+class Leases:
+    """The read leases and loans of one member.
+
+    A request without leases must not pay for a call. So it first tests one of the *flags*, which
+    are collections that the parts change in place. Likewise, the most frequent operations are
+    methods of the parts themselves.
+
+    Attributes:
+        term, grants, copies, loans, answers: the parts.
+        table: the copies that other threads and processes read, if there is one.
+        granted: flag: others hold leases. A read of an atomic key then asks all owners.
+        leased: flag: this member holds leases. Call ``after_read`` for each quorum read.
+        recalls: flag: borrowers have yet to drop copies. With any of these three flags, an answer
+            that has its quorum goes to ``hold_answer``.
+        held: the ids of the requests whose answers wait. Their replies go to ``on_reply``.
+        unsent, untold: flags: ``messages_with_write`` may have something to send.
+    """
+
+    def __init__(self, state: ProcessState, reader: Reader, table: CopyTable | None) -> None:
+        self._state, self.table = state, table
+        self.term = LeaseTerm(state, reader)
+        self.grants = grants = Grants(state, self.term)
+        self.copies = copies = LeasedCopies(state, reader, table)
+        self.loans = loans = copies.loans
+        self.answers = answers = HeldAnswers(state, grants, copies)
+
+        self.granted: Sized = grants.leases
+        self.leased: Sized = copies.partitions
+        self.recalls: Sized = loans.recalls
+        self.held: Collection[int] = answers.held
+        self.unsent: Sized = loans.unsent
+        self.untold: Sized = grants.untold
+
+        self.hold_answer, self.on_reply = answers.answer, answers.on_reply
+        self.after_read, self.after_forwarded_read = copies.after_read, copies.after_forwarded_read
+        self.lending_row = loans.row
+
+    @property
+    def due(self) -> float:
+        """When a held answer or a recall needs a tick. Any request may change that."""
+        return min(self.answers.due, self.loans.due)
+
+    @property
+    def has_outdated_copies(self) -> bool:
+        """Whether a holder or a borrower may still read under an earlier topology."""
+        return bool(self.grants.outdated or self.loans.total())
+
+    @property
+    def lacks_a_grantor(self) -> bool:
+        """Whether this member holds its leases without some owner that is away."""
+        return bool(self.copies.without)
+
+    def messages_with_write(self, peers: Iterable[bytes]) -> list[Effect]:
+        """What is sent together with a write to these owners: the recalls that it has caused, and
+        the notices that wait for them."""
+        recalls = self.loans.flush() if self.unsent else []
+        return recalls + self.grants.notices(peers) if self.untold else recalls
+
+    def waiting(self) -> Iterator[tuple[Coordinated, Collection[NodeId]]]:
+        """The requests whose answers are held, each with the holders that it waits for."""
+        return ((held.operation, held.leases) for held in self.answers.held.values())
+
+    def show_no_older(self, key: bytes, record: bytes) -> None:
+        """This process has shown a record, whose write may not have ended. Drop any other copy."""
+        if self._state.node_id not in self._state.owners_of(partition_of(key)):
+            self.copies.distrust_borrowed(key[ROW_PREFIX_BYTES:])
+        elif self.leased:
+            self.copies.drop_others([key], [digest(record)])
+
+    def on_loss(self) -> None:
+        """The store has lost writes, so none of its records is a copy."""
+        self.copies.clear()
+        self.copies.settled.forget(range(len(self._state.owners)))
+
+    def on_damage(self, partitions: Collection[int], *, is_new: bool) -> None:
+        """A read of these partitions has failed, so their records are no copies."""
+        if is_new or any(map(self.copies.settled.knows, partitions)):
+            self.copies.settled.forget(partitions)

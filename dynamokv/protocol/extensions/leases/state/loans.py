@@ -1,0 +1,243 @@
+"""The loans that one member has granted, their recalls, and what waits for those.
+
+::
+
+    lending row = version u8 = 1             there while the member may have a loan running
+
+Rules:
+    - A key is recalled when its lender drops its copy. A recall ends with its answer, or with the
+      loan. The next loan of that borrower is then a new generation, which voids its copies.
+    - A borrower is paused if it is late once by much, or often by a little. All its keys are
+      recalled then, so it delays no further write. Stalls of the lender itself do not count: it
+      notices them by a timer that comes late.
+    - If one borrower after the other is outwaited, new ones are paused: they may be one process
+      that is killed again and again. One that was paused before does not count for that.
+    - A member that starts with the lending row takes all keys for recalled, for one lease time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from math import inf
+from typing import Final
+
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.extensions.leases.state.pauses import Pauses, StallBudget
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.loans import Recall, Recalled
+from dynamokv.wire.stored.keys import LENDING_ROW, ROW_PREFIX_BYTES
+
+LENDING: Final = b"\x01"
+
+QUICK_SHARE: Final = 1 / 25
+"""A recall that takes longer than this share of the lease time has stalled a write by the rest."""
+
+STALLS_SHARE: Final = 1 / 50
+STALLED_SHARE_MAX: Final = 1 / 5
+"""A borrower may stall writes for the first share of the time, plus the second share of a lease
+time."""
+
+PAUSE_SECONDS: Final = 5.0
+"""The first pause of a slow borrower."""
+
+SERIES_LEASES: Final = (2, 120)
+"""Loans that are outwaited this far apart are a series. Closer ones had one cause."""
+
+NEWCOMERS: Final = -1
+"""Stands for the runs of all borrowers without a loan."""
+
+
+class Loan(StallBudget):
+    """One generation of a borrower's loans. Times are the clock's monotonic seconds.
+
+    Attributes:
+        peer, number: of the last request that was granted.
+        keys: the rows that the borrower may have, and that are not being recalled.
+    """
+
+    def __init__(self, run: int, generation: int, until: float) -> None:
+        self.run, self.generation, self.until = run, generation, until
+        self.peer, self.number = b"", 0
+        self.keys: set[bytes] = set()
+
+
+class _Recall(NamedTuple):
+    """``keys`` is ``None`` if they are unknown. ``is_total``: the lender has dropped all copies.
+    ``own_stalls``: those of the lender before this recall, in seconds."""
+
+    loan: Loan
+    peer: bytes
+    keys: set[bytes] | None
+    since: float
+    is_total: bool
+    own_stalls: float = 0.0
+
+
+class Loans:
+    """The loans of one lender.
+
+    Attributes:
+        running: by the run of the borrower.
+        lent: the loans of each row.
+        recalls: those that have not ended, by id.
+        unsent: their messages, if no step has returned them yet (``flush``).
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: ProcessState) -> None:
+        self.running: dict[int, Loan] = {}
+        self.lent: dict[bytes, list[Loan]] = {}
+        self.recalls: dict[int, _Recall] = {}
+        self.unsent: list[Effect] = []
+        self.pauses = Pauses[int](PAUSE_SECONDS, state.settings.lease_time_scale)
+        self.due = inf
+        self._state, self._lease_seconds = state, state.settings.read_lease
+        self._waiting: list[tuple[set[int], Callable[[], list[Effect]]]] = []
+        self._outwaited, self._own_stalls = -inf, 0.0
+
+    def row(self) -> Row:
+        return LENDING_ROW, LENDING if self.running else None
+
+    def assume(self, until: float) -> None:
+        """The earlier run may have lent any key, until then."""
+        loan = self.running[NEWCOMERS] = Loan(NEWCOMERS, 0, until)
+        self.recalls[0], self.due = _Recall(loan, b"", None, until, True), until
+
+    def lend(self, loan: Loan, key: bytes) -> None:
+        if key not in loan.keys:
+            loan.keys.add(key)
+            self.lent.setdefault(key, []).append(loan)
+
+    def take_back(self, loan: Loan, keys: Iterable[bytes]) -> set[bytes]:
+        """Forget that these keys are lent. Returns those that were."""
+        taken = loan.keys.intersection(keys)
+        loan.keys -= taken
+        for key in taken:
+            self.lent[key].remove(loan)
+            if not self.lent[key]:
+                del self.lent[key]
+        return taken
+
+    # --- recalls ----------------------------------------------------------------------------------
+
+    def recall(self, keys: Collection[bytes]) -> None:
+        """Begin to recall those of these rows that are lent."""
+        for loan in dict.fromkeys([loan for key in keys for loan in self.lent.get(key, ())]):
+            taken = self.take_back(loan, keys)
+            self._ask(loan, taken, [key[ROW_PREFIX_BYTES:] for key in sorted(taken)])
+
+    def recall_all(self) -> None:
+        self.recalls |= {id: it._replace(is_total=True) for id, it in self.recalls.items()}
+        self.lent.clear()
+        for loan in self.running.values():
+            if loan.keys:
+                keys, loan.keys = loan.keys, set()
+                self._ask(loan, keys, [], is_total=True)
+
+    def _ask(
+        self, loan: Loan, keys: set[bytes], names: list[bytes], *, is_total: bool = False
+    ) -> None:
+        state = self._state
+        id, now = state.new_id(), state.clock.monotonic()
+        self._note_own_stall(now)
+        self.recalls[id] = _Recall(loan, loan.peer, keys, now, is_total, self._own_stalls)
+        self.unsent.append(Send(loan.peer, Recall(id, names)))
+        self.due, state.idle_until = now, -inf
+
+    def flush(self) -> list[Effect]:
+        """The recalls to send. If no step asks for them, the next tick does."""
+        effects, self.unsent[:] = self.unsent[:], ()
+        self._note_own_stall(now := self._state.clock.monotonic())
+        ends = [recall.loan.until for recall in self.recalls.values()]
+        self.due = (
+            max(now, min(now + self._lease_seconds * QUICK_SHARE / 2, *ends)) if ends else inf
+        )
+        return effects
+
+    def _note_own_stall(self, now: float) -> None:
+        if now > self.due:
+            self._own_stalls += now - self.due
+            self.due = now
+
+    def _late_from(self, recall: _Recall) -> float:
+        """From when the borrower is to blame that a recall has not ended."""
+        quick = self._state.patience(self._lease_seconds * QUICK_SHARE, (recall.peer,))
+        return recall.since + quick + self._own_stalls - recall.own_stalls
+
+    def awaited(self, keys: Collection[bytes]) -> set[int]:
+        """The recalls of these rows; without rows, all."""
+        recalls = self.recalls.items()
+        return {id for id, it in recalls if not (keys and it.keys and it.keys.isdisjoint(keys))}
+
+    def total(self) -> set[int]:
+        """The recalls of copies that were made under earlier leases."""
+        return {id for id, recall in self.recalls.items() if recall.is_total}
+
+    def after(self, recalls: set[int], then: Callable[[], list[Effect]]) -> list[Effect]:
+        """Go on when these recalls have ended; at once if there are none."""
+        if not recalls:
+            return then()
+        self._waiting.append((recalls, then))
+        return self.flush()
+
+    def is_overdue(self, loan: Loan, since: float) -> bool:
+        """Whether a borrower has left a recall from before this time unanswered. A total one is
+        overdue at once: writes may have ended without the lender, and without waiting for it."""
+        return any(it.is_total or it.since < since for it in self._recalls_of(loan))
+
+    def _recalls_of(self, loan: Loan) -> list[_Recall]:
+        return [it for it in self.recalls.values() if it.loan is loan]
+
+    def on_recalled(self, peer: bytes, message: Recalled) -> list[Effect]:
+        recall = self.recalls.get(message.id)
+        if recall is None or recall.peer != peer:
+            return []
+        self._judge(recall, self._state.clock.monotonic())
+        return self._finish([message.id])
+
+    def _judge(self, recall: _Recall, now: float) -> None:
+        """Account for the time that a recall has taken. Those that wait together count once."""
+        loan = recall.loan
+        self._note_own_stall(now)
+        loan.add_stall(max(0, now - max(self._late_from(recall), loan.judged)), STALLS_SHARE, now)
+        if loan.stalled > self._lease_seconds * STALLED_SHARE_MAX:
+            self._state.counters["loan_pauses"] += self.pauses.begin(loan.run, now)
+            if loan.keys:
+                self._ask(loan, self.take_back(loan, loan.keys), [])
+
+    def _finish(self, ids: Iterable[int]) -> list[Effect]:
+        for id in ids:
+            del self.recalls[id]
+        effects, is_over = self.flush(), self.recalls.keys().isdisjoint
+        ready = [then for recalls, then in self._waiting if is_over(recalls)]
+        self._waiting = [it for it in self._waiting if not is_over(it[0])]
+        return effects + [effect for then in ready for effect in then()]
+
+    def end(self, loan: Loan) -> list[Effect]:
+        """Forget a loan that was returned or has run out."""
+        del self.running[loan.run]
+        self.take_back(loan, loan.keys)
+        return self._finish([id for id, it in self.recalls.items() if it.loan is loan])
+
+    def tick(self, now: float) -> list[Effect]:
+        """End the loans that have run out during a recall."""
+        if now < self.due:
+            return []
+        effects = self.flush()
+        for loan in dict.fromkeys([it.loan for it in self.recalls.values()]):
+            if loan.until <= now:
+                if any(self._late_from(it) < loan.until for it in self._recalls_of(loan)):
+                    self._on_outwaited(loan, now)
+                effects += self.end(loan)
+        return effects
+
+    def _on_outwaited(self, loan: Loan, now: float) -> None:
+        counters, (least, most) = self._state.counters, SERIES_LEASES
+        counters["loan_waits"] += 1
+        if loan.run not in self.pauses:
+            if least < (now - self._outwaited) / self._lease_seconds < most:
+                self.pauses.begin(NEWCOMERS, now)
+            self._outwaited = now
+        counters["loan_pauses"] += self.pauses.begin(loan.run, now)

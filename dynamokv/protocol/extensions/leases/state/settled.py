@@ -1,0 +1,106 @@
+"""Which records of a holder's store may be shown without a quorum.
+
+It keeps the exceptions, as Hermes keeps its invalid keys (Katsarakis and others, ASPLOS 2020). The
+unit of everything else is a *branch* of a partition's Merkle tree: a 32nd of its keys.
+
+Rules:
+    - A branch is *current* if it has equalled that of each grantor, under the present generations.
+      The holder then has every write that was acknowledged, or knows that it has *missed* it.
+    - A branch is *decided* if no value of an atomic key in it can be lost to another proposal, and
+      no copy shows an older one. That stays true under later leases.
+    - A write *unsettles* its key, whether it is staged here or missed. A key is *settled* unless
+      that has happened, if its branch is current and, for an atomic key, decided.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from dynamokv.merkle.tree import FAN_OUT, branch_of
+from dynamokv.wire.stored.keys import END_OF_DATA, is_atomic_row, is_lock_row, partition_of
+
+ALL_BRANCHES: Final = (1 << FAN_OUT) - 1
+
+UNSETTLED_MAX: Final = 16_384
+"""With more unsettled keys, nothing is known of their partitions any more."""
+
+
+class SettledKeys:
+    """What one holder knows of its store.
+
+    Attributes:
+        seed: of the Merkle trees.
+        current, decided: by partition, a bit for each such branch.
+        unsettled: when each of these keys became so, in the clock's monotonic seconds.
+        missed: those of them of which a write may have ended without this holder.
+        losses: how often it has lost knowledge. A comparison from before that proves nothing.
+    """
+
+    def __init__(self) -> None:
+        self.seed = self.losses = 0
+        self.current: dict[int, int] = {}
+        self.decided: dict[int, int] = {}
+        self.unsettled: dict[bytes, float] = {}
+        self.missed: set[bytes] = set()
+
+    def __contains__(self, key: bytes) -> bool:
+        partition = partition_of(key)
+        branches = self.current.get(partition, 0)
+        if not branches or key in self.unsettled:
+            return False
+        if is_atomic_row(key):
+            branches &= 0 if is_lock_row(key) else self.decided.get(partition, 0)
+        return branches == ALL_BRANCHES or bool(branches >> branch_of(key, self.seed) & 1)
+
+    def knows(self, partition: int) -> bool:
+        """Whether there is anything to ``forget``."""
+        return bool(self.current.get(partition) or self.decided.get(partition))
+
+    def is_whole(self, partition: int) -> bool:
+        """Whether all keys of a partition are settled, but for the exceptions."""
+        return self.current.get(partition) == self.decided.get(partition) == ALL_BRANCHES
+
+    def branches_of(self, keys: Iterable[bytes], partitions: Iterable[int]) -> dict[int, int]:
+        """For each of these partitions, the branches that have one of the keys."""
+        found = dict.fromkeys(partitions, 0)
+        for key in keys:
+            if (partition := partition_of(key)) in found:
+                found[partition] |= 1 << branch_of(key, self.seed)
+        return found
+
+    def settle(self, key: bytes) -> None:
+        self.unsettled.pop(key, None)
+        self.missed.discard(key)
+
+    def on_compared(self, began: float, found: dict[int, tuple[int, int]]) -> None:
+        """By partition, the branches that were equal at that time, and the decided ones of them."""
+        for partition, (equal, decided) in found.items():
+            self.current[partition] = self.current.get(partition, 0) | equal
+            self.decided[partition] = self.decided.get(partition, 0) | decided
+        for key, since in [*self.unsettled.items()]:
+            if since < began and partition_of(key) in found:
+                equal, decided = found[partition_of(key)]
+                if (decided if is_atomic_row(key) else equal) >> branch_of(key, self.seed) & 1:
+                    self.settle(key)
+
+    def distrust(self) -> None:
+        """Writes may have ended without this holder."""
+        self.current.clear()
+        self.losses += 1
+
+    def forget(self, partitions: Collection[int]) -> None:
+        """Rows of these partitions may have changed unnoticed."""
+        self.losses += 1
+        for partition in partitions:
+            self.current.pop(partition, None)
+            self.decided.pop(partition, None)
+        for key in [key for key in self.unsettled if partition_of(key) in partitions]:
+            self.settle(key)
+
+    def prune(self) -> None:
+        """Keep the unsettled keys within their bound, and drop those that have no copies."""
+        for key in [key for key in self.unsettled if key >= END_OF_DATA or is_lock_row(key)]:
+            self.settle(key)
+        if len(self.unsettled) > UNSETTLED_MAX:
+            self.forget({*map(partition_of, self.unsettled)})

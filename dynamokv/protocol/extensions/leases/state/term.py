@@ -1,0 +1,93 @@
+"""The lease time of one member: ``read_lease``, or longer if members are far.
+
+A holder counts a lease from when it asked, so each round trip on the way to a reader is lost.
+
+::
+
+    long leases row = version u8 = 1         there while a longer lease or loan may be running
+
+Rules:
+    - The time is ``ROUND_TRIPS`` times the largest distance, if that is longer than ``read_lease``.
+    - A member neither grants nor holds a longer lease before the row is durable. Its next run has
+      measured no distance yet, and takes the row for a sign to honour the longest possible lease.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import Reader
+from dynamokv.protocol.base.effects import Effect, Write
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored.keys import LONG_LEASES_ROW
+
+LONG_LEASES: Final = b"\x01"
+
+ROUND_TRIPS: Final = 6
+"""With fewer, the loan of a far borrower would end between two renewals."""
+
+MARGIN: Final = 1.15
+"""A grantor counts a lease longer than its holder by this factor, because the holder's clock may
+run slower."""
+
+
+class LeaseTerm:
+    """How long the leases of one member last.
+
+    Attributes:
+        seconds: of those that it asks for and grants now.
+        assumed_until: when all has ended that the earlier run has granted, even with the default
+            ``read_lease``. In the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: ProcessState, reader: Reader) -> None:
+        self.seconds = state.settings.read_lease
+        self.assumed_until = self._needed_until = -inf
+        self._state, self._reader = state, reader
+        self._usual = max(self.seconds, limits.READ_LEASE_SECONDS) * MARGIN
+        self._has_row = False
+
+    def start(self, *, is_damaged: bool) -> None:
+        """Read what the earlier run has left. A damaged store may have lost the row."""
+        self._has_row = self._stored() != b""
+        stretch = limits.READ_LEASE_STRETCH_MAX if self._has_row or is_damaged else 1
+        self.assumed_until = self._state.clock.monotonic() + self._usual * stretch
+        self._needed_until = self.assumed_until
+
+    def adapt(self, now: float, *, is_used: bool) -> list[Effect]:
+        """Follow the distances. ``is_used``: this member holds or grants leases."""
+        state, reader, settings = self._state, self._reader, self._state.settings
+        longest = min(
+            settings.read_lease * limits.READ_LEASE_STRETCH_MAX, settings.request_timeout / 2
+        )
+        wanted = min(ROUND_TRIPS * state.round_trips.farthest, longest)
+        if self.seconds > settings.read_lease:
+            self._needed_until = now + self._usual * limits.READ_LEASE_STRETCH_MAX
+        self.seconds = settings.read_lease
+        if wanted <= settings.read_lease or not is_used:
+            if not self._has_row or is_used or now < self._needed_until:
+                return []
+            self._has_row = False
+            return [Write(reader.stage([(LONG_LEASES_ROW, None)]))]
+        # An earlier release would ignore the row. Regions keep such releases out already.
+        has_regions = state.topology is not None and state.topology.regions
+        if not (has_regions or state.may_use(Feature.LONG_LEASES)):
+            return []
+        if LONG_LEASES_ROW in reader.staged:
+            return []
+        if self._has_row and self._stored() == LONG_LEASES:
+            self.seconds = wanted
+            return []
+        self._has_row = True
+        return [Write(reader.stage([(LONG_LEASES_ROW, LONG_LEASES)]), synced=True)]
+
+    def _stored(self) -> bytes | None:
+        """The row; empty if there is none, and ``None`` if it cannot be read."""
+        try:
+            return self._reader.visible(LONG_LEASES_ROW) or b""
+        except StorageError:
+            return None

@@ -1,0 +1,118 @@
+"""An owner's part in a comparison: it sums up its partitions, and promises new terms for them.
+
+Equal records do not prove that an atomic value is decided. Repair may have copied it, while the
+proposal of a coordinator that has crashed is still on its way, under a higher term. A partition is
+*fenced* against that if all owners have promised one term, and its coordinator still uses it: that
+one has all its proposals in its own store.
+
+Rules:
+    - A branch with a write or a recall under way is *busy*, and equals no other.
+    - So are all branches of a partition for which this owner would answer no claim.
+    - Only the coordinator of a partition takes a term, so a comparison outbids nobody.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import chain
+
+from dynamokv.protocol.base.effects import Effect, Send, TermsStored, Write
+from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.read_leases import (
+    AskSummary,
+    Promised,
+    PromiseTerms,
+    StoreSummary,
+    TakeTerms,
+)
+
+
+def summary_of(state: NodeState, id: int, partitions: list[int]) -> StoreSummary:
+    settled, summary = state.leases.copies.settled, StoreSummary(id, [], [], [], [], [])
+    settled.seed = state.trees.seed
+    is_unsure = state.in_grace or state.leases.loans.total()
+    recalled = [] if is_unsure else [it.keys or () for it in state.leases.loans.recalls.values()]
+    busy = settled.branches_of(chain(state.reader.staged, *recalled), partitions)
+    unsettled = settled.branches_of(settled.unsettled, partitions)
+    for partition in partitions:
+        tree = state.trees.tree(partition)
+        if is_unsure or eligibility.why_not(state, eligibility.PROMISE, (partition,)):
+            tree = None
+        term, promised = _promise(state, partition)
+        summary.branches.append(b"" if tree is None else tree.branches())
+        summary.busy.append(ALL_BRANCHES if tree is None else busy[partition])
+        summary.decided.append(settled.decided.get(partition, 0) & ~unsettled[partition])
+        summary.terms.append(term)
+        summary.promised.append(promised)
+    return summary
+
+
+def _promise(state: NodeState, partition: int) -> tuple[bytes, int]:
+    """The promised term, unless it is of an earlier version, whose requests are refused anyway."""
+    assert state.topology is not None
+    terms, version = state.terms, state.topology.versions[partition]
+    term = terms.promised_in(partition, version)
+    if term[:8] < version.to_bytes(8):
+        return b"", Promised.IN_USE
+    if term != terms.stored.get(partition):
+        return term, Promised.IN_MEMORY
+    return term, Promised.IN_USE if terms.is_own(partition, term) else Promised.DURABLE
+
+
+def is_fenced(summaries: list[StoreSummary], at: int) -> bool:
+    """Whether the summaries of all owners rule out a proposal that none of them has."""
+    terms, promised = {it.terms[at] for it in summaries}, {it.promised[at] for it in summaries}
+    return len(terms) == 1 and Promised.IN_USE in promised and Promised.IN_MEMORY not in promised
+
+
+def _may_serve(
+    state: NodeState, peer: bytes, message: AskSummary | TakeTerms | PromiseTerms
+) -> bool:
+    is_current = message.epoch == state.epoch == state.stored_epoch and peer not in state.unheard
+    both = {peer, state.node_id}
+    return is_current and all(both.issubset(state.owners_of(it)) for it in message.partitions)
+
+
+def serve_summary(state: NodeState, peer: bytes, message: AskSummary) -> list[Effect]:
+    if not _may_serve(state, peer, message):
+        return []
+    return [Send(peer, summary_of(state, message.id, message.partitions))]
+
+
+def take_terms(state: NodeState, peer: bytes, message: TakeTerms) -> list[Effect]:
+    """Have all owners promise an own term that is not below the given one."""
+    if not (_may_serve(state, peer, message) and state.writable):
+        return []
+    assert state.topology is not None
+    own, shared = dict[int, bytes](), dict[NodeId, dict[int, bytes]]()
+    for partition, highest in zip(message.partitions, message.terms, strict=True):
+        state.terms.give_up(partition, highest)
+        own[partition] = state.terms.own(partition, state.topology.versions[partition], state.actor)
+        for owner in state.other_owners(partition):
+            shared.setdefault(owner, {})[partition] = own[partition]
+    asked = [
+        Send(it, PromiseTerms(state.epoch, [*of], [*of.values()])) for it, of in shared.items()
+    ]
+    return [*_store(state, own.items()), *asked]
+
+
+def promise_terms(state: NodeState, peer: bytes, message: PromiseTerms) -> list[Effect]:
+    if not (_may_serve(state, peer, message) and state.writable):
+        return []
+    return _store(state, zip(message.partitions, message.terms, strict=True))
+
+
+def _store(state: NodeState, terms: Iterable[tuple[int, bytes]]) -> list[Effect]:
+    assert state.topology is not None
+    versions, promised_in = state.topology.versions, state.terms.promised_in
+    new = {it: term for it, term in terms if term >= promised_in(it, versions[it])}
+    rows = [row for it in new.items() for row in state.terms.promise(*it)]
+    return [Write(state.reader.stage(rows), TermsStored(new))] if rows else []
+
+
+def on_terms_stored(state: NodeState, event: TermsStored) -> list[Effect]:
+    state.terms.stored.update(event.terms)
+    return []

@@ -1,0 +1,122 @@
+"""Lock timers: when the lease of a lock or an election expires, by this node's own clock.
+
+Other values expire at a wall time set by one coordinator, which another may compare with its own
+clock. A lease that ended early for that reason would have two holders. So each owner counts the
+``ttl`` on its monotonic clock, from the moment when it first sees a renewal. The holder counts from
+before it asked, so its time always ends first.
+
+Rules:
+    - The value of a lease is its ``ttl`` in milliseconds. The coordinator writes it, whatever the
+      holder sent. Earlier releases stored 1, and such a lease ends at its wall time.
+    - A node without a timer for a lease counts the whole ``ttl`` from now. It has restarted, missed
+      the renewal, or dropped the timer. Only the sole owner of a partition trusts the stored time,
+      which is of its own clock. Otherwise a short-lived program would never see the lease end.
+    - Collection ends a lease as well, so it has to wait for the slowest clock (``kept_until_ms``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import islice
+from math import ceil
+from typing import Final
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.errors import StorageError
+from dynamokv.ports import Clock
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import Action, AtomicRequest, Register
+
+TIMERS_MAX: Final = 65_536
+"""Timers that a node keeps, at about 300 bytes each. A released lease needs none."""
+
+_UNTIMED_MS: Final = 1
+"""The value of the leases of earlier releases."""
+
+
+class _Timer(NamedTuple):
+    """Of one renewal, which ``version`` and ``expires_ms`` identify. ``deadline`` is monotonic."""
+
+    version: int
+    expires_ms: int
+    deadline: float
+
+
+def with_ttl_as_value(request: AtomicRequest) -> AtomicRequest:
+    """A request for a lease, as the coordinator carries it out."""
+    if request.action == Action.WRITE and request.content and request.ttl_ms:
+        return request._replace(content=atomic.integer(request.ttl_ms))
+    return request
+
+
+def ttl_ms_of(register: Register) -> int:
+    """The ``ttl`` of a lease; 0 if it is released, or its value does not say."""
+    try:
+        ttl_ms = atomic.integer_in(register.content)
+    except ValueError:
+        return 0
+    return ttl_ms if register.expires_ms and ttl_ms > _UNTIMED_MS else 0
+
+
+def kept_until_ms(register: Register, time: int, drift_max_ms: int) -> int:
+    """The earliest horizon at which a lease that is written at this hybrid time may be collected.
+
+    Every member agrees to a horizon, also this one, if it is at most ``drift_max_ms`` ahead of its
+    clock. So the ``ttl`` has passed here by then.
+    """
+    return max(register.expires_ms, wall_ms_of(time) + ttl_ms_of(register)) + drift_max_ms
+
+
+class LockTimers:
+    """The timers of one node, by row, the least recently started first.
+
+    Args:
+        read: returns the record of a row.
+    """
+
+    def __init__(
+        self, clock: Clock, read: Callable[[bytes], bytes | None] = lambda key: b""
+    ) -> None:
+        self._clock = clock
+        self._read = read
+        self._timers: dict[bytes, _Timer] = {}
+
+    def start(self, key: bytes, register: Register, left_ms: int) -> None:
+        """Let a lease end after ``left_ms``, unless the timer of this renewal runs already."""
+        if self._find(key, register) is not None:
+            return
+        timers = self._timers
+        timers.pop(key, None)
+        if ttl_ms_of(register):
+            now = self._clock.monotonic()
+            self._drop_collected(now)
+            deadline = now + left_ms / 1000
+            timers[key] = _Timer(register.version, register.expires_ms, deadline)
+            if len(timers) > TIMERS_MAX:
+                del timers[next(iter(timers))]
+
+    def localize(self, key: bytes, register: Register, wall_ms: int, *, own: bool) -> Register:
+        """The lease with its expiry by this node's wall clock, which shows ``wall_ms``. ``own``: no
+        other node can have written it."""
+        ttl_ms = ttl_ms_of(register)
+        if not ttl_ms:
+            return register
+        self.start(key, register, min(ttl_ms, register.expires_ms - wall_ms) if own else ttl_ms)
+        left_ms = ceil((self._timers[key].deadline - self._clock.monotonic()) * 1000)
+        return register._replace(expires_ms=wall_ms + max(0, left_ms))
+
+    def _drop_collected(self, now: float) -> None:
+        """Drop old timers of leases that nobody released. One whose row is still there has to stay:
+        without it, the lease would seem to run again."""
+        for key, timer in list(islice(self._timers.items(), 2)):
+            with suppress(StorageError):
+                if timer.deadline < now and self._read(key) is None:
+                    del self._timers[key]
+
+    def _find(self, key: bytes, register: Register) -> _Timer | None:
+        timer = self._timers.get(key)
+        if timer is not None and timer[:2] == (register.version, register.expires_ms):
+            return timer
+        return None

@@ -1,0 +1,360 @@
+"""The SWIM failure detector with Lifeguard's local health, as a pure state machine.
+
+Its inputs are time, messages and connection events; its outputs are messages to send. The status of
+each member, and the verdict that follows from it, are in ``members``.
+
+Rules:
+    - Once a period, the next member of a shuffled round is probed. So each member finds a failed
+      one within two rounds, and some member finds it within about a period.
+    - If a probe is not answered in time, routing avoids the target at once, and helpers are asked
+      to probe it. The target is suspected only if no helper gets an answer either. So one broken
+      connection does not declare a member down.
+    - If an update suspects a member, the receiver probes that member itself if it is connected. The
+      probe carries the suspicion, so the suspect can refute it. A suspended process answers the
+      probe when it resumes, so its return needs no gossip.
+    - A broken connection is evidence at once: helpers are asked without waiting for the next
+      period.
+    - If this node's event loop stalled, all pending probe deadlines are extended by the stall.
+      Otherwise the node would suspect peers whose answers it has not read yet.
+    - If answers are missing, also negative ones from helpers, this node lowers its local health and
+      waits longer. The fault may be its own.
+    - Probes measure the round trip to each member, and their timeouts follow it. So a far member is
+      not a slow one.
+    - The load is bounded. In a period, one member of the round and ``rechecks`` others are probed.
+      Each member has at most one outstanding probe, and ``relays_max`` are outstanding for others.
+      A message carries at most ``news_max`` updates.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Any, TypeAlias
+
+from dynamokv.ports import Rng
+from dynamokv.protocol.membership.failure_detector.gossip import Incarnation, updates_of
+from dynamokv.protocol.membership.failure_detector.members import (
+    DetectorSettings,
+    MemberStatus,
+    MemberTable,
+    MemberVerdict,
+)
+from dynamokv.protocol.membership.failure_detector.probes import (
+    Asked,
+    Health,
+    IndirectProbe,
+    ProbeTable,
+    Turns,
+    shuffled,
+)
+from dynamokv.protocol.overload.round_trips import RoundTrips
+from dynamokv.types import NodeId
+from dynamokv.util.beats import next_beat
+from dynamokv.wire.messages.probes import LivenessMessage, Probe, ProbeAck, ProbeFor, ProbeNack
+
+Outgoing: TypeAlias = list[tuple[NodeId, LivenessMessage]]
+
+
+class FailureDetector:
+    """The failure detector of one member.
+
+    Attributes:
+        member_table: the status of all members, and counters.
+        health: Lifeguard's local health score of this member.
+        origin: when the first period begins. All others begin whole periods later.
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        incarnation: Incarnation,
+        rng: Rng,
+        settings: DetectorSettings | None = None,
+        counters: Counter[str] | None = None,
+        round_trips: RoundTrips | None = None,
+    ) -> None:
+        self.round_trips = round_trips or RoundTrips()
+        self.settings = settings or DetectorSettings()
+        self.member_table = MemberTable(me, incarnation, self.settings, counters)
+        self.health = Health(self.settings.health_max)
+        self.origin = 0.0
+        self._rng = rng
+        # Ids start at a random number, so that a late answer to a probe from before a restart
+        # matches no probe of this process.
+        self._id = int.from_bytes(rng.randbytes(6))
+        self._asked: ProbeTable[Asked] = ProbeTable()
+        self._relays: ProbeTable[IndirectProbe] = ProbeTable()
+        self._turns = Turns(rng)
+        self._period_at: float | None = None
+        self._due = 0.0
+        self._lag = 0.0
+        self._full_at = 0.0
+        self._out: Outgoing = []
+        self._changed: dict[NodeId, None] = {}
+
+    # --- inputs -----------------------------------------------------------------------------------
+
+    def members(self, ids: Iterable[NodeId], now: float) -> None:
+        """Set the members. They come from the topology, never from gossip."""
+        added = self.member_table.set_members(ids, now)
+        self._turns.become(self.member_table.peers, added)
+        self._asked.keep(self.member_table.peers)
+        self._relays.keep(self.member_table.peers)
+
+    def tick(self, now: float) -> Outgoing:
+        """Handle expired deadlines, and start the next period if it is due."""
+        self._wake(now)
+        if self._period_at is None:
+            # A random first period, so that members that start together do not probe together.
+            self._period_at = self.origin = now + self.settings.period * self._rng.random()
+        for id in self._asked.expired(now):
+            self._unanswered(id, now)
+        for id in self._relays.expired(now):
+            self._nack(self._relays.pop(id))
+        self.member_table.expire(now)
+        if self._period_at <= now:
+            self._period_at = next_beat(now, self.settings.period, self.origin)
+            self._period(now, self._lag)
+            self._lag = 0.0
+        return self._settle(now)
+
+    def on_message(self, peer: NodeId, message: LivenessMessage, now: float) -> Outgoing:
+        """Handle a probe, an answer, or a request to probe."""
+        self._wake(now)
+        member_table = self.member_table
+        updates = updates_of(message)
+        if updates[0].id != peer:
+            member_table.counters["probes_malformed"] += 1
+            return self._settle(now)
+        for update in updates:
+            member_table.learn(update, now)
+        known = member_table.peers.get(peer)
+        if known is not None:
+            known.heard_at = now
+            known.behind = updates[0].rank < known.update.rank
+            member_table.touched[peer] = None
+        if type(message) is Probe:
+            self._send(peer, ProbeAck, message.id, full=message.full)
+        elif type(message) is ProbeAck:
+            self._on_ack(peer, message.id, now)
+        elif type(message) is ProbeFor:
+            self._on_probe_for(peer, message, now)
+        elif (asked := self._asked.get(message.id)) is not None and asked.nack(peer):
+            assert type(message) is ProbeNack
+            if message.linked:
+                member_table.peers[asked.target].vouched_at = now
+        return self._settle(now)
+
+    def on_link(self, peer: NodeId, up: bool, now: float) -> Outgoing:
+        """The connection to a member was established, or broke."""
+        self._wake(now)
+        known = self.member_table.peers.get(peer)
+        if known is not None:
+            known.linked = up
+            known.silent_since = None
+            self.member_table.touched[peer] = None
+            # Probes over the old connection are lost, and the peer may have restarted since.
+            for id in self._asked.of(peer):
+                self._forget(id)
+            if up:
+                self._full_at = min(self._full_at, now + self.settings.full_retry)
+            self._probe(peer, now, thorough=True)
+        return self._settle(now)
+
+    def doubt(self, peer: NodeId, now: float) -> Outgoing:
+        """Probe a member before its turn, because its answer to a request is late."""
+        self._wake(now)
+        known = self.member_table.peers.get(peer)
+        if known is not None and known.probed_at + self.settings.answer_within <= now:
+            self._check(peer, now)
+        return self._settle(now)
+
+    # --- outputs ----------------------------------------------------------------------------------
+
+    def verdict(self, id: NodeId) -> MemberStatus:
+        """The status of a member, for routing. An id that is no member is down."""
+        peer = self.member_table.peers.get(id)
+        if peer is not None:
+            return peer.status
+        if id == self.member_table.me:
+            return MemberStatus(MemberVerdict.UP, "this member", 0.0)
+        return MemberStatus(MemberVerdict.DOWN, "no member", 0.0)
+
+    def changed(self) -> list[NodeId]:
+        """Members whose verdict changed since the last call."""
+        found = list(self._changed)
+        self._changed.clear()
+        return found
+
+    def next_deadline(self) -> float:
+        """When the next ``tick`` is due. Call it on time: a late call counts as a stall of the
+        event loop."""
+        return self._due
+
+    # --- time -------------------------------------------------------------------------------------
+
+    def _wake(self, now: float) -> None:
+        """If this node's event loop stalled, extend all pending deadlines by the stall. Add the
+        time of one answer, because answers that arrived meanwhile may not have been read yet."""
+        late = now - self._due
+        if self._period_at is None or late < self.settings.late:
+            return
+        self._lag = max(self._lag, late)
+        more = late + self.settings.answer_within
+        self._asked.extend(more)
+        self._relays.extend(more)
+        for suspicion in self.member_table.suspects.values():
+            suspicion.start += more
+        self._due = now
+
+    def _settle(self, now: float) -> Outgoing:
+        """End of every step: probe new suspects, update verdicts, and return the messages to
+        send."""
+        member_table = self.member_table
+        for id in member_table.take_to_check():
+            self._check(id, now)
+        for id in member_table.judge(now):
+            self._changed[id] = None
+        if self._period_at is not None:
+            self._due = min(
+                self._period_at,
+                self._asked.next_deadline(),
+                self._relays.next_deadline(),
+                member_table.next_deadline(),
+            )
+        out, self._out = self._out, []
+        return out
+
+    def _period(self, now: float, lag: float) -> None:
+        late = lag >= self.settings.late
+        self.member_table.record_lag(int(lag * 1000), late)
+        if late:
+            self.health.change(+1)
+        peers = self.member_table.peers
+        for _ in range(len(peers)):
+            id = self._turns.next(peers)
+            if not peers[id].asked and not peers[id].given_up:
+                self._probe(id, now, thorough=True)
+                break
+        rising = self.round_trips.rising
+        waiting = [
+            (peer.probed_at, id)
+            for id, peer in peers.items()
+            if peer.due(now, self.settings, is_rising=id in rising)
+        ]
+        for _, id in sorted(waiting)[: self.settings.rechecks]:
+            self._check(id, now)
+
+    # --- probing ----------------------------------------------------------------------------------
+
+    def _check(self, id: NodeId, now: float) -> None:
+        """Probe a member before its turn, without helpers."""
+        peer = self.member_table.peers.get(id)
+        if peer is not None and not peer.asked and not peer.given_up:
+            self._probe(id, now, thorough=False)
+
+    def _probe(self, id: NodeId, now: float, *, thorough: bool) -> None:
+        peer = self.member_table.peers[id]
+        peer.asked = True
+        peer.probed_at = now
+        self._id = peer.timed = self._id + 1
+        linked = peer.linked is not False
+        full = linked and now >= self._full_at
+        if full:
+            self._full_at = now + self.settings.full_retry
+        deadline = now + self._timeout(id) * self.health.timeout_factor
+        self._asked[self._id] = Asked(id, deadline, full=full, thorough=thorough)
+        if linked:
+            self._send(id, Probe, self._id, full, full=full)
+        else:
+            self._ask_others(self._id, now)
+
+    def _timeout(self, id: NodeId) -> float:
+        return self.round_trips.patience(self.settings.answer_within, (id,))
+
+    def _unanswered(self, id: int, now: float) -> None:
+        asked = self._asked[id]
+        target = asked.target
+        if asked.helpers:
+            # A helper without an answer sends a negative one. If that is missing too, this node may
+            # be the one that receives nothing.
+            self.health.change(+len(asked.quiet))
+            self._forget(id)
+            self.member_table.accuse(target, now)
+            return
+        self.member_table.missed(target, id, now)
+        if asked.thorough:
+            self._send(target, Probe, id, False)
+            self._ask_others(id, now)
+        else:
+            self._forget(id)
+
+    def _ask_others(self, id: int, now: float) -> None:
+        asked, peers = self._asked[id], self.member_table.peers
+        able = [
+            other
+            for other, peer in peers.items()
+            if other != asked.target and peer.status.verdict is not MemberVerdict.DOWN
+        ]
+        able = shuffled(able, self._rng)
+        able.sort(key=lambda other: peers[other].status.verdict is MemberVerdict.SLOW)
+        if not able:
+            # Without a helper, only a broken connection shows that the fault is not this node's.
+            self.health.change(+int(peers[asked.target].linked is not False))
+            self._forget(id)
+            self.member_table.accuse(asked.target, now)
+            return
+        asked.helpers = able[: self.settings.helpers]
+        asked.quiet = list(asked.helpers)
+        timeout = self.round_trips.patience(self.settings.answer_within)
+        asked.deadline = now + 2 * timeout * self.health.timeout_factor
+        for helper in asked.helpers:
+            self._send(helper, ProbeFor, id, asked.target)
+
+    def _forget(self, id: int) -> None:
+        self.member_table.peers[self._asked.pop(id).target].asked = False
+
+    # --- answers ----------------------------------------------------------------------------------
+
+    def _on_ack(self, peer: NodeId, id: int, now: float) -> None:
+        relay, asked = self._relays.get(id), self._asked.get(id)
+        if relay is not None and relay.target == peer:
+            self._relays.pop(id)
+            self._send(relay.asker, ProbeAck, relay.id)
+        elif asked is not None and peer in asked.helpers:
+            self.member_table.peers[asked.target].vouched_at = now
+            self._forget(id)
+        elif asked is not None and asked.target == peer:
+            self._forget(id)
+            if asked.full:
+                self._full_at = now + self.settings.full_every
+            if self.member_table.answered(peer):
+                self.health.change(-1)
+        self.member_table.answered_late(peer, id)
+        known = self.member_table.peers.get(peer)
+        if known is not None and known.timed == id:
+            known.timed = 0
+            if self.round_trips.measure(peer, now - known.probed_at):
+                self._check(peer, now)
+
+    def _on_probe_for(self, asker: NodeId, message: ProbeFor, now: float) -> None:
+        target = NodeId(message.target)
+        peer = self.member_table.peers.get(target)
+        relay = IndirectProbe(asker, message.id, target, now + self._timeout(target))
+        if peer is None or peer.linked is False:
+            self._nack(relay)
+        elif len(self._relays) >= self.settings.relays_max:
+            self.member_table.counters["probes_refused"] += 1
+        else:
+            self._id += 1
+            self._relays[self._id] = relay
+            self._send(target, Probe, self._id, False)
+
+    def _nack(self, relay: IndirectProbe) -> None:
+        peer = self.member_table.peers.get(relay.target)
+        linked = peer is not None and peer.linked is True
+        self._send(relay.asker, ProbeNack, relay.id, linked)
+
+    def _send(self, to: NodeId, kind: type[Any], *fields: object, full: bool = False) -> None:
+        """Queue a message with these first fields, followed by the updates for its receiver."""
+        self._out.append((to, kind(*fields, *self.member_table.attached(to, full=full))))

@@ -1,0 +1,411 @@
+"""SWIM member table: for each member, the latest update from gossip, this node's own evidence, and
+the verdict that follows.
+
+A verdict only routes requests. Placement and quorums never use it, because two nodes with different
+verdicts would count different quorums.
+
+Rules:
+    - Updates converge to the same state on all nodes. A verdict belongs to this node alone, and its
+      own connection counts first. Without a connection no request can be routed, whatever others
+      report. If a member answers here, it is up, whichever peer suspects it.
+    - A working connection proves that the process is alive. If it does not answer probes, it is
+      slow, not down.
+    - A member whose disk refuses writes announces itself as slow, so that others lead in its place.
+    - A suspect is declared down only after a timeout in which it can refute the suspicion. The
+      timeout is long with one accuser, and short with several independent ones.
+    - Any sign of life restarts the timeout: an answer, a working connection, or a helper's working
+      connection.
+    - If a member receives an update about itself that it did not send, it refutes it with a higher
+      incarnation. So a restarted member overrules all updates about its earlier runs.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from enum import Enum
+from math import ceil, inf, log, log2, log10
+
+from dynamokv.protocol.membership.failure_detector.gossip import (
+    NEVER,
+    Columns,
+    Dissemination,
+    Incarnation,
+    Update,
+    columns,
+)
+from dynamokv.protocol.membership.failure_detector.probes import Lateness
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.probes import DISK, ProbedState
+
+
+class DetectorSettings(NamedTuple):
+    """Settings of the failure detector; times are seconds."""
+
+    period: float = 0.5
+    """Between two probes of the round. So some peer probes each member about once a period."""
+
+    answer_within: float = 0.3
+    """Timeout of a probe of a near member. An answer takes 1 ms, or some 100 ms during a garbage
+    collection."""
+
+    helpers: int = 3
+    """Number of members that are asked for an indirect probe (SWIM's k)."""
+
+    late: float = 0.2
+    """Lag of the event loop from which on a member counts as slow."""
+
+    health_max: int = 8
+    """Worst local health score: timeouts are then nine times as long (Lifeguard's S)."""
+
+    suspicion_periods: float = 8.0
+    """Shortest suspicion timeout, in periods, for up to ten members. It grows with the logarithm of
+    their number. Routing does not wait for it."""
+
+    suspicion_spread: float = 6.0
+    """Longest suspicion timeout, as a multiple of the shortest (Lifeguard's beta)."""
+
+    confirmations: int = 3
+    """Number of further accusers that reduce the timeout to the shortest (Lifeguard's K)."""
+
+    retell: int = 3
+    """How often each node sends an update, times the logarithm of the members (SWIM's lambda)."""
+
+    news_max: int = 8
+    """Updates in a message, without those about its sender and its receiver."""
+
+    recheck_every: float = 1.0
+    """Between two probes of a member that is not up. On its return it answers all of them."""
+
+    rechecks: int = 3
+    """Members that are probed before their turn in a period, beside the next one of the round."""
+
+    relays_max: int = 256
+    """Outstanding indirect probes for other members. Further requests are dropped, and the other
+    helpers answer them."""
+
+    full_every: float = 30.0
+    """Between two full exchanges, which repair lost updates."""
+
+    full_retry: float = 1.0
+    """The same until the first full exchange after a new connection succeeds. So the start of a
+    large ring does not cause a full exchange between all pairs."""
+
+
+class MemberVerdict(Enum):
+    """Whether requests are sent to a member: ``SLOW`` ones are asked last, ``DOWN`` ones never."""
+
+    UP = "up"
+    SLOW = "slow"
+    DOWN = "down"
+
+
+class MemberStatus(NamedTuple):
+    """A verdict, its reason as text, and since when it holds, in the clock's monotonic seconds."""
+
+    verdict: MemberVerdict
+    why: str
+    since: float
+
+
+class Suspicion:
+    """SWIM suspicion: the time in which a suspect can refute it."""
+
+    def __init__(self, now: float, accuser: NodeId, members: int, settings: DetectorSettings):
+        self.start = now
+        self.accusers = [accuser]
+        self._shortest = settings.period * settings.suspicion_periods * max(1.0, log10(members))
+        self._longest = self._shortest * settings.suspicion_spread
+        # A small ring may have fewer further accusers than ``confirmations``.
+        self._enough = min(settings.confirmations, members - 2)
+
+    def confirm(self, accuser: NodeId) -> bool:
+        """Count a further accuser. Returns False if it is known already, or if enough have
+        accused."""
+        if accuser in self.accusers or len(self.accusers) > self._enough:
+            return False
+        self.accusers.append(accuser)
+        return True
+
+    @property
+    def deadline(self) -> float:
+        """When the suspect is declared down; earlier with each accuser."""
+        if self._enough < 1:
+            return self.start + self._shortest
+        share = log(len(self.accusers)) / log(self._enough + 1)
+        return self.start + self._longest - (self._longest - self._shortest) * share
+
+
+class Peer:
+    """One other member: the latest update about it, and this node's own evidence.
+
+    Attributes:
+        update: the latest update.
+        linked: whether the connection to it works; ``None`` before the first event.
+        heard_at: when it last sent a message to this node.
+        vouched_at: when a helper last reported an answer or a working connection.
+        silent_since: since when a probe is overdue; an answer clears it.
+        missed: id of the last overdue probe.
+        asked: whether a probe is outstanding.
+        timed: id of the probe that was sent at ``probed_at``, until it is answered.
+        behind: whether the last update that it sent about itself was older than ``update``.
+    """
+
+    def __init__(self, id: NodeId, now: float) -> None:
+        self.update = Update(id, *NEVER, ProbedState.DOWN, 0, id)
+        self.updated_at = now
+        self.linked: bool | None = None
+        self.heard_at = -inf
+        self.vouched_at = -inf
+        self.silent_since: float | None = None
+        self.missed = self.timed = 0
+        self.asked = False
+        self.probed_at = -inf
+        self.behind = False
+        self.lateness = Lateness()
+        self.suspicion: Suspicion | None = None
+        self.status = MemberStatus(MemberVerdict.DOWN, "not heard of yet", now)
+
+    @property
+    def known(self) -> bool:
+        return self.update.incarnation != NEVER
+
+    @property
+    def accused(self) -> bool:
+        """Whether it is suspected or declared down, and has sent nothing to this node since."""
+        return self.update.state >= ProbedState.SUSPECT and self.heard_at < self.updated_at
+
+    @property
+    def disputed(self) -> bool:
+        """Whether the update about it may differ from its own view."""
+        return self.known and (self.behind or self.update.state >= ProbedState.SUSPECT)
+
+    @property
+    def given_up(self) -> bool:
+        """Whether it is declared down and not connected, so that probes are useless."""
+        return self.linked is False and self.update.state == ProbedState.DOWN
+
+    def due(self, now: float, settings: DetectorSettings, *, is_rising: bool = False) -> bool:
+        """Whether to probe it before its turn, because it is suspected, answers badly, or its round
+        trip seems to rise. The longer it is silent, the longer the pause, because it has to answer
+        all these probes on its return."""
+        quiet = self.silent_since is not None or self.accused or self.lateness.slow or is_rising
+        if self.update.state != ProbedState.SUSPECT and (not quiet or self.linked is False):
+            return False
+        silent = now - (now if self.silent_since is None else self.silent_since)
+        return self.probed_at + max(settings.recheck_every, silent / 10) <= now
+
+    def judge(self, now: float) -> bool:
+        """Update the status. Returns whether the verdict changed."""
+        verdict, why = self._verdict()
+        changed = verdict is not self.status.verdict
+        if changed or why != self.status.why:
+            self.status = MemberStatus(verdict, why, now if changed else self.status.since)
+        return changed
+
+    def _verdict(self) -> tuple[MemberVerdict, str]:
+        update = self.update
+        by = update.by.hex()[:8]
+        if self.linked is False:
+            others = (
+                "; other members report it as alive" if update.state < ProbedState.SUSPECT else ""
+            )
+            return MemberVerdict.DOWN, f"no link to it{others}"
+        unknown = "" if self.known else "not heard of yet"
+        if self.accused and update.state == ProbedState.DOWN and self.linked is None:
+            return MemberVerdict.DOWN, unknown or f"declared down by {by}"
+        if update.by == DISK:
+            return MemberVerdict.SLOW, "its disk refuses writes"
+        if self.silent_since is not None:
+            return MemberVerdict.SLOW, "does not answer in time"
+        if self.accused:
+            return MemberVerdict.SLOW, unknown or f"did not answer a probe from {by}"
+        if update.state == ProbedState.SLOW:
+            return MemberVerdict.SLOW, f"its event loop lags by {update.lag_ms} ms"
+        if self.lateness.slow:
+            return MemberVerdict.SLOW, "answers late"
+        return MemberVerdict.UP, "answers"
+
+
+class MemberTable:
+    """The status of all members, as this node sees it.
+
+    Attributes:
+        full: the members whose disks refuse writes, this node included.
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        incarnation: Incarnation,
+        settings: DetectorSettings,
+        counters: Counter[str] | None = None,
+    ) -> None:
+        self.me = me
+        self.own = Update(me, *max(incarnation, NEVER.next()), ProbedState.ALIVE, 0, me)
+        self.settings = settings
+        self.peers: dict[NodeId, Peer] = {}
+        self.suspects: dict[NodeId, Suspicion] = {}
+        self.counters: Counter[str] = Counter() if counters is None else counters
+        self.full: set[NodeId] = set()
+        self.touched: dict[NodeId, None] = {}
+        self._to_check: list[NodeId] = []
+        self._lateness = Lateness()
+        self._dissemination = Dissemination()
+        self._times = 0
+
+    def set_members(self, ids: Iterable[NodeId], now: float) -> list[NodeId]:
+        """Set the members. Returns the new ones."""
+        kept = dict.fromkeys(id for id in ids if id != self.me)
+        for id in [id for id in self.peers if id not in kept]:
+            del self.peers[id]
+            self.full.discard(id)
+            self.suspects.pop(id, None)
+            self._dissemination.forget(id)
+        added = [id for id in kept if id not in self.peers]
+        for id in added:
+            self.peers[id] = Peer(id, now)
+        self._times = self.settings.retell * ceil(log2(len(self.peers) + 2))
+        return added
+
+    # --- updates ----------------------------------------------------------------------------------
+
+    def learn(self, update: Update, now: float) -> None:
+        """Apply an update from this node or a peer; refute it if it is about this node."""
+        if update.id == self.me:
+            self._refute(update)
+        elif (peer := self.peers.get(update.id)) is not None:
+            self._apply(peer, update, now)
+
+    def accuse(self, id: NodeId, now: float) -> None:
+        """Suspect a member that has answered neither this node nor the helpers."""
+        update = self.peers[id].update
+        if update.state <= ProbedState.SUSPECT:
+            self.learn(update._replace(state=ProbedState.SUSPECT, by=self.me), now)
+
+    def expire(self, now: float) -> None:
+        """Declare suspects down whose timeout has passed without a refutation or another sign of
+        life."""
+        for id in [id for id, suspicion in self.suspects.items() if suspicion.deadline <= now]:
+            peer, suspicion = self.peers[id], self.suspects[id]
+            if peer.linked or max(peer.heard_at, peer.vouched_at) > suspicion.start:
+                suspicion.start = now
+            else:
+                self._adopt(peer, peer.update._replace(state=ProbedState.DOWN, by=self.me), now)
+
+    def missed(self, id: NodeId, probe: int, now: float) -> None:
+        peer = self.peers[id]
+        peer.missed = probe
+        if peer.silent_since is None:
+            peer.silent_since = now
+            self.touched[id] = None
+
+    def answered(self, id: NodeId) -> bool:
+        """The member has answered a probe. Returns whether no earlier probe is overdue."""
+        peer = self.peers[id]
+        if peer.silent_since is None:
+            peer.lateness.note(False)
+            return True
+        return False
+
+    def answered_late(self, id: NodeId, probe: int) -> None:
+        """Clear the silence of a member, unless the answer is to a probe before the last overdue
+        one. Such an answer may be old, and proves nothing."""
+        peer = self.peers.get(id)
+        if peer is not None and peer.silent_since is not None and probe >= peer.missed:
+            peer.silent_since = None
+            peer.lateness.note(True)
+
+    def judge(self, now: float) -> list[NodeId]:
+        """Update all verdicts. Returns the members whose verdict has changed."""
+        touched = [self.peers[id] for id in self.touched if id in self.peers]
+        self.touched.clear()
+        return [peer.update.id for peer in touched if peer.judge(now)]
+
+    def take_to_check(self) -> list[NodeId]:
+        """Members that were suspected since the last call."""
+        found, self._to_check = self._to_check, []
+        return found
+
+    def next_deadline(self) -> float:
+        """When ``expire`` has something to do, in monotonic seconds."""
+        if not self.suspects:
+            return inf
+        return min(suspicion.deadline for suspicion in self.suspects.values())
+
+    def record_lag(self, lag_ms: int, late: bool) -> None:
+        """Record the lag of this node's event loop. If it is late as a rule, announce this node as
+        slow."""
+        self.own = self.own._replace(lag_ms=lag_ms)
+        if self._lateness.note(late):
+            self._announce(self.own.incarnation.next(), self._lateness.slow)
+
+    def record_disk(self, *, full: bool) -> None:
+        """Announce that this node's disk refuses writes, or takes them again."""
+        (self.full.add if full else self.full.discard)(self.me)
+        self._announce(self.own.incarnation.next(), self._lateness.slow)
+
+    def attached(self, to: NodeId, *, full: bool = False) -> Columns:
+        """The updates for a message to this peer."""
+        updates = [self.own]
+        receiver = self.peers.get(to)
+        if receiver is not None and receiver.disputed:
+            # Every node tells a suspect of the suspicion, so that it can refute it at once.
+            updates.append(receiver.update)
+        if full:
+            updates += [peer.update for id, peer in self.peers.items() if peer.known and id != to]
+        else:
+            chosen = self._dissemination.take(
+                self.settings.news_max, self._times, to, self._gravity
+            )
+            updates += [self.peers[id].update for id in chosen]
+        return columns(updates)
+
+    def _gravity(self, id: NodeId) -> int:
+        return self.peers[id].update.state
+
+    def _apply(self, peer: Peer, update: Update, now: float) -> None:
+        held = peer.update
+        if update.rank > held.rank:
+            self._adopt(peer, update, now)
+            if update.state >= ProbedState.SUSPECT:
+                self._to_check.append(update.id)
+        elif update.rank < held.rank:
+            # The sender has older information, and maybe other nodes have too: send ours again.
+            if peer.known:
+                self._dissemination.again(update.id, self._times)
+        elif peer.suspicion is not None and peer.suspicion.confirm(update.by):
+            peer.update = update
+            self._dissemination.add(update.id)
+
+    def _adopt(self, peer: Peer, update: Update, now: float) -> None:
+        id = update.id
+        if update.state == ProbedState.SUSPECT:
+            suspicion = Suspicion(now, update.by, len(self.peers) + 1, self.settings)
+            self.suspects[id] = peer.suspicion = suspicion
+            self.counters["suspicions"] += 1
+        else:
+            self.suspects.pop(id, None)
+            peer.suspicion = None
+            self.counters["declared_down"] += update.state == ProbedState.DOWN
+        (self.full.add if update.by == DISK else self.full.discard)(id)
+        peer.update = update
+        peer.updated_at = now
+        self._dissemination.add(id)
+        self.touched[id] = None
+
+    def _refute(self, update: Update) -> None:
+        own = self.own
+        if update.incarnation < own.incarnation or update.rank == own.rank:
+            return
+        if update.state >= ProbedState.SUSPECT:
+            self.counters["objections"] += 1
+        self._announce(update.incarnation.next(), own.state == ProbedState.SLOW)
+
+    def _announce(self, incarnation: Incarnation, slow: bool) -> None:
+        full = self.me in self.full
+        state = ProbedState.SLOW if full or slow else ProbedState.ALIVE
+        self.own = Update(
+            self.me, *incarnation, state, self.own.lag_ms, NodeId(DISK) if full else self.me
+        )

@@ -1,0 +1,246 @@
+"""Reachability: selects the members that receive requests, from connections and the verdicts of the
+failure detector.
+
+Rules:
+    - ``state.linked``: the connection works, so a process is alive at the other end. ``state.up``:
+      connected and not declared down, so requests are sent there. ``state.slow``: up, but the
+      coordinator asks other replicas first where it can choose.
+    - A node probes others only when it is a member that serves. It answers probes earlier, also
+      while it is joining.
+    - If a verdict changes, outstanding requests continue, because they may yet be answered. If the
+      connection breaks, they have failed.
+    - If a member is up again, it may have missed writes. So may one that was slow, because the
+      queue to a peer that does not answer is bounded. ``on_return`` is the one place that starts
+      the repair.
+    - The hybrid clock continues from the boot time of this run. So every later run from the same
+      store gets a later boot time, whatever its wall clock shows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.causality.hlc import time_at, wall_ms_of
+from dynamokv.protocol.base.effects import Effect, Report, Send
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.membership.failure_detector.detector import FailureDetector, Outgoing
+from dynamokv.protocol.membership.failure_detector.gossip import Incarnation
+from dynamokv.protocol.membership.failure_detector.members import MemberStatus, MemberVerdict
+from dynamokv.protocol.membership.failure_detector.vitals import VitalSigns
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.probes import BOOT_MS_MAX, PROBES, LivenessMessage, Probe
+
+FULL_SECONDS: Final = 10.0
+"""How long a disk counts as full after it refused a write. One that is nearly full takes some
+writes, and another voter needs this time to take the lead and choose a record."""
+
+
+class Reachability(Mechanism):
+    """Keeps the sets of reachable members in ``state`` current.
+
+    Attributes:
+        speaks: the boot time of this run is durable, so that no later run reuses it; only then are
+            probes answered.
+        is_probing: verdicts decide where requests are sent, and not connections alone.
+        is_passed_over: the disk counts as refusing, although it may take small writes.
+        on_return: called when a member is up again, or no longer slow after a long time.
+        missing_since: when each member that is slow or down last answered in time.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self.detector = FailureDetector(
+            state.node_id, next_boot(state), state.rng, None, state.counters, state.round_trips
+        )
+        self.on_return: list[Callable[[NodeId], list[Effect]]] = []
+        self.speaks = self.is_probing = self.is_passed_over = False
+        self.vitals = VitalSigns(state)
+        self.missing_since: dict[NodeId, float] = {}
+        self._slow_since: dict[NodeId, float] = {}
+        self._full_until = -inf
+        state.full = self.detector.member_table.full
+        self.handlers = dict.fromkeys(PROBES, self.on_message)
+
+    def member_status(self, peer: NodeId) -> MemberStatus:
+        """The present status of a member. Before probing begins, the connection decides."""
+        state = self.state
+        if not self.is_probing or peer == state.node_id:
+            if peer in state.linked:
+                return MemberStatus(MemberVerdict.UP, "linked", state.clock.monotonic())
+            return MemberStatus(MemberVerdict.DOWN, "no link to it", state.clock.monotonic())
+        found = self.detector.verdict(peer)
+        if peer not in state.linked and found.verdict is not MemberVerdict.DOWN:
+            # The member has reached this node over its own link, which carries no requests back.
+            return found._replace(verdict=MemberVerdict.DOWN, why="no link to it yet")
+        return found
+
+    def loop_lag_of(self, peer: NodeId) -> float:
+        """Lag of a member's event loop in seconds, as measured by that member."""
+        if not self.is_probing:
+            return 0.0
+        member_table = self.detector.member_table
+        known = member_table.peers.get(peer)
+        return (member_table.own if known is None else known.update).lag_ms / 1000
+
+    def answering(self) -> set[NodeId]:
+        """The members that count in a quorum now.
+
+        A member that has been slow for a second counts as unavailable. Every new connection counts
+        as slow until the first probe is answered. A member in doubt does not count, nor does one at
+        whose address another process has answered.
+        """
+        state, now = self.state, self.state.clock.monotonic()
+        late = {
+            peer
+            for peer in state.slow
+            if now - self.member_status(peer).since >= limits.SLOW_MISSES_SECONDS
+        }
+        return state.up - late - state.peers_in_doubt - state.displaced
+
+    def gossiped_state(self, peer: NodeId) -> int | None:
+        """The ``ProbedState`` that the ring has for a member; ``None`` if that is not known."""
+        known = self.detector.member_table.peers.get(peer) if self.is_probing else None
+        return None if known is None else known.update.state
+
+    def adopt(self, member_ids: Iterable[NodeId]) -> None:
+        state, now = self.state, self.state.clock.monotonic()
+        self.detector.members(member_ids, now)
+        self.missing_since = {
+            peer: self.missing_since.get(peer, now)
+            for peer in self.detector.member_table.peers
+            if peer not in state.up or peer in state.slow
+        }
+
+    def begin(self) -> list[Effect]:
+        """Start to probe. From now on, verdicts decide where requests are sent."""
+        state, now = self.state, self.state.clock.monotonic()
+        self.is_probing = True
+        out: Outgoing = []
+        for peer in self.detector.member_table.peers:
+            if peer in state.linked:
+                out += self.detector.on_link(peer, True, now)
+        out += self.detector.tick(now)
+        state.beat_origin = self.detector.origin
+        return self._route(out)
+
+    def on_disk_refused(self) -> list[Effect]:
+        """This node's disk has refused a write: tell the other members."""
+        self._full_until = self.state.clock.monotonic() + FULL_SECONDS
+        if self.state.node_id in self.state.full:
+            return []
+        self.detector.member_table.record_disk(full=True)
+        text = (
+            "this member's disk refuses writes, so the member cannot vote or receive partitions, "
+            "and another voter leads: status() has the cause"
+        )
+        return [Report("ring", "WARNING", text)]
+
+    def set_passed_over(self, is_passed_over: bool) -> list[Effect]:
+        """Follow the eviction's verdict (``eviction/budget.py``)."""
+        self.is_passed_over = is_passed_over
+        if not is_passed_over:
+            return []
+        self.state.writable = False
+        return self.on_disk_refused()
+
+    def on_link(self, peer: NodeId, *, up: bool) -> list[Effect]:
+        """The connection to a member was established, or broke."""
+        state = self.state
+        (state.linked.add if up else state.linked.discard)(peer)
+        out: Outgoing = []
+        if self.is_probing:
+            out = self.detector.on_link(peer, up, state.clock.monotonic())
+        return self._update_routing(peer) + self._route(out)
+
+    def on_message(self, peer: bytes, message: LivenessMessage) -> list[Effect]:
+        if not self.speaks or peer in self.state.features.refused:
+            return []
+        now = self.state.clock.monotonic()
+        return self._route(self.detector.on_message(NodeId(peer), message, now))
+
+    def on_undelivered(self, peer: NodeId, message: LivenessMessage) -> list[Effect]:
+        """A probe could not be sent. Without an earlier connection, that counts as a broken one."""
+        known = self.detector.member_table.peers.get(peer)
+        if type(message) is not Probe or known is None or known.linked is not None:
+            return []
+        return self._route(self.detector.on_link(peer, False, self.state.clock.monotonic()))
+
+    def tick(self, now: float) -> list[Effect]:
+        """Run the failure detector, and probe the members whose answers to requests are late."""
+        late_peers, self.state.late_peers = self.state.late_peers, {}
+        if now >= self._full_until and self.state.node_id in self.state.full:
+            self.detector.member_table.record_disk(full=False)
+        if not self.is_probing:
+            return []
+        out: Outgoing = []
+        for peer in late_peers:
+            out += self.detector.doubt(peer, now)
+        if now >= self.detector.next_deadline():
+            out += self.detector.tick(now)
+        return self._route(out)
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has something to do, in monotonic seconds."""
+        return self.detector.next_deadline() if self.is_probing else inf
+
+    def _route(self, out: Outgoing) -> list[Effect]:
+        """Turn outgoing messages into effects, and apply the verdicts that changed."""
+        effects: list[Effect] = [Send(peer, message) for peer, message in out]
+        for peer in self.detector.changed():
+            if self.is_probing:
+                effects += [*self._report(peer), *self._update_routing(peer)]
+        return effects
+
+    def _report(self, peer: NodeId) -> list[Effect]:
+        # Not a warning: restarts of other members are routine, and no fault of this one.
+        if not self.detector.member_table.peers[peer].known:
+            return []
+        verdict, why, _ = self.detector.verdict(peer)
+        self.state.counters[f"peers_{verdict.value}"] += 1
+        return [Report("ring", "INFO", f"member {peer.hex()[:8]} is {verdict.value}: {why}")]
+
+    def _update_routing(self, peer: NodeId) -> list[Effect]:
+        """Update the sets of reachable members for one peer."""
+        state, now = self.state, self.state.clock.monotonic()
+        verdict = self.member_status(peer).verdict
+        if verdict is MemberVerdict.UP or peer not in self.detector.member_table.peers:
+            self.missing_since.pop(peer, None)
+        else:
+            self.missing_since.setdefault(peer, now)
+        slow_since = now
+        if verdict is MemberVerdict.SLOW:
+            state.slow.add(peer)
+            self._slow_since.setdefault(peer, now)
+        else:
+            state.slow.discard(peer)
+            slow_since = self._slow_since.pop(peer, now)
+        if (verdict is MemberVerdict.DOWN) == (peer in state.up) and peer not in state.displaced:
+            state.changed_at[peer] = now
+        if verdict is MemberVerdict.DOWN:
+            state.up.discard(peer)
+            return []
+        if peer not in state.up:
+            state.up.add(peer)
+            if peer in state.seen_up:
+                state.returned[peer] = now
+            state.seen_up.add(peer)
+        elif now - slow_since < limits.SLOW_MISSES_SECONDS:
+            return []
+        return [effect for hook in self.on_return for effect in hook(peer)]
+
+
+def next_boot(state: NodeState) -> Incarnation:
+    """The boot time of this run, later than that of every earlier run from the same store.
+
+    The clock starts at the last ceiling, or at the last time of a clean stop. That time may be just
+    before the boot time of the earlier run.
+    """
+    hybrid = state.hybrid
+    boot_ms = min(BOOT_MS_MAX, max(state.clock.wall_ms(), wall_ms_of(hybrid.last) + 2))
+    hybrid.last = max(hybrid.last, time_at(boot_ms) - 1)
+    return Incarnation(boot_ms, 0)

@@ -1,0 +1,100 @@
+"""Vital signs: members tell each other their time, and whether they are full.
+
+A member with a fast clock or a full store answers every probe, but writes fail. This exchange needs
+no writes, so a host that is out of the load balancer also finds out when it is well again.
+
+Rules:
+    - The receiver judges the time as it would judge a write. A late message only looks less far
+      ahead, so neither a queue nor a pause raises an alarm.
+    - A member takes its own clock for the wrong one if most of the others say so.
+    - It tells a few members a second, first those that do not know its present state.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.vitals import ClockLead, Vitals
+
+REPEAT_SECONDS: Final = 15.0
+"""Time until a member is told again although nothing has changed here: its clock may have."""
+
+JUMP_MS: Final = 1000
+"""A larger change of the wall clock against the monotonic one is told at once."""
+
+FANOUT: Final = 2
+"""Members that are told in one tick, which bounds the load in a large ring."""
+
+
+class VitalSigns(Mechanism):
+    """What one member has told and heard, of members that are up.
+
+    Attributes:
+        ahead_ms: by member, the lead of its clock if this member refuses its writes, or else 0.
+        full: by member, whether its store has reached its bound.
+    """
+
+    upkeep_needs_ready = True
+
+    def __init__(self, state: NodeState) -> None:
+        self.ahead_ms: dict[bytes, int] = {}
+        self.full: dict[bytes, bool] = {}
+        self.handlers = {Vitals: self._on_vitals, ClockLead: self._on_lead}
+        self._state = state
+        self._own_lead_ms: dict[bytes, int] = {}
+        self._told_at: dict[bytes, float] = {}
+        self._offset_ms, self._was_full = 0.0, False
+
+    @property
+    def own_lead_ms(self) -> int:
+        """The lead of this member's clock if most others refuse its writes, or else 0."""
+        leads = sorted(self._own_lead_ms.values())
+        return leads[(len(leads) - 1) // 2] if leads else 0
+
+    def why_ahead(self) -> str:
+        """The same as a text for operators."""
+        if not self.own_lead_ms:
+            return ""
+        return (
+            f"this member's clock is {self.own_lead_ms / 1000:.1f} s ahead of the others', which "
+            "refuse its writes: synchronize the clocks of the hosts. After a clock is set back, "
+            "this lasts until it has caught up with the member's latest timestamp"
+        )
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Tell the members whose turn it is."""
+        state, told_at = self._state, self._told_at
+        for known in (self.ahead_ms, self.full, self._own_lead_ms, told_at):
+            for gone in known.keys() - state.up:
+                del known[gone]
+        wall_ms, is_full = state.clock.wall_ms(), state.memory_full is not None
+        if abs(wall_ms - now * 1000 - self._offset_ms) > JUMP_MS or is_full != self._was_full:
+            self._offset_ms, self._was_full = wall_ms - now * 1000, is_full
+            told_at.clear()
+        turns = sorted(
+            (told_at.get(peer, -inf), peer)
+            for peer in state.member_ids_up() - state.slow - {state.node_id}
+            if state.features.supports(peer, Feature.VITALS)
+            and (self._own_lead_ms.get(peer) or now - told_at.get(peer, -inf) >= REPEAT_SECONDS)
+        )
+        peers = [peer for _, peer in turns[:FANOUT]]
+        told_at.update(dict.fromkeys(peers, now))
+        message = Vitals(max(wall_ms, wall_ms_of(state.hybrid.last)), is_full)
+        return [Send(peer, message) for peer in peers]
+
+    def _on_vitals(self, peer: bytes, message: Vitals) -> list[Effect]:
+        hybrid = self._state.hybrid
+        lead_ms = message.time_ms - self._state.clock.wall_ms()
+        is_refused = lead_ms > hybrid.drift_max_ms and message.time_ms > wall_ms_of(hybrid.last)
+        self.ahead_ms[peer], self.full[peer] = lead_ms if is_refused else 0, message.full
+        return [Send(peer, ClockLead(self.ahead_ms[peer]))]
+
+    def _on_lead(self, peer: bytes, message: ClockLead) -> list[Effect]:
+        self._own_lead_ms[peer] = message.ahead_ms
+        return []

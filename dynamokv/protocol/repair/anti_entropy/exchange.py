@@ -1,0 +1,400 @@
+"""Merkle tree exchange, initiating side: find the keys that differ from one peer, fetch the peer's
+records, and push the local ones.
+
+``merkle.exchange.Exchange`` decides the next step, and this module carries it out.
+
+Rules:
+    - Flow control: one message is outstanding at a time. The next page begins when the last one is
+      durable on both sides.
+    - The rows of a page are taken from the background rate when they are requested, and its bytes
+      when it arrives. Otherwise all exchanges would fetch at once, and hold up both event loops.
+    - During a hand-over, pages are small in bytes too. The votes that end it share their links, and
+      would wait behind a full page of every exchange.
+    - Rows that are only compared count too, because the peer reads as many.
+    - If an answer does not arrive, the same question is sent again, a few times. Then the exchange
+      is given up, which costs only the differences that it would have found.
+    - A fetched record is merged like any other record from a peer (``state.merge``). A pushed
+      record counts as repaired when the peer reports that it is durable.
+    - A key that cannot be fetched or pushed is skipped, so that it does not block the others.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.merkle.exchange import Ask, Exchange, Read, Repair, Settle
+from dynamokv.merkle.messages import EDGE, Branches, Compared, CompareRoot, Differing, Question
+from dynamokv.merkle.tree import Sums
+from dynamokv.ports import Reader
+from dynamokv.protocol.base.effects import Effect, ExchangeStored, Send, Write
+from dynamokv.protocol.node_state import Answered, ClockDrift, NodeState
+from dynamokv.protocol.repair.nearby import pass_on
+from dynamokv.protocol.replica.damage import PartitionDamage
+from dynamokv.protocol.replica.horizons import KeptOut
+from dynamokv.types import NodeId
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages import (
+    REPAIR,
+    Fetch,
+    Fetched,
+    Refused,
+    RefusedReason,
+    Replicate,
+    Replicated,
+    Siblings,
+)
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+
+BUDGET_MS = round(
+    (limits.EXCHANGE_RETRY_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND)
+    * limits.EXCHANGE_TRIES
+    * 1000
+)
+"""Enough for all attempts at the largest answer."""
+
+ANSWER_SECONDS = limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
+"""Additional seconds allowed for an answer that carries records."""
+
+COMPARED_ROW_BYTES = limits.BACKGROUND_ROW_BYTES // 8
+"""Cost of a row that is compared, for the background rate."""
+
+HURRIED_PAGE_BYTES = 256 * limits.KiB
+HURRIED_FIRST_KEYS = 4
+"""A page during a hand-over, and the keys of the first one, whose size is not known yet."""
+
+
+class PartitionReader:
+    """Reads the rows of one partition in bounded pieces."""
+
+    def __init__(self, reader: Reader, partition: int, *, damaged: bool = False) -> None:
+        self._scan = reader.scan_readable if damaged else reader.scan_visible
+        self.partition = partition
+        self._first, self._end = row_keys.partition_range(partition)
+        self._rows: Iterator[tuple[bytes, bytes]] = iter(())
+        self._ahead: tuple[bytes, bytes] | None = None
+
+    def piece(self, start: bytes, count: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
+        """Up to ``count`` rows from ``start`` on, and the key that follows them, or ``EDGE`` at the
+        end.
+
+        Raises:
+            StorageError: the rows cannot be read.
+        """
+        if self._ahead is None or self._ahead[0] != start:
+            self._rows = self._scan(start or self._first, self._end)
+            self._ahead = next(self._rows, None)
+        if self._ahead is None:
+            return [], EDGE
+        rows = [self._ahead, *islice(self._rows, count - 1)]
+        self._ahead = next(self._rows, None)
+        following = EDGE if self._ahead is None else self._ahead[0]
+        return [row for row in rows if row_keys.is_data_row(row[0])], following
+
+
+class ExchangeSession:
+    """The comparison of one partition with one peer.
+
+    Args:
+        asked: the sessions that await an answer, by message id; this session keeps its entry
+            current.
+        on_answer: called with these answers.
+        damage: set if this node cannot read some rows, and the exchange has to restore them. Then
+            ``tree`` is an empty tree, so that both sides list all rows that they can read.
+
+    Attributes:
+        due: when ``step`` has something to do, in the clock's monotonic seconds.
+        over: the session has ended.
+        failed: the session was given up.
+        refused: the peer has no tree of this partition now. It starts an exchange when it has one.
+        repaired: number of keys repaired on either side.
+        skipped: number of keys that could not be fetched or pushed.
+        unpushed: those of them that the peer refused to store.
+        damage: as above.
+        version: of the requests of this session.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        peer: NodeId,
+        partition: int,
+        tree: Sums,
+        asked: dict[int, ExchangeSession],
+        on_answer: Answered,
+        *,
+        damage: PartitionDamage | None = None,
+    ) -> None:
+        self.peer = peer
+        self.partition = partition
+        self.version = state.version
+        self.due = 0.0
+        self.over = False
+        self.failed = False
+        self.refused = False
+        self.repaired = 0
+        self.skipped = self.unpushed = 0
+        self.damage = damage
+        self._state = state
+        self._asked = asked
+        self._on_answer = on_answer
+        self._exchange = Exchange(
+            *(tree, partition, self.version, state.new_id, records.digest),
+            settles=damage is not None
+            or (state.trees.rows(partition) > 0 and not state.is_moving(partition)),
+        )
+        self._reader = PartitionReader(state.reader, partition, damaged=damage is not None)
+        self._sent: Question | Fetch | Replicate | None = None
+        self._tries = 0
+        self._fetch: list[bytes] = []
+        self._push: list[bytes] = []
+        self._chunk = limits.EXCHANGE_KEYS
+        self._hurried_keys = HURRIED_FIRST_KEYS
+        self._equal: set[bytes] = set()
+        self._taken = self._new = 0
+
+    @property
+    def salt(self) -> int:
+        """Distinguishes this session from others with the same peer about the same partition."""
+        return self._exchange.salt
+
+    @property
+    def at_the_root(self) -> bool:
+        """Whether the question about the root is outstanding, so that no difference is known
+        yet."""
+        return type(self._sent) is CompareRoot
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether it was given up, or an answer is overdue."""
+        return self.failed or (self._sent is not None and self._tries > 0)
+
+    @property
+    def reads(self) -> bool:
+        """Whether the next step reads rows from the store."""
+        return self._sent is None and type(self._exchange.next) is Read
+
+    def step(self, now: float) -> list[Effect]:
+        """Perform the next step, or repeat a question whose answer is overdue."""
+        if self._sent is not None:
+            self._tries += 1
+            if self._tries >= limits.EXCHANGE_TRIES:
+                return self.give_up()
+            return self._repeat(now)
+        waits = self._exchange.next
+        background_rate = self._state.load.background_rate
+        if type(waits) in (Read, Repair) and not background_rate.turn(now, "exchanges"):
+            self.due = now + background_rate.pause(now)
+            return []
+        if type(waits) is Read:
+            return self._read(waits.start, now)
+        if type(waits) is Repair:
+            return self._repair(now)
+        if type(waits) is Settle:
+            self._exchange.on_settled()
+        return self._prepare_next(now)
+
+    def give_up(self) -> list[Effect]:
+        """End the session without a result."""
+        self._forget_question()
+        self.over = self.failed = True
+        return []
+
+    # --- what comes back --------------------------------------------------------------------------
+
+    def on_reply(self, message: Any, now: float) -> list[Effect]:
+        """Handle the peer's answer to the outstanding message."""
+        sent = self._sent
+        self._forget_question()
+        match sent, message:
+            case Fetch(), Fetched():
+                return self._on_fetched(sent, message, now)
+            case (
+                Replicate(),
+                Replicated() | Siblings() | Refused(reason=RefusedReason.OUTDATED),
+            ):
+                del self._push[: self._taken]
+                self._state.counters["repaired_by_exchange_pushed"] += len(sent.keys)
+                self.repaired += len(sent.keys)
+                return self._grow_batch(now)
+            case _, Refused():
+                return self._on_refused(sent, message, now)
+            case _, Branches() | Differing() | Compared():
+                try:
+                    self._exchange.on_answer(message)
+                except ValueError:
+                    self._state.counters["poison_answers"] += 1
+                    return self.give_up()
+                return self._prepare_next(now)
+        return self.give_up()
+
+    def on_stored(self, *, stored: bool, now: float) -> list[Effect]:
+        """The fetched records are durable, or the disk refused them."""
+        if not stored:
+            return self.give_up()
+        del self._fetch[: self._taken]
+        self._state.counters["repaired_by_exchange_fetched"] += self._new
+        if self._state.node_id not in self._state.owners[self.partition]:
+            self._state.counters["filled_rows"] += self._new
+        self.repaired += self._new
+        return self._grow_batch(now)
+
+    def _on_refused(self, sent: Any, message: Refused, now: float) -> list[Effect]:
+        """If one key is the reason, halve the batch until that key is alone, then skip it."""
+        about_keys = message.reason in (RefusedReason.STORAGE, RefusedReason.CLOCK_DRIFT)
+        if not about_keys or not isinstance(sent, (Fetch, Replicate)):
+            self.refused = message.reason == RefusedReason.NOT_READY
+            return self.give_up()
+        if self._chunk > 1:
+            self._chunk = max(1, len(sent.keys) // 2)
+        else:
+            wanted = self._fetch if type(sent) is Fetch else self._push
+            del wanted[: self._taken]
+            self.unpushed += type(sent) is Replicate
+            self._skip()
+        self.due = now
+        return []
+
+    def _skip(self) -> None:
+        self.skipped += 1
+        self._state.counters["exchange_keys_skipped"] += 1
+
+    def _on_fetched(self, sent: Fetch, message: Fetched, now: float) -> list[Effect]:
+        """Merge the records that arrived. The remaining keys are fetched when these are durable."""
+        state, found = self._state, message.records
+        if not 0 < len(found) <= len(sent.keys):
+            return self.give_up()
+        rows: list[tuple[bytes, bytes]] = []
+        self._taken, self._new = len(found), 0
+        for key, record in zip(sent.keys, found, strict=False):
+            try:
+                taken = state.take_in(key, record) if record else None
+            except ValueError as error:
+                state.counters["poison_records"] += not isinstance(error, ClockDrift)
+                self._skip()
+                continue
+            if taken is KeptOut.FENCED:
+                self._skip()
+                continue
+            joined = taken if isinstance(taken, bytes) else None
+            self._new += joined is not None
+            if record and (joined or state.held(key)) == record:
+                self._equal.add(key)
+            pending = joined or state.under_way(key)
+            if pending is not None:
+                rows.append((key, pending))
+        state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
+        size_bytes = sum(map(len, found))
+        state.counters["copied_bytes"] += size_bytes
+        self._hurried_keys = max(1, len(found) * HURRIED_PAGE_BYTES // max(1, size_bytes))
+        self.due = math.inf
+        stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
+        passed = pass_on(state, sent.keys, found, rows) if self.peer in state.abroad else []
+        return [*passed, Write(state.reader.stage(rows), stored, stored._replace(stored=False))]
+
+    # --- what comes next --------------------------------------------------------------------------
+
+    def _prepare_next(self, now: float) -> list[Effect]:
+        """Prepare what the exchange needs next. Reads, repairs and pauses get a step of their
+        own."""
+        match self._exchange.next:
+            case Ask(question):
+                return self._send(question, now)
+            case Settle():
+                self.due = now + limits.EXCHANGE_SETTLE_SECONDS
+            case Repair(fetch, push):
+                self._fetch, self._push, self._equal = list(fetch), list(push), set()
+                self.due = now
+            case Read():
+                self.due = now
+            case _:
+                self.over = True
+        return []
+
+    def _read(self, start: bytes, now: float) -> list[Effect]:
+        try:
+            rows, following = self._reader.piece(start, limits.TREE_STEP_ROWS)
+        except StorageError:
+            self._state.damaged_read([self.partition])
+            return self.give_up()
+        self._state.load.background_rate.spend(now, len(rows) * COMPARED_ROW_BYTES)
+        self._exchange.on_rows(rows, following)
+        return self._prepare_next(now)
+
+    def _repair(self, now: float) -> list[Effect]:
+        """Fetch the next keys; when none are left, push the next ones; when both lists are empty,
+        go on."""
+        background_rate, version = self._state.load.background_rate, self.version
+        if self._fetch:
+            keys = self._fetch[: min(self._chunk, background_rate.part_of(limits.TREE_STEP_ROWS))]
+            keys = keys[: self._hurried_keys] if background_rate.has_deadline else keys
+            self._taken = len(keys)
+            background_rate.spend(now, 0, len(keys))
+            return self._send(
+                Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], REPAIR), now
+            )
+        keys, shown = self._to_push()
+        if keys:
+            message = Replicate(self._state.new_id(), version, BUDGET_MS, keys, shown, REPAIR)
+            background_rate.spend(now, message_bytes(message), len(message.keys))
+            return self._send(message, now)
+        self._exchange.on_repaired()
+        return self._prepare_next(now)
+
+    def _to_push(self) -> tuple[list[bytes], list[bytes]]:
+        """The next keys to push, without those that the peer already holds, and their records. Only
+        visible records are read. They are durable, and a peer must not learn of a write that this
+        store may still lose."""
+        keys: list[bytes] = []
+        shown: list[bytes] = []
+        size = self._taken = 0
+        for key in self._push:
+            if len(keys) == self._chunk or size > limits.SCAN_PAGE_BYTES:
+                break
+            self._taken += 1
+            if key in self._equal:
+                continue
+            try:
+                record = self._state.reader.visible(key)
+            except StorageError:
+                self._state.damaged_read([self.partition])
+                continue
+            if record is not None:
+                keys.append(key)
+                shown.append(record)
+                size += len(record)
+        return keys, shown
+
+    def _grow_batch(self, now: float) -> list[Effect]:
+        self._chunk = min(limits.EXCHANGE_KEYS, self._chunk * 2)
+        self.due = now
+        return []
+
+    # --- messages ---------------------------------------------------------------------------------
+
+    def _send(self, message: Question | Fetch | Replicate, now: float) -> list[Effect]:
+        self._sent = message
+        self._tries = 0
+        self._asked[message.id] = self
+        self._state.calls[message.id] = self._on_answer
+        return self._repeat(now)
+
+    def _repeat(self, now: float) -> list[Effect]:
+        sent = self._sent
+        assert sent is not None
+        crossing = message_bytes(sent) / limits.LINK_BYTES_PER_SECOND
+        if type(sent) is Fetch:
+            crossing += ANSWER_SECONDS
+        self.due = now + limits.EXCHANGE_RETRY_SECONDS + crossing
+        return [Send(self.peer, sent)]
+
+    def _forget_question(self) -> None:
+        if self._sent is not None:
+            self._asked.pop(self._sent.id, None)
+            self._state.calls.pop(self._sent.id, None)
+            self._sent = None

@@ -1,0 +1,543 @@
+"""Anti-entropy scheduler: chooses which partition is compared with which of its other owners, and
+when.
+
+Rules:
+    - At once: when its tree becomes known, as after a start, a partition is compared with all its
+      other owners. The same happens when the topology changes.
+    - Soon: when an owner is up again, the shared partitions are compared with it. If that owner was
+      down, it starts at once itself. It gets all that it missed from one peer, and the others then
+      find it equal.
+    - Slowly: each partition is compared with each other owner once a round. One side of a pair
+      drives the round; the side alternates by partition, so that both do half of the work.
+      While this node sees no writes, the roots are almost certainly equal. The round then takes as
+      long, but goes in a few large steps of one message each.
+    - Only one exchange about a partition runs at a time, so that no record is fetched twice.
+    - If both sides start the same comparison, the exchange of the lower node id continues and the
+      other ends. One exchange repairs both sides.
+    - If an exchange repaired a key or was given up, another one follows a little later. So a
+      difference that remains for any reason is found soon. The series ends when both roots are
+      equal.
+    - If the store cannot read a whole partition, the exchange treats the readable rows as all there
+      is. The partition answers no healthy peer meanwhile, and the quarantine keeps reads away from
+      it.
+    - The quarantine is lifted only after an exchange with every other owner since the last damage
+      (``damage``). Any one of them may hold the only other copy of an acknowledged write. Rows that
+      no owner could restore stay lost.
+    - A next owner compares its copy with all owners. That is how it gets the data that no
+      stream has brought (``range_transfer``).
+    - A partition in doubt is compared with all its other owners, until each comparison has
+      succeeded (``repair/recovery/``).
+    - If many partitions are due with one peer, their roots are compared in one message first.
+    - A comparison with a distant owner waits for those with near owners, which may bring the same
+      records. Owners in other regions are compared less often (``abroad``).
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
+from itertools import chain
+from typing import Any, Final, get_args
+
+from dynamokv import limits
+from dynamokv.merkle.messages import Answer, CompareRoot, CompareRoots, Question
+from dynamokv.merkle.tree import Sums
+from dynamokv.protocol.base.effects import Effect, ExchangeStored, LiftQuarantine, refuse
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.anti_entropy.abroad import ComparisonsAbroad, is_proving
+from dynamokv.protocol.repair.anti_entropy.exchange import ExchangeSession
+from dynamokv.protocol.repair.anti_entropy.responder import ExchangeResponder
+from dynamokv.protocol.repair.anti_entropy.root_comparison import ROOTS_MAX, RootComparison
+from dynamokv.protocol.repair.nearby import is_far
+from dynamokv.protocol.replica.damage import UnreadableTree
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import Refused, RefusedReason
+
+
+class SlowRounds:
+    """The rounds that a node drives.
+
+    Args:
+        others: partition -> its other owners.
+        abroad: the members of other regions. Both sides drive a round with these, because they may
+            disagree on who the delegates are.
+    """
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        others: Mapping[int, Sequence[NodeId]],
+        abroad: Container[NodeId] = (),
+    ) -> None:
+        partitions: dict[NodeId, list[int]] = {}
+        for partition, peers in others.items():
+            for peer in peers:
+                if (node_id < peer) ^ bool(partition & 1) or peer in abroad:
+                    partitions.setdefault(peer, []).append(partition)
+        self._rounds = {peer: _Round(mine) for peer, mine in partitions.items()}
+
+    def next(self, up: Collection[NodeId], now: float, least: int) -> Iterator[tuple[NodeId, int]]:
+        """The next comparisons with members that are up. Call it once a second. With each member,
+        they wait until ``least`` of them are due, or a whole round."""
+        for peer, each in self._rounds.items():
+            if peer in up:
+                for partition in each.next(now, least):
+                    yield peer, partition
+
+    def compared_at(self) -> float | None:
+        """The end of the last complete round, for the peer with the oldest one, in monotonic
+        seconds; None until every peer has had a round."""
+        ends = [each.ended for each in self._rounds.values()]
+        known = [end for end in ends if end is not None]
+        return min(known) if known and len(known) == len(ends) else None
+
+
+class _Round:
+    """The round with one peer: the partitions that this node drives, one after the other."""
+
+    def __init__(self, partitions: list[int]) -> None:
+        self.ended: float | None = None
+        self._partitions = partitions
+        self._at = 0
+        self._credit = 0.0  # each partition earns its turn in the seconds of a round
+
+    def next(self, now: float, least: int) -> list[int]:
+        """The next partitions, as many as the share of the time that has passed."""
+        count = len(self._partitions)
+        self._credit += count * limits.UPKEEP_SECONDS
+        if self._credit < min(least, count) * limits.EXCHANGE_ROUND_SECONDS:
+            return []
+        due: list[int] = []
+        for _ in range(int(self._credit / limits.EXCHANGE_ROUND_SECONDS)):
+            self._credit -= limits.EXCHANGE_ROUND_SECONDS
+            due.append(self._partitions[self._at])
+            self._at = (self._at + 1) % len(self._partitions)
+            if not self._at:
+                self.ended = now
+        return due
+
+
+TREE_WAIT_SECONDS: Final = 0.2
+"""Pause before a next owner asks again for a partition whose tree the owner is still building."""
+
+
+class AntiEntropyScheduler(Mechanism):
+    """Schedules the exchanges of one node.
+
+    Args:
+        on_equal: called when this node has all that a peer holds of a partition. It returns whether
+            the partition need not be compared with others.
+        on_step: called after each step of an exchange, with whether it is stalled, and over.
+        is_held_back: whether a partition is not to be exchanged yet; see ``wake``.
+
+    Attributes:
+        asked: sessions that await an answer, by message id.
+        sessions: exchanges in progress, by peer and partition.
+        rounds: the comparisons that no difference has asked for.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        on_equal: Callable[[NodeId, int], bool],
+        on_step: Callable[[NodeId, int, bool, bool], None],
+        is_held_back: Callable[[int], bool],
+    ) -> None:
+        self.state = state
+        self.on_equal, self.on_step, self.is_held_back = on_equal, on_step, is_held_back
+        self.responder = ExchangeResponder(state)
+        self._abroad = ComparisonsAbroad(state)
+        self.asked: dict[int, ExchangeSession] = {}
+        self.sessions: dict[tuple[NodeId, int], ExchangeSession] = {}
+        self._scheduled: dict[NodeId, dict[int, None]] = {}
+        self._startable = False
+        self._later: dict[tuple[NodeId, int], float] = {}
+        self._later_at = math.inf
+        self._under_way: Counter[NodeId] = Counter()
+        self.rounds = SlowRounds(state.node_id, {})
+        self._rounds_at = 0.0
+        self._new_rounds = False
+        self._written_at = 0
+        self._step_at = 0.0
+        self._start_at = 0.0
+        self._roots = RootComparison(state, self._on_equal_root, self.wake)
+        self.handlers = dict.fromkeys(get_args(Answer), self.on_reply)
+        self.gated = dict.fromkeys(get_args(Question), self.on_question) | {
+            CompareRoots: lambda _, *received: self.responder.on_roots(*received)
+        }
+        self.events = {ExchangeStored: self.on_stored}
+
+    # --- what to compare --------------------------------------------------------------------------
+
+    def schedule(self, partition: int) -> None:
+        """Compare this partition with all its other owners as soon as the limits allow it."""
+        for peer in self.state.other_owners(partition):
+            if self._abroad.is_routine(peer, partition):
+                self._schedule(peer, partition)
+
+    def schedule_doubted(self) -> None:
+        """Schedule the comparisons that the partitions in doubt still wait for."""
+        state = self.state
+        for partition in sorted(state.doubt.partitions.keys() & state.trees.by_partition):
+            for peer in state.other_owners(partition):
+                is_missing = peer not in state.doubt.partitions[partition]
+                if is_missing and (peer, partition) not in self.sessions:
+                    self._schedule(peer, partition)
+
+    def on_stream_ended(self, partition: int, source: NodeId | None) -> None:
+        """A stream has brought a partition from this owner, or was given up."""
+        self.schedule(partition)
+        if source is not None:
+            self._equal(source, partition)
+
+    def wake(self) -> None:
+        """A scheduled comparison that had to wait may be able to start now."""
+        self._startable = True
+
+    def on_return(self, peer: NodeId) -> list[Effect]:
+        """A member is up again. It may have missed writes, and so may this node: compare soon."""
+        soon = self.state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
+        if peer in self.state.abroad:
+            self._abroad.returned[peer] = soon
+            return []
+        trees = self.state.trees
+        for partition in [*trees.by_partition, *trees.unreadable]:
+            if peer in self.state.other_owners(partition):
+                self._compare_later(peer, partition, soon)
+        return []
+
+    @property
+    def waiting(self) -> int:
+        """How much may still differ from other owners, as far as this node can tell. It counts
+        comparisons that are scheduled or in progress, and partitions whose trees are not known
+        yet."""
+        trees = self.state.trees
+        due = sum(map(len, self._scheduled.values())) + len(self._later) + self._abroad.waiting
+        return due + len(self.sessions) + len(trees.fresh) + len(trees.unknown)
+
+    def forget_caught_up(self) -> None:
+        """An owner lacks no missed write any more once it is up, and all comparisons with it have
+        ended. Only the metric of the replication lag depends on this."""
+        state, missed = self.state, self.state.hints.missed_ms
+        for peer in [*missed]:
+            is_behind = peer not in state.up or state.hints.unhinted or self._is_comparing(peer)
+            if not (is_behind and state.is_member(peer)):
+                del missed[peer]
+
+    def lag_of(self, region: str | None = None) -> float:
+        """The age in seconds of the oldest write of this member that an owner in this region, or in
+        any, may still lack; 0 if there is none."""
+        state = self.state
+        now, now_ms = state.clock.monotonic(), state.clock.wall_ms()
+        self.forget_caught_up()
+        region_of = state.topology.region_of if state.topology is not None else {}
+        hinted = [(owner, stats.oldest_ms) for owner, stats in state.hints.by_target.items()]
+        missed = chain(hinted, state.hints.missed_ms.items())
+        ages = [(owner, (now_ms - at) / 1000) for owner, at in missed]
+        ages += [(owner, now - at) for owner, at in state.unacknowledged.send_times()]
+        return max([0.0, *(age for it, age in ages if region in (None, region_of.get(it)))])
+
+    def _is_comparing(self, peer: NodeId) -> bool:
+        if peer in self._abroad.returned:
+            return True
+        pairs = chain(self._later, self.sessions)
+        return bool(self._scheduled.get(peer)) or any(it == peer for it, _ in pairs)
+
+    def _equal(self, peer: NodeId, partition: int) -> None:
+        """This node has all that a peer holds. If that is proof enough, it asks no other one."""
+        self.state.doubt.on_equal(peer, partition)
+        self.state.unacknowledged.on_compared(peer, partition)
+        if self.on_equal(peer, partition):
+            for scheduled in self._scheduled.values():
+                scheduled.pop(partition, None)
+
+    def _schedule(self, peer: NodeId, partition: int) -> None:
+        if peer in self.state.abroad and peer not in self.state.up:
+            return  # Its return decides who compares.
+        self._scheduled.setdefault(peer, {}).setdefault(partition)
+        self._startable = True
+
+    def _compare_later(self, peer: NodeId, partition: int, soon: float) -> None:
+        self._later[peer, partition] = soon
+        self._later_at = min(self._later_at, soon)
+
+    # --- time -------------------------------------------------------------------------------------
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has something to do, in the clock's monotonic seconds."""
+        state = self.state
+        if state.trees.fresh:
+            return self._step_at
+        due = min(self._rounds_at, self._later_at, self.responder.due, self._roots.due)
+        if self._startable:
+            due = min(due, self._start_at)
+        if self.sessions:
+            due = min(due, min(session.due for session in self.sessions.values()))
+        return due if due > self._step_at else self._step_at
+
+    def tick(self, now: float) -> list[Effect]:
+        """Do a bounded piece of the work that is due."""
+        if now < self.due:
+            return []
+        self._step_at = now + limits.TREE_STEP_SECONDS
+        state = self.state
+        for partition in state.trees.fresh:
+            self.schedule(partition)
+        state.trees.fresh.clear()
+        if now >= self._rounds_at:
+            self._run_rounds(now)
+        for at in [at for at, soon in self._later.items() if soon <= now]:
+            del self._later[at]
+            self._schedule(*at)
+        self._later_at = min(self._later.values(), default=math.inf)
+        effects = self.responder.step() if self.responder.due <= now else []
+        left = limits.TREE_STEP_ROWS
+        for session in list(self.sessions.values()):
+            if session.due > now or (session.reads and left <= 0):
+                continue
+            if session.reads:
+                left -= limits.TREE_BEGIN_ROWS + state.trees.rows(session.partition)
+            effects += self._after(session, session.step(now))
+        return effects + self._start(now)
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Compare the partitions whose owners have changed with the new ones."""
+        if not changed:
+            return
+        state, self._startable = self.state, True
+        self._roots.on_topology_changed(changed)
+        for session in [each for each in self.sessions.values() if each.partition in changed]:
+            self._drop(session)
+        for scheduled in self._scheduled.values():
+            for partition in scheduled.keys() & changed:
+                del scheduled[partition]
+        # Former members leave nothing behind.
+        self._scheduled = {peer: due for peer, due in self._scheduled.items() if due}
+        self._under_way = +self._under_way
+        self._later = {at: soon for at, soon in self._later.items() if at[1] not in changed}
+        before, self._scheduled = self._scheduled, {}
+        for partition in changed:
+            if partition in state.trees.unreadable:
+                state.trees.unreadable[partition].given.clear()
+            for peer in _sources(state, partition, everywhere=len(changed) == len(state.owners)):
+                self._schedule(peer, partition)
+        self.schedule_doubted()
+        # Requests of joint partitions cost more until these are compared, so they come first.
+        for peer, scheduled in before.items():
+            self._scheduled.setdefault(peer, {}).update(scheduled)
+        self._new_rounds = True
+
+    def _run_rounds(self, now: float) -> None:
+        """Continue the slow rounds. Schedule partitions in which an owner missed a write and no
+        hint for it could be stored."""
+        self.forget_caught_up()
+        self._rounds_at = self.state.next_upkeep(now)
+        if self._new_rounds:
+            others = {p: self.state.other_owners(p) for p in range(len(self.state.owners))}
+            self.rounds = SlowRounds(self.state.node_id, others, self.state.abroad)
+            self._new_rounds = False
+        for partition in sorted(self.state.hints.unhinted):
+            for peer in self._abroad.after_missed_write(partition):
+                self._schedule(peer, partition)
+        self.state.hints.unhinted.clear()
+        # After a link has changed, the delegates compare first, so that records cross only once.
+        ready = self.state.up.difference(self._abroad.returned, self._abroad.broken)
+        lost = self.state.unacknowledged.due_comparisons(now, ready, self.sessions)
+        for peer, partition in chain(lost, self._abroad.after_link_changes(now)):
+            self._schedule(peer, partition)
+        for partition in list(self.state.trees.unreadable):
+            # A lost row may be written again and lost again, so check the quarantine each time.
+            self.state.trees.unreadable.now(partition)
+        self.schedule_doubted()
+        # Each write advances the hybrid clock.
+        before, self._written_at = self._written_at, self.state.hybrid.last
+        least = ROOTS_MAX if before == self._written_at else 1
+        for peer, partition in self.rounds.next(self.state.up, now, least):
+            if self._abroad.is_routine(peer, partition):
+                self._schedule(peer, partition)
+        self.state.trees.compared_at = self.rounds.compared_at()
+
+    def _start(self, now: float) -> list[Effect]:
+        """Start scheduled comparisons within the limits, unless foreground requests are being
+        delayed."""
+        state, effects = self.state, list[Effect]()
+        background_rate = state.load.background_rate
+        if not background_rate.may_work(now):
+            self._start_at = now + background_rate.pause(now)
+            return effects
+        self._startable = False
+        busy = {partition for _, partition in self.sessions}
+        window = background_rate.part_of(limits.EXCHANGES_PER_PEER)
+        for peer, scheduled in self._scheduled.items():
+            if peer not in state.up or peer in state.unheard:
+                continue
+            effects += self._roots.ask(peer, scheduled, now)
+            waits = self._waiting_with(peer, now)
+            for partition in list(scheduled):
+                full = self._under_way[peer] >= window
+                if full or len(self.sessions) >= limits.EXCHANGES_MAX:
+                    break
+                if partition in busy or self._roots.is_open(peer, partition):
+                    continue
+                if partition in waits or self.is_held_back(partition):
+                    continue
+                if peer in state.full and state.is_moving(partition):
+                    # It answers only when it has stored the move, and would hold up the others.
+                    continue
+                del scheduled[partition]
+                self._roots.forget(peer, partition)
+                tree: Sums | None = state.trees.tree(partition)
+                damage = state.trees.unreadable.now(partition)
+                if damage is not None:
+                    tree = UnreadableTree(state.trees.seed)
+                if tree is None:
+                    # ``trees.fresh`` schedules the partition again once its tree is built.
+                    continue
+                fields = (state, peer, partition, tree, self.asked, self.on_reply)
+                session = ExchangeSession(*fields, damage=damage)
+                self.sessions[peer, partition] = session
+                busy.add(partition)
+                self._under_way[peer] += 1
+                effects += session.step(now)
+        return effects
+
+    def _waiting_with(self, peer: NodeId, now: float) -> Container[int]:
+        """The partitions whose records may come from a near owner or as hints instead."""
+        state = self.state
+        if not is_far(state, peer) or not self._scheduled[peer]:
+            return ()
+        near = [it for it in state.up - state.slow - state.unheard if not is_far(state, it)]
+        waits = {partition for it in near for partition in self._scheduled.get(it, ())}
+        if self._abroad.awaits_hints(peer, now):
+            waits.update(p for p in self._scheduled[peer] if not self._abroad.needs_all(p))
+        return waits
+
+    # --- messages and events ----------------------------------------------------------------------
+
+    def on_question(self, state: NodeState, peer: bytes, question: Question) -> list[Effect]:
+        """Answer another owner that compares a partition. Its exchange makes a scheduled one
+        superfluous, except in a move or in doubt, where this node has to prove its own copy."""
+        peer = NodeId(peer)
+        if peer in state.abroad:
+            return self._on_question_from_abroad(peer, question)
+        superfluous = question.partition in state.trees.by_partition
+        superfluous &= question.partition not in state.doubt.partitions
+        if (
+            superfluous
+            and type(question) is CompareRoot
+            and not state.is_moving(question.partition)
+        ):
+            self._scheduled.get(peer, {}).pop(question.partition, None)
+            session = self.sessions.get((peer, question.partition))
+            if session is not None and session.at_the_root and peer < state.node_id:
+                self._drop(session)
+        return self.responder.on_question(peer, question)
+
+    def _on_question_from_abroad(self, peer: NodeId, question: Question) -> list[Effect]:
+        """An owner in another region has to try again, while the records that it would compare are
+        on their way: as hints, or in this node's own exchange with it."""
+        state, partition, now = self.state, question.partition, self.state.clock.monotonic()
+        if type(question) is CompareRoot and peer in state.owners_of(partition):
+            own = self.sessions.get((peer, partition))
+            if own is not None and own.at_the_root and peer < state.node_id:
+                self._drop(own)
+                self._compare_later(peer, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
+            elif own is not None or self._abroad.awaits_hints(peer, now):
+                text = "this member is being repaired from another region"
+                return refuse(peer, question.id, RefusedReason.NOT_READY, text)
+        return self.responder.on_question(peer, question)
+
+    def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        """Pass an answer or a refusal to the session that awaits it."""
+        session = self.asked.get(message.id)
+        if session is None or session.peer != peer:
+            self.state.counters["late_replies"] += 1
+            return []
+        now = self.state.clock.monotonic()
+        if session.at_the_root and type(message) is not Refused:
+            self.state.counters["trees_compared"] += 1
+        return self._after(session, session.on_reply(message, now)) + self._start(now)
+
+    def on_stored(self, event: ExchangeStored) -> list[Effect]:
+        """The records that a session fetched are durable, or the disk refused them."""
+        session = self.sessions.get((NodeId(event.peer), event.partition))
+        if session is None or session.salt != event.salt:
+            return []
+        now = self.state.clock.monotonic()
+        return self._after(session, session.on_stored(stored=event.stored, now=now))
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        """End all exchanges with this peer. ``on_return`` schedules new ones."""
+        self.responder.forget(peer)
+        if self.state.abroad:
+            soon = self.state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
+            self._abroad.broken.setdefault(peer, soon)
+        if peer in self.state.abroad:
+            self._scheduled.pop(peer, None)
+        for session in [session for session in self.sessions.values() if session.peer == peer]:
+            self._drop(session)
+
+    def _after(self, session: ExchangeSession, effects: list[Effect]) -> list[Effect]:
+        """If the session has ended, count it, and schedule the next one where a difference may
+        remain."""
+        peer, partition = session.peer, session.partition
+        self.on_step(peer, partition, session.is_stalled, session.over)
+        if not session.over or self.sessions.get((peer, partition)) is not session:
+            return effects
+        failed = session.failed
+        if not failed and not session.skipped:
+            others = self.state.other_owners(partition)
+            unreadable = self.state.trees.unreadable
+            mended = unreadable.given_by(peer, partition, session.damage, others)
+            if mended is not None:
+                self.state.counters["partitions_mended"] += 1
+                effects = [*effects, LiftQuarantine(mended.lost)]
+            self._equal(peer, partition)
+        elif not failed and session.skipped == session.unpushed:
+            # A peer with a full disk takes nothing, but it has given all that it holds.
+            self.state.doubt.on_equal(peer, partition)
+        self._drop(session)
+        self.state.counters["exchanges_given_up" if failed else "exchanges"] += 1
+        now = self.state.clock.monotonic()
+        # An owner without a tree starts an exchange when it has one. But in a move that proves
+        # nothing of this node's copy, and for a damaged partition this node would refuse it. So
+        # here it has to try again itself.
+        moves = self.state.is_moving(partition)
+        asks = session.damage or moves
+        is_abroad = peer in self.state.abroad
+        if session.repaired and not (moves or is_abroad):
+            for delegate in self._abroad.delegates(partition):
+                self._compare_later(delegate, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
+        # An owner in another region refuses while it is being repaired.
+        retries = asks or is_abroad or not session.refused
+        if (session.repaired and not moves) or (failed and retries):
+            waits = session.refused and moves and not session.damage
+            pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
+            self._compare_later(peer, partition, now + pause)
+        elif session.skipped and asks:
+            # As often as the tree builder retries the partition. The slow round takes a minute, and
+            # no owner drives one with a next owner.
+            self._compare_later(peer, partition, now + limits.TREE_RETRY_SECONDS_MAX)
+        return effects
+
+    def _on_equal_root(self, peer: NodeId, partition: int) -> None:
+        self.state.counters["trees_compared"] += 1
+        if self._scheduled.get(peer, {}).pop(partition, 0) is None:
+            self._equal(peer, partition)
+
+    def _drop(self, session: ExchangeSession) -> None:
+        session.give_up()
+        del self.sessions[session.peer, session.partition]
+        self._under_way[session.peer] -= 1
+        self._startable = True
+
+
+def _sources(state: NodeState, partition: int, *, everywhere: bool) -> list[NodeId]:
+    """The owners with which this node compares a partition because it has changed."""
+    move = state.topology.moves[partition] if state.topology is not None else None
+    # A move that has ended has proved the copies. Only a recovery changes all partitions.
+    compares = everywhere if move is None else is_proving(state, partition)
+    return state.other_owners(partition) if compares else []

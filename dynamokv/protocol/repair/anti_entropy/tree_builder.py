@@ -1,0 +1,129 @@
+"""Merkle tree builder: builds missing trees in the background, and slowly rebuilds each known one
+to verify it.
+
+The rebuild reads the whole store, so it also finds silent corruption. This module decides when and
+how much is read.
+
+Rules:
+    - One partition is built at a time, in bounded steps. Nothing is read while foreground requests
+      are being delayed (``state.load.background_rate``).
+    - Missing trees are built before known ones are verified.
+    - If a partition cannot be read, it is retried at growing intervals and does not block the
+      others. The failure is reported once.
+    - An unreadable partition has no tree, because a tree would promise rows that cannot be served.
+      The other owners restore the rows (``scheduler``).
+    - If a rebuilt tree differs from the known one, the known one was wrong. It is replaced, counted
+      and reported.
+"""
+
+from __future__ import annotations
+
+import math
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect, Report
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.trees import TreeBuild
+
+
+class TreeBuilder(Mechanism):
+    """Builds and verifies the Merkle trees of one node."""
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self._step_at = 0.0
+        self._check_at = state.clock.monotonic() + state.settings.tree_check_interval
+        self._last_checked = -1
+        # For each unreadable partition: the time of the next attempt, and the pause before it.
+        self._again: dict[int, tuple[float, float]] = {}
+
+    @property
+    def due(self) -> float:
+        """When the next step is, in the clock's monotonic seconds."""
+        trees = self.state.trees
+        if trees.build is not None or (trees.unknown and not self._again):
+            return self._step_at
+        due = self._check_at if trees.by_partition else math.inf
+        if trees.unknown:
+            due = min(due, min(map(self._begins, trees.unknown)))
+        return due if due > self._step_at else self._step_at
+
+    def _begins(self, partition: int) -> float:
+        """When to build a missing tree, in monotonic seconds; 0 for at once."""
+        return self._again[partition][0] if partition in self._again else 0.0
+
+    def tick(self, now: float) -> list[Effect]:
+        """Read the next rows, if a step is due."""
+        if now < self.due:
+            return []
+        self._step_at = now + limits.TREE_STEP_SECONDS
+        trees, effects = self.state.trees, list[Effect]()
+        if not self.state.load.background_rate.may_work(now):
+            self._check_at = max(self._check_at, self._step_at)
+            return effects
+        left = limits.TREE_STEP_ROWS
+        while left > 0:
+            build = trees.build or self._begin(now)
+            left -= limits.TREE_BEGIN_ROWS
+            if build is None or (build.rows is None and not build.error):
+                break
+            left = self._grow(build, left, effects, now)
+        return effects
+
+    def _begin(self, now: float) -> TreeBuild | None:
+        trees = self.state.trees
+        for partition in trees.unknown:
+            if self._begins(partition) <= now:
+                return trees.begin(partition)
+        if now < self._check_at or not trees.by_partition:
+            return None
+        self._check_at = now + self.state.settings.tree_check_interval
+        later = [partition for partition in trees.by_partition if partition > self._last_checked]
+        self._last_checked = min(later or trees.by_partition)
+        return trees.begin(self._last_checked)
+
+    def _grow(self, build: TreeBuild, left: int, effects: list[Effect], now: float) -> int:
+        """Read the next rows into the tree. Returns how many rows this step may still read."""
+        trees = self.state.trees
+        try:
+            if build.error:
+                raise StorageError(build.error)
+            count = max(1, left)
+            taken = trees.grow(build, count)
+        except StorageError as error:
+            trees.forget(build.partition)
+            self.state.horizons.doubt(build.partition)
+            trees.cannot_read(build.partition)
+            self.state.counters["trees_unreadable"] += 1
+            _, pause = self._again.get(build.partition, (0.0, limits.TREE_RETRY_SECONDS / 2))
+            if build.partition not in self._again:
+                text = (
+                    f"cannot build the Merkle tree of partition {build.partition}, which cannot "
+                    f"be read: {error}"
+                )
+                effects.append(Report("trees", "WARNING", text))
+            pause = min(pause * 2, limits.TREE_RETRY_SECONDS_MAX)
+            self._again[build.partition] = now + pause, pause
+            return 0
+        if taken < count:
+            self._finish(build, effects, now)
+        return left - taken
+
+    def _finish(self, build: TreeBuild, effects: list[Effect], now: float) -> None:
+        trees, counters = self.state.trees, self.state.counters
+        before = trees.finish()
+        self._again.pop(build.partition, None)
+        counters["trees_built"] += 1
+        if before is None:
+            return
+        if before != build.tree:
+            counters["tree_mismatches"] += 1
+            text = (
+                f"the Merkle tree of partition {build.partition} did not match the stored data, "
+                "and was rebuilt"
+            )
+            effects.append(Report("trees", "ERROR", text))
+        if build.partition == max(trees.by_partition):
+            trees.checked_at = now

@@ -1,0 +1,370 @@
+"""Hinted handoff: selects fallback replicas for unreachable owners, and delivers the hints when the
+owners are up again.
+
+Rules:
+    - A fallback replica creates no versions: it stores the record of a coordinator that owns the
+      key (decision record 19). It acknowledges when the hint is durable.
+    - Fallback replicas are owners of the partitions that follow in the table. Next owners of the
+      partition are none, because they will need copies of their own.
+    - A fallback replica is in the region of the owner that it replaces, because it counts there.
+    - A target gets its hints in pages. The next page is sent when the last one is acknowledged, so
+      that a returning member is not overloaded.
+    - Only an acknowledgement deletes hints. If a page is refused or lost, it is sent again after a
+      pause. After a refusal the pages shrink, so that a bad record does not block the others.
+    - After a topology change, all hints are checked before any is delivered. A hint for a member
+      that no longer owns the key is reassigned to the current owners.
+    - A region that is cut off gets one hint for each write, which names its first owner of the key.
+      That owner passes the record on (``nearby``), so it crosses between the regions once.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Iterable
+from itertools import chain
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import Effect, HintsRefused, Send, Write, refuse
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import ClockDrift, NodeState
+from dynamokv.protocol.replica.hint_store import HintKind, HintPage, StoredHint
+from dynamokv.protocol.replica.requests import serve_replicate
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages import Hint, Message
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+
+LOOK_AGAIN_SECONDS: Final = 300.0
+"""If some hints could not be read, all are counted again after this time. The disk error may have
+been temporary, or the store may have dropped the unreadable rows since."""
+
+NEXT_PAGE_SECONDS: Final = 2.0
+"""The next page from another region arrives within this time, also at the lowest rate."""
+
+NO_PAGE: Final = HintPage([], [], [], [], b"")
+
+
+def fallback_replicas(
+    state: NodeState, row: bytes, unreachable: Container[NodeId]
+) -> dict[NodeId, NodeId]:
+    """The other members that store hints for a write of this row, each with the unreachable owner
+    that it replaces. The coordinator is never one of them, even if it is no owner."""
+    assert state.topology is not None
+    partition, table = row_keys.partition_of(row), state.owners
+    move = state.topology.moves[partition]
+    taking = {*state.replicas(partition), *(move.next_owners if move is not None else ())}
+    # A member without credit (``overload``) cannot be asked.
+    able = {node for node in state.up if not state.why_not(node)} - taking - {state.node_id}
+    if not able:
+        return {}
+    following = chain.from_iterable(table[partition + 1 :] + table[:partition])
+    down = [owner for owner in state.replicas(partition) if owner in unreachable]
+    down.sort(key=state.is_member, reverse=True)  # lost owners last
+    region_of = state.topology.region_of
+    down = [owner for owner in down if region_of[owner] in map(region_of.get, able)]
+    fallbacks: dict[NodeId, NodeId] = {}
+    for member in filter(able.__contains__, following):
+        if owner := next((it for it in down if region_of[it] == region_of[member]), None):
+            fallbacks[member] = owner
+            down.remove(owner)
+        able.remove(member)
+        if not (down and able):
+            break
+    return fallbacks
+
+
+def hint_targets(
+    state: NodeState, owners: Iterable[NodeId], unreachable: Container[NodeId]
+) -> list[NodeId]:
+    """Those of these owners for which a coordinator stores a hint: the unreachable ones, but only
+    the first in another region of which it reaches none."""
+    assert state.topology is not None
+    targets: list[NodeId] = []
+    for in_region in state.topology.by_region(filter(state.is_member, owners)).values():
+        missing = [owner for owner in in_region if owner in unreachable]
+        is_cut_off = len(missing) == len(in_region) and state.abroad.issuperset(missing)
+        targets += missing[:1] if is_cut_off else missing
+    return targets
+
+
+def _take_page(state: NodeState, peer: bytes, page: m.Hint) -> list[Effect]:
+    """Merge the hints that another region has kept for this member. More follow a full page."""
+    size_bytes = sum(map(len, page.records))
+    if len(page.keys) >= limits.HINT_PAGE_ITEMS or size_bytes >= limits.HINT_PAGE_BYTES:
+        state.hints.arriving_until = state.clock.monotonic() + NEXT_PAGE_SECONDS
+    repair = m.Replicate(page.id, page.version, 0, page.keys, page.records, m.REPAIR)
+    return serve_replicate(state, peer, repair)
+
+
+def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
+    """Store the records as hints with data, and acknowledge when they are durable."""
+    if message.target == state.node_id and peer in state.abroad:
+        return _take_page(state, peer, message)
+    try:
+        for key, record in zip(message.keys, message.records, strict=True):
+            if row_keys.partition_of(key) >= len(state.owners):
+                raise ValueError("the hint names a partition that does not exist")
+            state.checked(record)
+            if state.horizons.is_outdated(record):
+                # The owners have deleted this version, so they would refuse it on delivery.
+                text = "the hinted write is older than the tombstone collection horizon"
+                return refuse(peer, message.id, m.RefusedReason.OUTDATED, text)
+    except ClockDrift as error:
+        return refuse(peer, message.id, m.RefusedReason.CLOCK_DRIFT, str(error))
+    except ValueError as error:
+        state.counters["poison_records"] += 1
+        return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
+    rows = state.hints.add_data(NodeId(message.target), message.keys, message.records)
+    if rows is None:
+        return refuse(
+            peer, message.id, m.RefusedReason.STORAGE, "the storage limit for hints is reached"
+        )
+    done = Send(peer, m.Replicated(message.id))
+    return [Write(state.reader.stage(rows), done, HintsRefused(peer, message.id))]
+
+
+class DeliveryProgress:
+    """Progress of the delivery to one target.
+
+    Attributes:
+        cursor: where the next page begins.
+        failures: failed attempts since the last acknowledgement.
+        items: the most hints in the next page.
+        wait_until: no page is sent before this time.
+        id: message id of the outstanding page; 0 for none.
+        page: the last page that was sent.
+        deadline: the outstanding page counts as lost after this time.
+    """
+
+    __slots__ = ("cursor", "deadline", "failures", "id", "items", "page", "wait_until")
+
+    def __init__(self) -> None:
+        self.cursor = row_keys.HINTS
+        self.failures = 0
+        self.items = limits.HINT_PAGE_ITEMS
+        self.wait_until = 0.0
+        self.id = 0
+        self.page = NO_PAGE
+        self.deadline = 0.0
+
+    def back_off(self, now: float) -> None:
+        """Retry after a pause that doubles with each failure."""
+        self.failures += 1
+        pause = min(2.0 ** (self.failures - 1), limits.HINT_RETRY_SECONDS_MAX)
+        self.wait_until = now + pause
+
+
+class HintDelivery(Mechanism):
+    """The deliveries of one member to all targets.
+
+    Attributes:
+        progress: by target.
+        under_way: targets of the outstanding pages, by message id.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self.progress: dict[NodeId, DeliveryProgress] = {}
+        self.under_way: dict[int, NodeId] = {}
+        self.due = 0.0
+        self._look_again_at = math.inf
+        self.gated = {Hint: serve_hint}
+        self.events = {HintsRefused: self.on_refused}
+
+    def tick(self, now: float) -> list[Effect]:
+        """Count the hints if that is needed, then send the pages that are due."""
+        state, hints = self.state, self.state.hints
+        if now < self.due:
+            return []
+        self.due = state.next_upkeep(now)
+        if state.topology is None:
+            return []
+        for id, target in list(self.under_way.items()):
+            if now >= self.progress[target].deadline:
+                self._failed(id)
+        busy = set(self.under_way.values()) | hints.by_target.keys()
+        self.progress = {target: it for target, it in self.progress.items() if target in busy}
+        effects: list[Effect] = []
+        if now >= self._look_again_at:
+            self.recount()
+        if not hints.counted:
+            effects += self._count_hints()
+            if effects or not hints.counted:
+                # Continue in a later tick, so that requests are served in between, and no page has
+                # hints that this step reassigns.
+                self.due = now + (state.load.background_rate.pause(now) if effects else 0.0)
+                return effects
+            self._look_again_at = now + LOOK_AGAIN_SECONDS if hints.doubtful else math.inf
+        for target in list(hints.by_target):
+            effects += self.deliver(target)
+        return effects
+
+    def on_return(self, peer: NodeId) -> list[Effect]:
+        """A member is up again: deliver at once, without the pause after earlier failures."""
+        if peer in self.progress:
+            self.progress[peer].wait_until = 0.0
+        return self.deliver(peer)
+
+    def deliver(self, target: NodeId) -> list[Effect]:
+        """Send the next page, if the target is up and has acknowledged the last one."""
+        state, hints = self.state, self.state.hints
+        if target not in hints.by_target or not hints.counted:
+            return []
+        now = state.clock.monotonic()
+        progress = self.progress.setdefault(target, DeliveryProgress())
+        if progress.id or now < progress.wait_until or target not in state.up:
+            return []
+        background_rate = state.load.background_rate
+        if not background_rate.turn(now, ("hints", target)):
+            self.due = min(self.due, now + background_rate.pause(now))
+            return []
+        try:
+            page = hints.page(target, progress.cursor, progress.items)
+        except StorageError:
+            state.counters["damaged_reads"] += 1
+            progress.back_off(now)
+            return []
+        effects = self._give_up(page) if page.gone else []
+        if not page.rows:
+            self.recount()
+            return effects
+        progress.id, progress.page = state.new_id(), page
+        self.under_way[progress.id] = target
+        state.calls[progress.id] = self.on_reply
+        head = progress.id, state.version, 0
+        message: m.Replicate | Hint = m.Replicate(*head, page.keys, page.records)
+        if target in state.abroad:
+            message = Hint(*head, target, page.keys, page.records)
+        size = message_bytes(message)
+        seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
+        progress.deadline = now + seconds
+        message = message._replace(budget_ms=round(seconds * 1000))
+        background_rate.spend(now, size, len(message.keys))
+        return [*effects, Send(target, message)]
+
+    # --- the outcome of a page --------------------------------------------------------------------
+
+    def on_reply(self, peer: bytes, message: Message) -> list[Effect]:
+        """The target has acknowledged or refused a page."""
+        id: int = getattr(message, "id", 0)
+        if peer != self.under_way[id]:
+            return []
+        match message:
+            case m.Replicated() | m.Siblings() | m.Refused(reason=m.RefusedReason.OUTDATED):
+                return self._on_taken(id)
+            case m.Refused():
+                # One bad record may be the reason: shrink the page until it is alone, then skip it.
+                progress = self.progress[self.under_way[id]]
+                progress.cursor = progress.page.next if progress.items == 1 else progress.cursor
+                progress.items = max(1, progress.items // 4)
+                self._failed(id)
+        return []
+
+    def _on_taken(self, id: int) -> list[Effect]:
+        """The target stores the records durably, or knows that they were deleted. Delete the hints,
+        and send the next page."""
+        target = self.under_way[id]
+        state, progress = self.state, self._end(id)
+        page = progress.page
+        progress.cursor, progress.failures = page.next, 0
+        progress.items = min(progress.items * 2, limits.HINT_PAGE_ITEMS)
+        state.counters["hints_delivered"] += len(page.rows)
+        return self._store(state.hints.forget(page.rows)) + self.deliver(target)
+
+    def on_refresh(self, id: int, peer: bytes) -> None:
+        """The target knows a newer topology. Its hints are checked again when this node has that
+        topology."""
+        if self.under_way.get(id) == peer:
+            self._end(id)
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """If owners have changed, count all hints again, and ignore the acknowledgements of
+        outstanding pages: their targets may not be owners any more when they store the records."""
+        if not changed:
+            return
+        for id in list(self.under_way):
+            self._end(id)
+        self.recount()
+
+    def on_peer_down(self, peer: bytes) -> None:
+        """The connection to a peer broke, so its outstanding page counts as failed."""
+        for id in [id for id, target in self.under_way.items() if target == peer]:
+            self._failed(id)
+
+    def _failed(self, id: int) -> None:
+        self.state.counters["hint_pages_failed"] += 1
+        self._end(id).back_off(self.state.clock.monotonic())
+
+    def _end(self, id: int) -> DeliveryProgress:
+        del self.state.calls[id]
+        progress = self.progress[self.under_way.pop(id)]
+        progress.id = 0
+        return progress
+
+    # --- counting and reassigning -----------------------------------------------------------------
+
+    def on_refused(self, event: HintsRefused) -> list[Effect]:
+        """The disk refused a write that contained hints, so the totals are wrong: count again."""
+        self.recount()
+        if not event.id:
+            return []
+        text = "the disk refused the write"
+        return refuse(event.peer, event.id, m.RefusedReason.STORAGE, text, no_room=True)
+
+    def on_write_failed(self) -> list[Effect]:
+        """A write was refused, perhaps with hints. If there were none, that is confirmed at once:
+        no tombstone is collected during a count, and a full disk refuses write after write."""
+        had_none = self.state.hints.counted and not self.state.hints.by_target
+        self.recount()
+        return self._count_hints() if had_none else []
+
+    def recount(self) -> None:
+        """Count all hints again, because the totals may be wrong. It takes several ticks, and none
+        of them may begin it again."""
+        self._look_again_at = math.inf
+        self.state.hints.recount()
+
+    def _give_up(self, page: HintPage) -> list[Effect]:
+        """Delete hints by reference whose records are not in the store any more. Anti-entropy has
+        to find out what their target misses."""
+        state = self.state
+        state.counters["hints_dropped"] += len(page.gone)
+        state.hints.unhinted.update(StoredHint.read(at, value).partition for at, value in page.gone)
+        return self._store(state.hints.forget(page.gone))
+
+    def _count_hints(self) -> list[Effect]:
+        strays = self.state.hints.count([*map(self.state.replicas, range(len(self.state.owners)))])
+        return self._reassign(strays) if strays else []
+
+    def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:
+        """Reassign hints of members that no longer own the key. A hint with data becomes a hint for
+        each current owner. A hint by reference is deleted, because the owners hold the record."""
+        state, hints = self.state, self.state.hints
+        kept: dict[bytes, bytes] = {}
+        for at, value in strays:
+            hint = StoredHint.read(at, value)
+            if hint.kind is HintKind.DATA:
+                kept[hint.key] = records.join_records(kept.get(hint.key), hint.content)
+        rows = hints.forget(strays)
+        state.load.background_rate.spend(state.clock.monotonic(), 0, len(strays))
+        for key, record in kept.items():
+            state.counters["hints_rehomed"] += 1
+            for owner in state.replicas(row_keys.partition_of(key)):
+                if owner != state.node_id:
+                    rows += hints.add_data(owner, [key], [record], bounded=False) or []
+                    continue
+                # Its timestamp was checked when the hint arrived.
+                merged = state.join(key, record, records.context_of(record))
+                if isinstance(merged, bytes):
+                    rows.append((key, merged))
+        return self._store(rows)
+
+    def _store(self, rows: list[Row]) -> list[Effect]:
+        """The write of changed hint rows, if there are any."""
+        return [Write(self.state.reader.stage(rows), None, HintsRefused())] if rows else []

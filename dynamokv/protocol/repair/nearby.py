@@ -1,0 +1,63 @@
+"""Repair from nearby: copies come from the nearest owner, and cross between regions once.
+
+Rules:
+    - Members of the own region are nearer than all others. Among them, and in a ring without
+      regions, the measured round trip decides.
+    - A region's *delegate* for a partition is its first owner there that is up. Routine comparisons
+      between regions are made by their delegates. Each member judges that for itself: two delegates
+      only repeat work.
+    - An owner passes the repair that it gets from another region on to the other owners in its own.
+      It awaits no answer. An owner that misses it is compared with its neighbours when it returns,
+      or within a round of anti-entropy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import REPAIR, Replicate
+from dynamokv.wire.stored.keys import partition_of
+
+
+def is_far(state: NodeState, peer: bytes) -> bool:
+    """Whether a member is in another region, or outside this one's local network."""
+    return peer in state.abroad or peer in state.round_trips.distances
+
+
+def nearest(state: NodeState, peers: Sequence[NodeId]) -> list[NodeId]:
+    """The nearest of these peers, in their order; in a local network, all."""
+    at_home = [peer for peer in peers if peer not in state.abroad] or peers
+    return [peer for peer, rank in state.round_trips.ranks(at_home, {}).items() if not rank]
+
+
+def delegates(state: NodeState, partition: int) -> dict[str, NodeId]:
+    """The delegate of each region that has a live owner. One with a full disk is the last resort,
+    because it takes no repair."""
+    assert state.topology is not None
+    up = [owner for owner in state.owners_of(partition) if owner in state.up]
+    by_region = state.topology.by_region(up).items()
+    return {name: min(its, key=state.full.__contains__) for name, its in by_region if its}
+
+
+def pass_on(
+    state: NodeState,
+    keys: Sequence[bytes],
+    received: Sequence[bytes],
+    rows: Iterable[tuple[bytes, bytes]],
+) -> list[Effect]:
+    """Send those records from another region that have changed ``rows`` to their other owners in
+    this one. They go as they were received, because the merged rows are not durable yet."""
+    changed = dict(rows)
+    news = [it for it in zip(keys, received, strict=False) if it[1] and it[0] in changed]
+    neighbours = state.up - state.abroad - {state.node_id}
+    messages: dict[NodeId, Replicate] = {}
+    for key, record in news:
+        for owner in filter(neighbours.__contains__, state.replicas(partition_of(key))):
+            if owner not in messages:
+                messages[owner] = Replicate(0, state.version, 0, [], [], REPAIR)
+            messages[owner].keys.append(key)
+            messages[owner].records.append(record)
+    return [Send(owner, message) for owner, message in messages.items()]

@@ -1,0 +1,60 @@
+"""Backpressure: an owner whose requests are slow tells the members that copy from it.
+
+The receiver of a partition sets the pace of its copy, by its own background rate. A newcomer serves
+no requests yet, so by itself it would copy at full speed, whatever that costs the owners. The
+notice counts like slow requests of its own, as an explicit congestion notification does (RFC 3168).
+
+A copy that is missing, or is that of a member that stops, yields too, but only down to a high floor
+(``Pace.URGENT``).
+"""
+
+from __future__ import annotations
+
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.background_rate import Pace
+from dynamokv.ring.record import MemberState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import SlowDown
+
+
+def set_pace(state: NodeState, *, receives: bool, begins: bool, is_hurried: bool = False) -> None:
+    """Choose the pace for a new topology. ``receives``: partitions move to this node; ``begins``:
+    none did before, and they have yet to be copied; ``is_hurried``: a member is about to stop."""
+    topology, background_rate = state.topology, state.load.background_rate
+    assert topology is not None
+    has_lost_member = len(state.member_ids) < len(topology.members)
+    has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
+    background_rate.has_deadline = is_hurried and has_leaver
+    if is_hurried and any(topology.moves):
+        background_rate.pace = Pace.URGENT
+    elif has_lost_member or topology.replicas < topology.n:
+        background_rate.pace = Pace.URGENT if receives else Pace.USUAL
+    else:
+        background_rate.pace = Pace.PATIENT if any(topology.moves) else Pace.USUAL
+    if begins:
+        background_rate.slow_start()
+
+
+def adapt_rate(state: NodeState, now: float, lag: float) -> list[Effect]:
+    """Adapt this node's background rate. If it falls, so do those of the next owners."""
+    state.load.background_rate.set_distances(state.round_trips.distances.values())
+    if not state.load.background_rate.tick(now, lag):
+        return []
+    return [Send(peer, SlowDown()) for peer in sorted(_receivers(state) & state.up)]
+
+
+def _receivers(state: NodeState) -> set[NodeId]:
+    """The new owners of this node's partitions."""
+    found, moves = set[NodeId](), state.topology.moves if state.topology is not None else ()
+    for owners, move in zip(state.owners, moves, strict=True):
+        if move is not None and state.node_id in owners:
+            found.update(set(move.next_owners).difference(owners))
+    return found
+
+
+def on_slow_down(state: NodeState, peer: bytes, _: SlowDown) -> list[Effect]:
+    """Lower the rate at the next decision, once for any number of notices."""
+    if state.is_member(peer):
+        state.load.background_rate.hinders_peer = True
+    return []

@@ -1,0 +1,125 @@
+"""Catching up: when a move becomes joint, the next owner fetches the rows that were written at the
+source of its stream since that began.
+
+The comparisons of the joint move would find these rows too, but only by reading the whole partition
+on both sides. After catching up, they mostly find equal roots.
+
+Rules:
+    - It proves nothing, so any failure just ends it.
+    - A fetched record is merged like any other record from a peer (``state.merge``).
+    - One page is under way at a time. The next one is asked for when the last one is durable.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import ChangesStored, Effect, Send, Write
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages.blocks import ChangesFetched, FetchChanges
+from dynamokv.wire.stored.keys import partition_of
+
+
+class _AskedPage(NamedTuple):
+    """The page under way. It counts as lost at ``until``."""
+
+    source: NodeId
+    request: FetchChanges
+    until: float
+
+
+class CatchUp(Mechanism):
+    """The partitions of one node that catch up. It calls ``on_ended`` when some leave ``behind``.
+
+    Attributes:
+        sources: for each partition whose stream has ended, the owner that sent its last block.
+        behind: the same for the joint partitions that have yet to catch up.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(
+        self, state: NodeState, copies: PartitionCopies, on_ended: Callable[[], None]
+    ) -> None:
+        self.state = state
+        self.sources: dict[int, NodeId] = {}
+        self.behind: dict[int, NodeId] = {}
+        self.due = math.inf
+        self._on_ended = on_ended
+        self._copies = copies
+        self._page: _AskedPage | None = None
+        # Where the last page has ended, for the partition that it has ended in.
+        self._start = b""
+        self.events = {ChangesStored: self.on_stored}
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        for partition in sorted(changed):
+            self.behind.pop(partition, None)
+            source, copy = self.sources.pop(partition, None), self._copies.moving.get(partition)
+            if source is not None and copy is not None and copy.joint:
+                self.behind[partition] = source
+                self.due = min(self.due, self.state.clock.monotonic())
+
+    def tick(self, now: float) -> list[Effect]:
+        if now < self.due:
+            return []
+        if self._page is not None and now >= self._page.until:
+            self._end_page(b"")
+        return self._ask(now)
+
+    def _ask(self, now: float) -> list[Effect]:
+        state, rate = self.state, self.state.load.background_rate
+        if self._page is not None or not self.behind:
+            self.due = self._page.until if self._page is not None else math.inf
+            return []
+        if not rate.turn(now, "catch up"):
+            self.due = now + rate.pause(now)
+            return []
+        source = next(iter(self.behind.values()))
+        partitions = sorted(p for p, its in self.behind.items() if its == source)
+        start = self._start if self._start[:2] == partitions[0].to_bytes(2) else b""
+        request = FetchChanges(state.new_id(), state.version, partitions, start)
+        self.due = now + limits.EXCHANGE_RETRY_SECONDS
+        self._page = _AskedPage(source, request, self.due)
+        state.calls[request.id] = self._on_reply
+        return [Send(source, request)]
+
+    def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        state, now = self.state, self.state.clock.monotonic()
+        assert self._page is not None
+        if type(message) is not ChangesFetched or peer != self._page.source:
+            self._end_page(b"")
+            return self._ask(now)
+        del state.calls[message.id]
+        state.load.background_rate.spend(now, message_bytes(message), len(message.keys))
+        rows = []
+        for key, record in zip(message.keys, message.records, strict=True):
+            with suppress(ValueError):  # the exchange meets the record again, and counts it
+                if partition_of(key) in self.behind and (joined := state.merge(key, record)):
+                    rows.append((key, joined))
+        state.counters["repaired_by_exchange_fetched"] += len(rows)
+        stored = ChangesStored(message.id, message.following)
+        return [Write(state.reader.stage(rows), stored, stored._replace(following=b""))]
+
+    def on_stored(self, event: ChangesStored) -> list[Effect]:
+        if self._page is not None and self._page.request.id == event.id:
+            self._end_page(event.following)
+        return self._ask(self.state.clock.monotonic())
+
+    def _end_page(self, following: bytes) -> None:
+        """The partitions of the page have caught up as far as this key; with ``b""``, all have."""
+        assert self._page is not None
+        request, self._page, self._start = self._page.request, None, following
+        self.state.calls.pop(request.id, None)
+        for partition in request.partitions:
+            if following <= request.start or partition.to_bytes(2) < following[:2]:
+                self.behind.pop(partition, None)
+        self._on_ended()

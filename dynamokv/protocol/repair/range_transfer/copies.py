@@ -1,0 +1,273 @@
+"""Partition copies: what a next owner has proved of the partitions that move to it.
+
+Streams and anti-entropy fill the copy, beginning with nothing. This module decides when the copy
+has caught up, and when it is complete, and reports both to the member that proposes changes.
+
+Rules:
+    - While the move is copying, a copy has caught up once it equalled that of one owner, or its
+      stream has ended. Writes that arrive since are few. They would make each further comparison
+      read both copies.
+    - In a joint move it is *complete* once it was compared, under that version, with N - W + 1 of
+      the N owners of each region, itself included if it is one. One of them has each write that W
+      owners had acknowledged. A source that answers under this version acknowledges no write of an
+      earlier one.
+    - A new owner then compares with all owners that are up, unless one makes no progress for a
+      while. So also what one owner alone acknowledged is copied. In a move without a new owner, the
+      owners that stay do that.
+    - Time in which a copy waits for its turn does not count against an owner. So each step of a
+      first exchange is progress for all copies. Repeated exchanges are not, because they may fail
+      forever.
+    - A copy that is in doubt is not done. It may lack what this node has acknowledged as an owner.
+    - A damaged copy is no source for itself while another owner may repair it. That owner would
+      drop the last readable rows.
+    - A copy is reported as complete when it is on the disk, whatever the durability.
+    - Reports are repeated until the topology changes, because they may be lost. They name the
+      version that they are about.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import (
+    NO_ROWS,
+    CopiesStored,
+    Effect,
+    Received,
+    Requeue,
+    Send,
+    Write,
+)
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.range_transfer.backpressure import set_pace
+from dynamokv.protocol.repair.range_transfer.leftovers import Leftovers
+from dynamokv.protocol.replica import eligibility
+from dynamokv.ring.record import MovePhase
+from dynamokv.ring.regions import have_all_writes
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import CopyReport, KnownEpoch
+
+REPORT_SECONDS: Final = 1.0
+"""Time between two reports while more copies of a phase are to come. Each costs this node a sync,
+and the leader a look at all moves."""
+
+
+class PartitionCopy:
+    """The copy of one partition.
+
+    Attributes:
+        began: the epoch at which the move began.
+        mark: what a report names: ``began``, or the version of a joint move.
+        equal: owners whose copy this one has equalled.
+        tried: owners with which an exchange has ended.
+        since: the last progress, in the clock's monotonic seconds.
+        done: it has caught up, or is complete.
+    """
+
+    __slots__ = ("began", "done", "equal", "joint", "mark", "since", "tried")
+
+    def __init__(self, began: int, mark: int, now: float, *, joint: bool) -> None:
+        self.began = began
+        self.mark = mark
+        self.joint = joint
+        self.since = now
+        self.equal: set[NodeId] = set()
+        self.tried: set[NodeId] = set()
+        self.done = False
+
+
+class PartitionCopies:
+    """The copies of one node.
+
+    Attributes:
+        moving: by partition, the copies of the present moves.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+        sends_until: until then, this node counts as the source of a stream.
+        began: when they began, in the same seconds.
+        rows_before, bytes_before: what had been fetched by then.
+        steps: grows while comparisons with owners advance, also if they bring no rows.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self.leftovers = Leftovers(state)
+        self.moving: dict[int, PartitionCopy] = {}
+        self.due = math.inf
+        self.sends_until = 0.0
+        self.began = state.clock.monotonic()
+        self.rows_before = self.bytes_before = 0
+        self._stored: dict[int, int] = {}
+        self.steps = self._progress = 0
+        self._report_at = 0.0
+        self._hurried_until = -math.inf
+
+    @property
+    def progress(self) -> int:
+        """Grows while rows arrive or comparisons advance."""
+        return self.steps + self.state.counters["repaired_by_exchange_fetched"]
+
+    def hurry(self) -> None:
+        """A member is about to stop, so moves that begin now are urgent."""
+        self._hurried_until = self.state.clock.monotonic() + limits.SOURCE_SILENT_SECONDS
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Begin, continue or end copies, as the new topology says."""
+        state, topology = self.state, self.state.topology
+        if topology is None:
+            self.moving.clear()
+            return
+        now = self.due = state.clock.monotonic()
+        was_idle = not self.moving
+        if was_idle:
+            self.began = now
+            self.rows_before = state.counters["repaired_by_exchange_fetched"]
+            self.bytes_before = state.counters["copied_bytes"]
+        self._stored = {p: mark for p, mark in self._stored.items() if p not in changed}
+        for partition in changed:
+            self.moving.pop(partition, None)
+            move, owns = topology.moves[partition], state.node_id in topology.owners[partition]
+            if move is not None and state.node_id in move.next_owners:
+                joint = move.phase is MovePhase.JOINT
+                if joint or not owns:
+                    mark = topology.versions[partition] if joint else move.began
+                    self.moving[partition] = PartitionCopy(move.began, mark, now, joint=joint)
+            if state.holds(partition):
+                self.leftovers.partitions.pop(partition, None)
+            else:
+                self.leftovers.partitions[partition] = None
+        begins = was_idle and not all(copy.joint for copy in self.moving.values())
+        set_pace(
+            state, receives=bool(self.moving), begins=begins, is_hurried=now < self._hurried_until
+        )
+
+    def on_equal(self, peer: NodeId, partition: int) -> bool:
+        """This node has all that an owner holds. Returns whether it needs no other proof."""
+        copy = self.moving.get(partition)
+        if copy is None:
+            return False
+        self.steps += peer not in copy.equal
+        copy.equal.add(peer)
+        copy.since = self.due = self.state.clock.monotonic()
+        return not self._needs_all(partition, copy) and self._is_proved(partition, copy)
+
+    def on_step(self, peer: NodeId, partition: int, is_stalled: bool, is_over: bool) -> None:
+        """An exchange has gone on, waits for the background rate, or has ended."""
+        copy = self.moving.get(partition)
+        if copy is not None and peer not in copy.tried:
+            self.steps += not is_stalled
+            if is_over:
+                copy.tried.add(peer)
+
+    def tick(self, now: float) -> list[Effect]:
+        """Delete leftovers, and report the copies that are done."""
+        if now < self.due:
+            return []
+        effects = self._delete_leftovers(now) if self.leftovers.partitions else []
+        self._note_progress(now)
+        effects += self._ask_for_horizons()
+        done = {
+            partition: copy.mark
+            for partition, copy in self.moving.items()
+            if copy.done or self._check_done(partition, copy, now)
+        }
+        waits = limits.TREE_STEP_SECONDS if self.leftovers.partitions else limits.UPKEEP_SECONDS
+        self.due = now + waits if self.leftovers.partitions or self.moving else math.inf
+        return effects + self._report_done(done, now) if done else effects
+
+    def _delete_leftovers(self, now: float) -> list[Effect]:
+        """Delete some. Missing trees, the streams of this node and a hand-over are more urgent than
+        leftovers that no copy waits for."""
+        trees, leftovers = self.state.trees, self.leftovers
+        began = {p: copy.began for p, copy in self.moving.items() if p in leftovers.partitions}
+        is_building = trees.unknown and trees.build is not None
+        yields = (is_building or now < max(self.sends_until, self._hurried_until)) and not began
+        if yields or not self.state.load.background_rate.turn(now, "leftovers"):
+            return []
+        return leftovers.delete_some(began)
+
+    def _report_done(self, done: dict[int, int], now: float) -> list[Effect]:
+        """Report these copies with their marks; new ones when they are on the disk."""
+        news = done.keys() - self._stored.keys()
+        unfinished = {copy.joint for copy in self.moving.values() if not copy.done}
+        ends_phase = any(self.moving[partition].joint not in unfinished for partition in news)
+        if now < self._report_at and not ends_phase:
+            if news:
+                self.due = min(self.due, self._report_at)
+            return []
+        self._report_at = now + REPORT_SECONDS
+        return [Write(NO_ROWS, CopiesStored(done), None, synced=True)] if news else self.report()
+
+    def _ask_for_horizons(self) -> list[Effect]:
+        """A copy counts only with the write watermarks of its owners, and a greeting may be
+        lost."""
+        equal = {peer for copy in self.moving.values() for peer in copy.equal}
+        unheard = sorted(equal - self.state.horizons.heard)
+        return [Send(peer, KnownEpoch(self.state.epoch, greet=True)) for peer in unheard]
+
+    def _note_progress(self, now: float) -> None:
+        """As long as rows arrive or exchanges go on, no owner is skipped."""
+        if self.progress != self._progress:
+            self._progress = self.progress
+            for copy in self.moving.values():
+                copy.since = now
+
+    def on_stored(self, event: CopiesStored) -> list[Effect]:
+        for partition, mark in event.marks.items():
+            copy = self.moving.get(partition)
+            if copy is not None and copy.mark == mark:
+                self._stored[partition] = mark
+        return self.report()
+
+    def report(self) -> list[Effect]:
+        """Tell the member that proposes changes."""
+        leader = self.state.leader()
+        if leader is None or not self._stored:
+            return []
+        message = CopyReport(0, self.state.version, [*self._stored], [*self._stored.values()])
+        if leader == self.state.node_id:
+            return [Requeue(Received(leader, message))]
+        return [Send(leader, message)]
+
+    def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:
+        """Whether the copy is done now."""
+        state, topology = self.state, self.state.topology
+        assert topology is not None
+        if not (copy.equal or copy.joint) or not state.holds(partition):
+            return False
+        if eligibility.why_not(state, eligibility.COMPARE, (partition,)):
+            return False
+        owners = topology.owners[partition]
+        # An owner with a full disk cannot store the move, so it answers no comparison.
+        sources = set(state.member_ids) - state.full - {state.node_id}
+        others = sources.intersection(owners)
+        equal = copy.equal & state.horizons.heard
+        timed_out = now - copy.since >= limits.SOURCE_SILENT_SECONDS
+        copy.done = self._is_proved(partition, copy) and (
+            not self._needs_all(partition, copy)
+            or all(owner in equal or owner not in state.up or timed_out for owner in others)
+        )
+        return copy.done
+
+    def _needs_all(self, partition: int, copy: PartitionCopy) -> bool:
+        """Whether this copy is compared with all owners that are up. An owner that stays leaves
+        that to a new one, if there is one."""
+        owners = self.state.owners[partition]
+        is_shrinking = len(self.state.replicas(partition)) == len(owners)
+        return copy.joint and (is_shrinking or self.state.node_id not in owners)
+
+    def _is_proved(self, partition: int, copy: PartitionCopy) -> bool:
+        """Whether this copy has equalled those of enough owners."""
+        state = self.state
+        sources = copy.equal & state.horizons.heard
+        if not copy.joint:
+            return bool(sources)
+        is_whole = not (
+            eligibility.why_not(state, eligibility.SOURCE, (partition,))
+            and state.other_owners(partition)
+        )
+        if not state.leases.has_outdated_copies and is_whole:
+            sources.add(state.node_id)
+        assert state.topology is not None
+        return have_all_writes(state.topology, state.owners[partition], sources)

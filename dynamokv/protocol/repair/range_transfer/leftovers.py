@@ -1,0 +1,176 @@
+"""Leftovers: rows of partitions that this node does not own any more.
+
+A copy begins with nothing. Rows of an earlier time would bring back values that were deleted since.
+
+::
+
+    copy row = version u8 = 1 | began u64     for each partition that this node has copied or left
+
+``began`` is the epoch at which the move began that the rows belong to, or 0 after they were
+deleted. So a member that restarts continues its copies, and no others.
+
+Rules:
+    - Rows stay if a move to this node begins in the record that ends another move, in which it held
+      them. No tombstone was collected in between.
+    - Nothing is deleted before the topology that took the partition away is on the disk. After a
+      crash, this node could otherwise be an owner without its rows.
+    - A partition is empty when the disk has deleted its rows, and no write of it is under way. The
+      disk may still refuse a deletion, also that of a row which it has not even stored yet.
+    - A partition is dropped as one range. That frees its space without a deletion marker for each
+      row, for which a full member has no room. Rows that are left, because the drop failed or the
+      engine has none, are deleted one by one.
+    - Deletions count against the background rate, because a move leaves as many rows as it copies.
+    - The horizon goes first. Without the rows, it would refuse the same rows as deleted when they
+      come back. A drop is in no batch, so it waits until the store has deleted the horizon.
+    - A node that takes a partition again has a new actor id. It may have forgotten writes of its
+      own, and under the old id its next write would cover them.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from struct import Struct
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import NO_ROWS, DropRange, Effect, Write
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.background_rate import Pace
+from dynamokv.ring.record import RingRecord
+from dynamokv.wire.stored import keys as row_keys
+
+COPY_VERSION: Final = 1
+_COPY: Final = Struct(">BQ")
+
+DROP_ROWS: Final = limits.COLLECT_STEP_ROWS
+"""What a drop costs of the background rate, in rows. Writes wait for its syncs."""
+
+URGENT_BEGIN_ROWS: Final = 4
+"""What the beginning of an urgent copy costs of a step, in rows. A busy member takes only a few
+steps a second, and a hand-over may bring it hundreds of partitions."""
+
+
+class Leftovers:
+    """The partitions whose rows have to be deleted.
+
+    Attributes:
+        partitions: in the order in which they are emptied, after those that a copy waits for.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self.partitions: dict[int, None] = {}
+        self._left: set[int] = set()
+        self._dropped: set[int] = set()
+        self._cursor = b""
+
+    def load(self) -> None:
+        """Read which moves the store's copies belong to."""
+        state = self.state
+        try:
+            for key, value in state.reader.scan(row_keys.COPIES, row_keys.END_OF_COPIES):
+                if len(value) != _COPY.size or value[0] != COPY_VERSION:
+                    continue
+                partition = int.from_bytes(key[len(row_keys.COPIES) :])
+                _, began = _COPY.unpack(value)
+                if began:
+                    state.copying[partition] = began
+                self._left.add(partition)
+        except StorageError:
+            # Copies of unknown moves begin again, and any partition may have been left before.
+            state.counters["damaged_reads"] += 1
+            state.copying.clear()
+            state.take_new_actor(regained=True)
+
+    def rows(self, partitions: int) -> list[Row]:
+        """The copy rows of all partitions, given their number."""
+        copying = self.state.copying
+        known = {p: _COPY.pack(COPY_VERSION, copying.get(p, 0)) for p in self._left}
+        return [(row_keys.copy_row(p), known.get(p)) for p in range(partitions)]
+
+    def carry_over(self, following: RingRecord) -> list[Effect]:
+        """This record is about to be adopted: count rows as the copy of the move that it begins."""
+        state, me, rows = self.state, self.state.node_id, list[Row]()
+        for partition, move in enumerate(following.moves) if state.topology is not None else ():
+            if move is None or move.began != state.epoch + 1 or not state.is_moving(partition):
+                continue
+            is_new = me in move.next_owners and me not in following.owners[partition]
+            if is_new and state.holds(partition):
+                state.copying[partition] = move.began
+                self._left.add(partition)
+                rows.append((row_keys.copy_row(partition), _COPY.pack(COPY_VERSION, move.began)))
+        return [Write(state.reader.stage(rows))] if rows else []
+
+    def delete_some(self, began: dict[int, int]) -> list[Effect]:
+        """Delete the next rows, and begin the copies of partitions that have none any more.
+
+        Args:
+            began: partitions that this node is about to copy, with the epochs of their moves.
+        """
+        state, left = self.state, limits.COLLECT_STEP_ROWS
+        if state.stored_epoch < state.epoch:
+            return []
+        rows: list[Row] = []
+        deletions: list[Effect] = []
+        # Deletions are applied after this step, so each partition is read once in it.
+        for partition in sorted(self.partitions, key=lambda partition: partition not in began):
+            if left <= 0 or state.reader.is_changing(*row_keys.partition_range(partition)):
+                break
+            try:
+                page = self._page(partition, left if partition in self._dropped else 1)
+            except StorageError:
+                # Try again after the others. Its quarantine is lifted (``own_rows.py``).
+                state.counters["damaged_reads"] += 1
+                self.partitions[partition] = self.partitions.pop(partition)
+                left -= limits.TREE_BEGIN_ROWS
+                continue
+            state.horizons.doubt(partition)
+            if page:
+                deletions = self._delete(partition, page)
+                break
+            if partition in began and state.load.background_rate.pace is Pace.URGENT:
+                left -= URGENT_BEGIN_ROWS
+            else:
+                # In a partition that was here, the store may have passed over many deleted rows.
+                left = 0 if partition in self._left else left - limits.TREE_BEGIN_ROWS
+            del self.partitions[partition]
+            self._dropped.discard(partition)
+            if partition in began:
+                if partition in self._left:
+                    state.take_new_actor(regained=True)
+                state.copying[partition] = began[partition]
+                state.unprepared.discard(partition)
+                state.trees.begin_empty(partition)
+            elif partition not in self._left:
+                continue
+            else:
+                state.copying.pop(partition, None)
+            self._left.add(partition)
+            number = _COPY.pack(COPY_VERSION, began.get(partition, 0))
+            rows.append((row_keys.copy_row(partition), number))
+        return [Write(state.reader.stage(rows)), *deletions] if rows else deletions
+
+    def _delete(self, partition: int, page: list[bytes]) -> list[Effect]:
+        """Drop a partition, or delete these rows that its drop has left."""
+        state, now = self.state, self.state.clock.monotonic()
+        self._left.add(partition)
+        if partition in self._dropped:
+            state.load.background_rate.spend(now, 0, len(page))
+            return [Write(state.reader.stage((key, None) for key in page))]
+        if partition in state.horizons.doubtful:
+            return [Write(NO_ROWS)]  # Each write repeats a refused deletion of the horizon.
+        self._dropped.add(partition)
+        state.load.background_rate.spend(now, 0, DROP_ROWS)
+        return [DropRange(*row_keys.partition_range(partition))]
+
+    def _page(self, partition: int, count: int) -> list[bytes]:
+        """The next keys to delete; none only if the whole partition is empty."""
+        first, end = row_keys.partition_range(partition)
+        # Each page from the first row on would pass over all deleted rows again.
+        for start in (self._cursor, first) if first < self._cursor < end else (first,):
+            if page := [key for key, _ in islice(self.state.reader.scan(start, end), count)]:
+                self._cursor = page[-1]
+                break
+        return page

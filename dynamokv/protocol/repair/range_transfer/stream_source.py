@@ -1,0 +1,137 @@
+"""Streams, sending side: an owner offers its large partitions, and reads their blocks on request.
+
+Rules:
+    - Each block is read from the store as it is then, so any owner can continue a stream that
+      another one has begun.
+    - From the first block to the end of the move, the keys that are written are noted for
+      ``catch_up``.
+    - Blocks hold only visible rows. A peer must not learn of a write that this store may lose.
+    - Only members are answered, and at most a window of blocks is read for each at a time.
+    - A distant member is offered small partitions too. An exchange takes five round trips, and a
+      stream one.
+    - An importer (``offers``) answers with an empty block until its own copy has arrived.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import BlockRead, Effect, ReadBlock, Send, refuse
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.nearby import is_far
+from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.offers import importer_of
+from dynamokv.protocol.repair.range_transfer.window import WINDOW_BLOCKS_MAX
+from dynamokv.protocol.replica import eligibility
+from dynamokv.wire.messages import RefusedReason
+from dynamokv.wire.messages.blocks import (
+    AskStreams,
+    BlockFetched,
+    ChangesFetched,
+    FetchBlock,
+    FetchChanges,
+    StreamsOffered,
+)
+from dynamokv.wire.stored.keys import partition_range
+
+PAUSE_SECONDS: Final = 1.0
+"""Time after a block in which more are expected."""
+
+
+class StreamSource(Mechanism):
+    """Answers the members that copy partitions of this one."""
+
+    def __init__(self, state: NodeState, copies: PartitionCopies) -> None:
+        self.state = state
+        self._copies = copies
+        self._reading: Counter[bytes] = Counter()
+        self.gated = {
+            AskStreams: self.offer,
+            FetchBlock: self.on_fetch,
+            FetchChanges: self.on_fetch_changes,
+        }
+        self.events = {BlockRead: self.on_read}
+
+    def offer(self, state: NodeState, peer: bytes, message: AskStreams) -> list[Effect]:
+        """Name the partitions that are large enough, or whose size is not known yet."""
+        trees, least = state.trees, 1 if is_far(state, peer) else state.settings.stream_rows_min
+        offered = [
+            partition
+            for partition in range(len(state.owners))
+            if self._serves(peer, partition)
+            and (
+                partition in trees.unknown
+                or trees.rows(partition) >= least
+                or self._imports(partition)
+            )
+        ]
+        return [Send(peer, StreamsOffered(message.id, offered))]
+
+    def on_fetch(self, state: NodeState, peer: bytes, message: FetchBlock) -> list[Effect]:
+        first, end = partition_range(message.partition)
+        is_valid = self._serves(peer, message.partition) and first <= message.start < end
+        if not is_valid or self._reading[peer] >= WINDOW_BLOCKS_MAX:
+            text = "this member cannot send that block now"
+            return refuse(peer, message.id, RefusedReason.NOT_READY, text)
+        if self._imports(message.partition) and not self._copies.moving[message.partition].equal:
+            return [Send(peer, BlockFetched(message.id, message.start, b""))]
+        self._reading[peer] += 1
+        self._copies.sends_until = state.clock.monotonic() + PAUSE_SECONDS
+        tree = state.trees.tree(message.partition)
+        if tree is not None and tree.written is None:
+            tree.root()  # Earlier writes leave its queue unnoted, because the blocks have them.
+            tree.written = set()
+        size_bytes = min(message.size_bytes, limits.ANSWER_BYTES_MAX)
+        return [ReadBlock(peer, message.id, message.start, end, size_bytes)]
+
+    def on_read(self, event: BlockRead) -> list[Effect]:
+        peer, id, block, error = event
+        self._reading -= Counter([peer])
+        if block is None:
+            return refuse(peer, id, RefusedReason.STORAGE, error)
+        return [Send(peer, BlockFetched(id, block.following, block.data))]
+
+    def on_fetch_changes(self, state: NodeState, peer: bytes, ask: FetchChanges) -> list[Effect]:
+        """Send the first of the rows that were noted, as far as they can be read."""
+        keys, found, size_bytes = list[bytes](), list[bytes](), 0
+        for key in self._written(peer, ask):
+            if len(keys) >= state.settings.scan_page_items or size_bytes > limits.SCAN_PAGE_BYTES:
+                return [Send(peer, ChangesFetched(ask.id, key, keys, found))]
+            with suppress(StorageError):  # the exchange meets the damage again, and has it repaired
+                if record := state.reader.visible(key):
+                    keys.append(key)
+                    found.append(record)
+                    size_bytes += len(record)
+        return [Send(peer, ChangesFetched(ask.id, b"", keys, found))]
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Stop noting the keys of partitions whose moves have ended."""
+        for partition in changed:
+            tree = self.state.trees.tree(partition)
+            if tree is not None and not self.state.is_moving(partition):
+                tree.written = None
+
+    def _written(self, peer: bytes, ask: FetchChanges) -> Iterator[bytes]:
+        for partition in sorted(set(ask.partitions)):
+            tree = self.state.trees.tree(partition)
+            if tree is not None and tree.written is not None and self._serves(peer, partition):
+                yield from sorted(key for key in tree.written.union(tree.after) if key >= ask.start)
+
+    def _imports(self, partition: int) -> bool:
+        state = self.state
+        return partition in self._copies.moving and importer_of(state, partition) == state.node_id
+
+    def _serves(self, peer: bytes, partition: int) -> bool:
+        state = self.state
+        return (
+            state.reader.can_stream
+            and (state.node_id in state.owners_of(partition) or self._imports(partition))
+            and not eligibility.why_not(state, eligibility.STREAM, (partition,))
+            and state.is_member(peer)
+        )

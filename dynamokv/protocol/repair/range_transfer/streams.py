@@ -1,0 +1,443 @@
+"""Streams, receiving side: a next owner fetches its first copies as blocks, in key order.
+
+Several blocks become one table. The store checks them and builds the table with its Merkle trees
+while the next blocks arrive, and then installs it. This module never looks at a row.
+
+Rules:
+    - A stream runs only while its move is copying. No tombstone of the partition is collected then,
+      and the copy counts for nothing. Any change of the move ends the stream, and discards its
+      blocks.
+    - A stream proves nothing. Its blocks are read at different times, and what was written
+      meanwhile comes in the joint move: by ``catch_up``, or else by its comparisons.
+    - A stream continues behind the last row that the store has. So it needs no record of its own,
+      and resumes after a restart, after a damaged block, and at another owner.
+    - A write that is staged while a table is installed has not seen the table's row. The two
+      records are merged before that write reaches the store.
+    - Timestamps count as in any record from a peer. They advance the clock, and are refused if they
+      are too far ahead. A write of this node's actor proves that it has lost data.
+    - It comes from one of the nearest owners that are up. In a new region it comes from the
+      partition's importer (``offers``), so that it crosses between regions once.
+    - After a few failures in a row, or if no owner offers it, the exchange copies the partition.
+
+The sender notes up to 4,096 keys that are written during a stream, and comparisons find any others.
+A killed receiver repeats at most 32 MiB.
+
+Anti-entropy copies a partition instead if it has fewer than 64 rows and a near owner, after six
+failures in a row, or unless both sides have the default engine.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import Range, Row
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, TableBuilt, TableInstalled
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.nearby import nearest
+from dynamokv.protocol.repair.range_transfer.catch_up import CatchUp
+from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
+from dynamokv.protocol.repair.range_transfer.offers import Offers, importer_of
+from dynamokv.protocol.repair.range_transfer.window import StreamWindow
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.blocks import Block, BlockFetched, BlockSummary, FetchBlock
+from dynamokv.wire.stored.keys import partition_of, partition_range
+
+TABLE_BLOCKS: Final = 16
+"""A table has the size of this many full blocks. Two tables' worth are in memory at a time."""
+
+TABLE_BLOCKS_MAX: Final = 32
+"""Small blocks in one table. One step adds all their Merkle trees."""
+
+TABLE_WAIT_SECONDS: Final = 2.0
+"""Time for which a block waits for others. It bounds the work that a kill undoes."""
+
+SMALLEST_BLOCK: Final = 1 / 16
+"""The share of a full block that is asked for at a low background rate."""
+
+ROWS_PER_CHARGE: Final = 16
+"""Streamed rows that cost the background rate as much as one row of an exchange."""
+
+FAILURES_MAX: Final = 6
+"""Failures in a row after which a stream is given up: two for each of three owners."""
+
+RETRY_SECONDS: Final = 0.2
+"""Pause after a failure, and before the store is asked again to install a table."""
+
+IMPORTER_SECONDS: Final = 0.2
+"""Pause before an importer is asked again, whose own copy has not arrived."""
+
+
+@dataclass(slots=True, eq=False)
+class PartitionStream:
+    """The stream of one partition.
+
+    Attributes:
+        start: of the next block; ``None`` until it is looked up.
+        source: the member that was last chosen to send it.
+        owner: the owner that these rows come from: the source, or else the importer's source.
+    """
+
+    partition: int
+    start: bytes | None = None
+    failures: int = 0
+    source: NodeId | None = None
+    owner: NodeId | None = None
+
+    @property
+    def end(self) -> bytes:
+        return partition_range(self.partition)[1]
+
+
+class _Request(NamedTuple):
+    stream: PartitionStream
+    source: NodeId
+    message: FetchBlock
+    at: float
+    until: float
+
+
+class _Piece(NamedTuple):
+    """A block that has arrived."""
+
+    stream: PartitionStream
+    source: NodeId
+    block: Block
+    at: float
+
+
+@dataclass(slots=True)
+class _Table:
+    """The table under way. ``due``: when to install it; never while the store works on it."""
+
+    pieces: list[_Piece]
+    seed: int
+    summaries: Sequence[BlockSummary] = ()
+    due: float = math.inf
+
+
+class StreamReceiver(Mechanism):
+    """The incoming streams of one node.
+
+    Args:
+        on_ended: called with a partition, and the source of its last block; ``None`` if its stream
+            was given up.
+        on_caught_up: called when partitions have left ``catch_up.behind``.
+        may_write: whether the store's mark of a clean shutdown is gone, with the trees it kept.
+
+    Attributes:
+        by_partition: the streams that have not ended, in key order.
+        catch_up: what follows a stream that has ended.
+        due: when ``tick`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        copies: PartitionCopies,
+        on_ended: Callable[[int, NodeId | None], None],
+        on_caught_up: Callable[[], None],
+        may_write: Callable[[], bool],
+    ) -> None:
+        self.state = state
+        self.by_partition: dict[int, PartitionStream] = {}
+        self.catch_up = CatchUp(state, copies, on_caught_up)
+        self.due = math.inf
+        self._on_ended, self._may_write = on_ended, may_write
+        self._copies = copies
+        self._offers = Offers(state)
+        self._window = StreamWindow(state)
+        self._requests: dict[int, _Request] = {}
+        self._fetch_at = 0.0
+        # The importers that had nothing to send, and when they are asked again.
+        self._paused: dict[NodeId, float] = {}
+        self._pieces: list[_Piece] = []
+        self._table: _Table | None = None
+        self.events = {TableBuilt: self.on_built, TableInstalled: self.on_installed}
+
+    # --- beginnings and ends ----------------------------------------------------------------------
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """End the streams of changed partitions, and begin those of new copies."""
+        moving, streams = self._copies.moving, self.by_partition
+        for partition in [p for p in streams if p in changed or p not in moving]:
+            self._forget(streams.pop(partition))
+        new = [p for p in changed if p in moving and not moving[p].joint]
+        if new and self.state.reader.can_stream:
+            in_order = {p: streams.get(p) or PartitionStream(p) for p in sorted([*streams, *new])}
+            streams.clear()
+            streams.update(in_order)
+            self._offers.clear()
+            self.due = self.state.clock.monotonic()
+
+    def holds_back(self, partition: int) -> bool:
+        """Whether an exchange of this partition would copy what is on its way."""
+        return partition in self.by_partition or partition in self.catch_up.behind
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self._offers.forget(peer)
+        for id in [id for id, request in self._requests.items() if request.source == peer]:
+            self._take_request(id)
+            self.due = self.state.clock.monotonic()
+
+    def close(self) -> list[Effect]:
+        """A clean shutdown begins. It must not keep the trees that a table may still change."""
+        for piece in self._table.pieces if self._table is not None else ():
+            self.state.trees.lost_track(piece.block.start)
+        self.by_partition.clear()
+        self._pieces.clear()
+        return []
+
+    def _end(self, stream: PartitionStream, source: NodeId | None) -> None:
+        self._forget(self.by_partition.pop(stream.partition))
+        self._on_ended(stream.partition, source)
+
+    def _forget(self, stream: PartitionStream) -> None:
+        """Drop the blocks of a stream that no table has yet, and the request for the next one."""
+        self._pieces = [piece for piece in self._pieces if piece.stream is not stream]
+        for id in [id for id, request in self._requests.items() if request.stream is stream]:
+            self._take_request(id)
+
+    def _failed(self, stream: PartitionStream, now: float) -> None:
+        self._fetch_at = now + RETRY_SECONDS
+        stream.failures += 1
+        is_last = stream.failures >= FAILURES_MAX
+        self.state.counters["streams_given_up" if is_last else "streams_retried"] += 1
+        if is_last:
+            self._end(stream, None)
+
+    def _runs(self, stream: PartitionStream) -> bool:
+        return self.by_partition.get(stream.partition) is stream
+
+    # --- time -------------------------------------------------------------------------------------
+
+    def tick(self, now: float) -> list[Effect]:
+        self.state.load.background_rate.is_streaming = bool(
+            self.by_partition or self.catch_up.behind
+        )
+        return self._fetch_and_build(now) if now >= self.due else []
+
+    def _fetch_and_build(self, now: float) -> list[Effect]:
+        """Fetch the next blocks, and build or install the next table."""
+        effects: list[Effect] = []
+        for late in [request for request in self._requests.values() if now >= request.until]:
+            self._window.adapt(late.source, now - late.at, now)
+            self._failed(self._take_request(late.message.id).stream, now)
+        if self._table is not None and now >= self._table.due:
+            effects += self._install(self._table, now)
+        effects += self._build(now)
+        if now >= self._fetch_at and not self._is_full():
+            effects += self._fetch(now)
+        dues = [self._table.due] if self._table is not None else []
+        if self._table is None and self._pieces:
+            dues.append(self._pieces[0].at + TABLE_WAIT_SECONDS)
+        dues += [request.until for request in self._requests.values()]
+        if self._window.is_open and self.by_partition and not self._is_full():
+            dues.append(max(self._fetch_at, now + limits.TREE_STEP_SECONDS))
+        self.due = min(dues, default=math.inf)
+        return effects
+
+    # --- blocks -----------------------------------------------------------------------------------
+
+    def _fetch(self, now: float) -> list[Effect]:
+        """Ask for a block of each of the first streams that can go on, as far as the window allows.
+        Those before them that no owner offers are left to the exchange."""
+        state, effects = self.state, list[Effect]()
+        asked = {request.stream for request in self._requests.values()}
+        self._paused = {source: until for source, until in self._paused.items() if until > now}
+        busy = set(self._paused)
+        for stream in list(self.by_partition.values()) if self._may_write() else ():
+            if stream.source in busy or stream in asked or stream.start == stream.end:
+                continue
+            if not self._window.is_open or now < self._fetch_at:
+                break
+            partition, importer = stream.partition, self._importer(stream)
+            owners = nearest(state, [it for it in state.owners[partition] if it in state.up])
+            if not owners:
+                continue
+            effects += self._offers.ask(owners + importer, now)
+            sources = self._offers.sources(owners, partition)
+            if self._offers.awaits(importer if sources else owners, now):
+                break
+            equal = self._copies.moving[partition].equal
+            if equal or not sources or partition in state.trees.unreadable:
+                self._end(stream, min(equal, default=None))
+            elif partition in state.trees.by_partition:
+                source = self._choose_source(stream, sources)
+                has_room = self._window.has_room(source, is_importer=source != stream.owner)
+                if source in busy or not has_room:
+                    busy.add(source)
+                else:
+                    effects += self._ask(stream, source, now)
+        return effects
+
+    def _choose_source(self, stream: PartitionStream, offering: list[NodeId]) -> NodeId:
+        """One of these owners, another after each failure; or else the partition's importer."""
+        state, partition = self.state, stream.partition
+        offering = [owner for owner in offering if owner not in state.slow] or offering
+        stream.owner = offering[(partition + stream.failures) % len(offering)]
+        importer = self._offers.sources(self._importer(stream), partition)
+        stream.source = importer[0] if importer else stream.owner
+        return stream.source
+
+    def _importer(self, stream: PartitionStream) -> list[NodeId]:
+        """The neighbour that imports the partition, if it is up and has not failed this stream."""
+        state = self.state
+        importer = importer_of(state, stream.partition)
+        is_usable = importer != state.node_id and not stream.failures
+        return [importer] if importer in state.up and is_usable else []
+
+    def _ask(self, stream: PartitionStream, source: NodeId, now: float) -> list[Effect]:
+        state, rate = self.state, self.state.load.background_rate
+        if not rate.turn(now, "streams"):
+            self._fetch_at = now + rate.pause(now)
+            return []
+        if stream.start is None:
+            first, end = partition_range(stream.partition)
+            try:
+                last = state.trees.rows(stream.partition) and state.reader.last_key(first, end)
+            except StorageError:
+                state.damaged_read([stream.partition])
+                self._end(stream, None)
+                return []
+            stream.start = last + b"\0" if last else first
+        full = state.settings.stream_block_bytes
+        size = max(round(full * SMALLEST_BLOCK), rate.part_of(full))
+        message = FetchBlock(state.new_id(), state.version, stream.partition, stream.start, size)
+        until = now + limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
+        self._requests[message.id] = _Request(stream, source, message, now, until)
+        self._window.enter(message.id, source, is_importer=source != stream.owner)
+        state.calls[message.id] = self._on_reply
+        return [e.Send(source, message)]
+
+    def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        if peer != self._requests[message.id].source:
+            return []
+        stream, source, asked, at, _ = self._take_request(message.id)
+        now = self.state.clock.monotonic()
+        if type(message) is BlockFetched and asked.start < message.following <= stream.end:
+            self.state.load.background_rate.spend(now, len(message.data))
+            block = Block(asked.start, message.following, message.data)
+            self._pieces.append(_Piece(stream, source, block, now))
+            stream.start = block.following
+            self._window.adapt(source, now - at, now)
+        elif source != stream.owner and message == BlockFetched(asked.id, asked.start, b""):
+            self._paused[source] = now + IMPORTER_SECONDS
+        else:
+            self._failed(stream, now)
+        return self._fetch_and_build(now)
+
+    def _take_request(self, id: int) -> _Request:
+        del self.state.calls[id]
+        self._window.leave(id)
+        return self._requests.pop(id)
+
+    # --- tables -----------------------------------------------------------------------------------
+
+    def _is_full(self) -> bool:
+        size_bytes = sum(len(piece.block.data) for piece in self._pieces)
+        table_bytes = TABLE_BLOCKS * self.state.settings.stream_block_bytes
+        return size_bytes >= table_bytes or len(self._pieces) >= TABLE_BLOCKS_MAX
+
+    def _build(self, now: float) -> list[Effect]:
+        if self._table is not None or not self._pieces:
+            return []
+        is_due = self._is_full() or now >= self._pieces[0].at + TABLE_WAIT_SECONDS
+        if not is_due and self._awaits_blocks():
+            return []
+        pieces = sorted(self._pieces[:TABLE_BLOCKS_MAX], key=lambda piece: piece.block.start)
+        del self._pieces[:TABLE_BLOCKS_MAX]
+        self._table = table = _Table(pieces, self.state.trees.seed)
+        return [e.BuildTable(tuple(piece.block for piece in pieces), table.seed, self.state.actor)]
+
+    def _awaits_blocks(self) -> bool:
+        """Whether more blocks will come for the next table. Imported ones wait for none from other
+        importers, which may be waiting for them in turn."""
+        has_imports = any(piece.source == piece.stream.owner for piece in self._pieces)
+        unfinished = (it for it in reversed(self.by_partition.values()) if it.start != it.end)
+        return any(it.source == it.owner or not has_imports for it in unfinished)
+
+    def on_built(self, event: e.TableBuilt) -> list[Effect]:
+        table, now = self._table, self.state.clock.monotonic()
+        assert table is not None
+        if event.error:
+            return self._give_up(table, event.error, now) + self._fetch_and_build(now)
+        table.summaries, table.due = event.summaries, now
+        return self._fetch_and_build(now)
+
+    def _install(self, table: _Table, now: float) -> list[Effect]:
+        state, summaries = self.state, table.summaries
+        if not all(self._runs(piece.stream) for piece in table.pieces):
+            return [e.DiscardTable(), *self._give_up(table, "", now)]
+        if not state.hybrid.observe(max(it.latest for it in summaries), state.clock.wall_ms()):
+            state.counters["clock_drift_refused"] += 1
+            reason = "it has a timestamp that is too far ahead of this member's clock"
+            return [e.DiscardTable(), *self._give_up(table, reason, now)]
+        table.due = math.inf
+        return [e.InstallTable(_ranges(table.pieces))]
+
+    def on_installed(self, event: e.TableInstalled) -> list[Effect]:
+        table, now = self._table, self.state.clock.monotonic()
+        assert table is not None
+        effects: list[Effect] = []
+        if event.done:
+            self._table = None
+            effects += self._take_in(table, event.staged, now)
+        elif event.error:
+            effects += [e.DiscardTable(), *self._give_up(table, event.error, now)]
+        else:
+            table.due = now + RETRY_SECONDS
+        return effects + self._fetch_and_build(now)
+
+    def _take_in(self, table: _Table, staged: Iterable[bytes], now: float) -> list[Effect]:
+        """Account for the rows of an installed table, whether or not their streams still run."""
+        state = self.state
+        for (stream, source, block, _), summary in zip(table.pieces, table.summaries, strict=True):
+            state.trees.ingested(stream.partition, summary, table.seed)
+            state.load.background_rate.spend(now, 0, summary.rows // ROWS_PER_CHARGE)
+            for name in ("streamed_rows", "filled_rows", "repaired_by_exchange_fetched"):
+                state.counters[name] += summary.rows
+            state.counters["copied_bytes"] += len(block.data)
+            stream.failures = 0
+            if block.following == stream.end and self._runs(stream):
+                self.catch_up.sources[stream.partition] = stream.owner or source
+                self._end(stream, source)
+        if any(summary.has_own for summary in table.summaries):
+            state.take_new_actor()
+        rows = [row for key in staged for row in self._merged(key)]
+        return [e.Write(state.reader.stage(rows))] if rows else []
+
+    def _merged(self, key: bytes) -> list[Row]:
+        """The row that merges an installed record into the staged one of the same key."""
+        state = self.state
+        # A row that cannot be read is repaired like any other, once its batch has met it.
+        with suppress(StorageError, ValueError):
+            installed = state.reader.visible(key) if state.holds(partition_of(key)) else None
+            if installed and (joined := state.merge(key, installed)):
+                return [(key, joined)]
+        return []
+
+    def _give_up(self, table: _Table, reason: str, now: float) -> list[Effect]:
+        """Fetch the blocks of a table again, and the later ones of its streams."""
+        self._table = None
+        for stream in filter(self._runs, dict.fromkeys(piece.stream for piece in table.pieces)):
+            self._forget(stream)
+            stream.start = None
+            if reason:
+                self._failed(stream, now)
+        text = f"a part of a partition's copy was not stored, and is fetched again: {reason}"
+        return [e.Report("trees", "WARNING", text)] if reason else []
+
+
+def _ranges(pieces: Sequence[_Piece]) -> list[Range]:
+    """For each stream of these pieces, which are in key order, the rest of its partition."""
+    starts = {piece.stream.end: piece.block.start for piece in reversed(pieces)}
+    return sorted((start, end) for end, start in starts.items())

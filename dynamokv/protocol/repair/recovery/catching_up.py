@@ -1,0 +1,146 @@
+"""Catching up: decides when the doubt about a partition ends, and tells operators what it waits
+for. Anti-entropy makes the comparisons.
+
+Rules:
+    - A partition is cleared when this member has fetched the copies of *all* its other owners. Any
+      one of them may be the only other holder of an acknowledged write. Owners that are in doubt
+      themselves count, because nothing better is left. Lost ones do not.
+    - If the owners change, the comparisons begin again: a write may have moved to an owner that
+      was compared before.
+    - It is not cleared while rows are unreadable, or while a resync still deletes what the others
+      have deleted.
+    - Partitions of other members are cleared last. By then this member has heard from the owners of
+      its own, and so has a topology that is as new as theirs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Report
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.doubt import CAUSES
+from dynamokv.types import NodeId
+
+REVIEW_SECONDS: Final = 0.05
+"""The shortest time between two reviews, each of which walks all partitions in doubt."""
+
+REMIND_SECONDS: Final = 30.0
+"""Interval of the log lines of a member that stays in doubt."""
+
+
+class CatchingUp(Mechanism):
+    """Reviews the doubt of one member.
+
+    Args:
+        is_resyncing: whether a partition waits for a resync.
+    """
+
+    def __init__(self, state: NodeState, is_resyncing: Callable[[int], bool]) -> None:
+        self._state = state
+        self._is_resyncing = is_resyncing
+        self._reviewed_at = state.clock.monotonic() - limits.UPKEEP_SECONDS
+        self._reported_at: float | None = None
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has something to do, in the clock's monotonic seconds."""
+        doubt = self._state.doubt
+        if not doubt.partitions or self._state.topology is None:
+            return inf
+        return self._reviewed_at + (REVIEW_SECONDS if doubt.has_news else limits.UPKEEP_SECONDS)
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        doubt, count = self._state.doubt, len(self._state.owners)
+        if count and doubt.partitions:
+            # Without a topology, the number of partitions was not known.
+            doubt.partitions = {p: peers for p, peers in doubt.partitions.items() if p < count}
+            doubt.begin(doubt.partitions.keys() & changed, doubt.cause)
+
+    def tick(self, now: float) -> list[Effect]:
+        """Clear the partitions that have caught up."""
+        if now < self.due:
+            return []
+        state, doubt = self._state, self._state.doubt
+        self._reviewed_at, doubt.has_news = now, False
+        own = _own_partitions(state)
+        cleared = [partition for partition in own if self._has_caught_up(partition)]
+        for partition in cleared:
+            del doubt.partitions[partition]
+        if len(cleared) == len(own):
+            doubt.partitions.clear()
+        return self._report(now)
+
+    def _has_caught_up(self, partition: int) -> bool:
+        state = self._state
+        if not state.holds(partition) or _missing(state, partition):
+            return False
+        is_repaired = partition not in state.trees.unreadable or not state.other_owners(partition)
+        return is_repaired and not self._is_resyncing(partition)
+
+    def _report(self, now: float) -> list[Effect]:
+        state, before = self._state, self._reported_at
+        if not state.doubt.partitions:
+            self._reported_at = None
+            text = "this member has caught up, is no longer in doubt, and counts in quorums again"
+            return [] if before is None else [Report("storage", "WARNING", text)]
+        if before is not None and now < before + REMIND_SECONDS:
+            return []
+        self._reported_at = now
+        state.counters["doubts"] += before is None
+        return [Report("storage", "WARNING", why_in_doubt(state))]
+
+
+def _own_partitions(state: NodeState) -> list[int]:
+    """The partitions in doubt that this member owns, or is about to."""
+    topology, me = state.topology, state.node_id
+    if topology is None:
+        return []
+    return [
+        partition
+        for partition in state.doubt.partitions
+        if me in topology.owners[partition]
+        or ((move := topology.moves[partition]) is not None and me in move.next_owners)
+    ]
+
+
+def _missing(state: NodeState, partition: int) -> set[NodeId]:
+    """The owners that a partition in doubt has yet to be compared with."""
+    return set(state.other_owners(partition)) - state.doubt.partitions[partition]
+
+
+def doubt_status(state: NodeState) -> dict[str, Any] | None:
+    """The cause of the doubt, the number of its partitions, and the addresses of the members that
+    it waits for; ``None`` without a doubt."""
+    own = _own_partitions(state)
+    if not own:
+        return None
+    missing = {owner for partition in own for owner in _missing(state, partition)}
+    return {
+        "because": CAUSES[state.doubt.cause],
+        "partitions": len(own),
+        "waits_for": sorted(map(state.address_of, missing)),
+        "unreachable": sorted(map(state.address_of, missing - state.up)),
+    }
+
+
+def why_in_doubt(state: NodeState) -> str:
+    """The same as a text for operators; empty without a doubt."""
+    status = doubt_status(state)
+    if status is None:
+        return ""
+    text = (
+        f"this member is in doubt: {status['because']}, so it may lack writes that were "
+        f"acknowledged. It counts in no quorum for {status['partitions']} partitions until it has "
+        f"compared them with {', '.join(status['waits_for']) or 'their other owners'}"
+    )
+    if not status["unreachable"]:
+        return text
+    return (
+        f"{text}. It cannot reach {', '.join(status['unreachable'])}: start each of these members, "
+        "or remove it from the ring if it is permanently gone"
+    )

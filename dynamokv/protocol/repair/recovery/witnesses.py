@@ -1,0 +1,249 @@
+"""Witnesses: members that share partitions remember a counter of each other, and so notice a member
+that starts from an older copy of its data directory.
+
+A member keeps one counter, a *mark*, for each of its witnesses. It raises the marks at each start,
+and once a second while it takes writes. A witness that remembers a higher mark than the member's
+store holds proves that the store has gone back in time.
+
+Rules:
+    - A mark is sent only after it is stored, and so after all writes before it.
+    - No mark is raised before its witness has answered in this run. Otherwise an older copy could
+      count up past what the witness remembers.
+    - After a start, messages that count in a quorum wait until their sender has answered. For a
+      moment they also wait for the other witnesses, because the sender may be the one that was
+      away. So do reads that the member would answer alone (``state.in_grace``).
+    - A witness answers through its log. So it has applied every write that it coordinated with the
+      member's earlier run, before the member compares with it.
+    - Under ``remove_after`` the voters are witnesses too: the leader has to know of every doubt.
+    - Members of earlier releases are no witnesses. A member without files needs none.
+
+Not noticed: a copy that lacks only the last second, or that is newer than the last contact with
+each witness that can be reached.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final, get_args
+
+from dynamokv import limits
+from dynamokv.merkle.messages import CompareRoots, Question, SameRoots
+from dynamokv.protocol.base.effects import NO_ROWS, Effect, Received, Requeue, Send, Write
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.recovery.marks import MarkTable
+from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.marks import Mark, Marked
+from dynamokv.wire.schema import REPLICA_ANSWERS, Trait, having
+
+GRACE_SECONDS: Final = 0.5
+"""How long after its start a member waits for all witnesses. One that is up answers within
+milliseconds."""
+
+_WAITING: Final = frozenset(
+    {
+        *having(Trait.BY_KEYS),
+        *REPLICA_ANSWERS,
+        *get_args(Question),
+        *(m.Scan, m.Scanned, m.Poll, m.News, CompareRoots, SameRoots),
+    }
+)
+"""Messages after which this member's copy may count in a quorum."""
+
+
+class Witnesses(Mechanism):
+    """The marks of one member, and the messages that wait for them.
+
+    Args:
+        on_loss: called when a witness remembers more than the store holds; returns effects.
+        on_heard: called when a member has left ``state.unheard``.
+
+    Attributes:
+        awaited: members of ``state.unheard`` that are there, and so may send messages.
+        due: the end of the grace period after the start; infinity outside it.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        marks: MarkTable,
+        on_loss: Callable[[Cause], list[Effect]],
+        on_heard: Callable[[], None],
+    ) -> None:
+        self.awaited: set[NodeId] = set()
+        self._state, self.marks = state, marks
+        self._on_loss = on_loss
+        self._on_heard = on_heard
+        self._run = state.load.queue_delay.life
+        self._witnesses: list[NodeId] = []
+        self._held: list[Received] = []
+        self.due = inf
+        self._was_in_doubt = False
+        # After any other than a clean stop, the id is new already.
+        self._first_actor = state.actor if state.was_clean else None
+
+    def start(self) -> None:
+        """Wait for the witnesses of the stored topology, if there is one."""
+        self._state.unheard.update(self._witnesses)
+        if self._witnesses:
+            self._state.in_grace = True
+            self.due = self._state.clock.monotonic() + GRACE_SECONDS
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether messages may have to wait."""
+        return bool(self.awaited) or self._state.in_grace
+
+    def on_topology_changed(self, _: frozenset[int]) -> None:
+        state = self._state
+        shared = {one for owners in set(state.owners) if state.node_id in owners for one in owners}
+        if state.settings.remove_after and state.topology is not None:
+            shared.update(state.topology.voters)
+        if state.settings.has_witnesses:
+            self._witnesses = sorted(shared.intersection(state.member_ids) - {state.node_id})
+        state.unheard.intersection_update(state.member_ids)
+        state.peers_in_doubt.intersection_update(state.member_ids)
+
+    # --- holding back -----------------------------------------------------------------------------
+
+    def holds_back(self, peer: bytes, message: Any) -> bool:
+        """Whether a message has to wait. If so, it comes again later."""
+        state = self._state
+        if peer in state.unheard:
+            self.awaited.add(NodeId(peer))
+        if type(message) not in _WAITING or not self._has_to_wait(peer):
+            return False
+        if len(self._held) < limits.PARKED_MAX:
+            self._held.append(Received(peer, message))
+        else:
+            state.counters["parked_dropped"] += 1
+        return True
+
+    def _has_to_wait(self, peer: bytes) -> bool:
+        state = self._state
+        return peer in state.unheard or (state.in_grace and state.is_member(peer))
+
+    def tick(self, now: float) -> list[Effect]:
+        """End the wait for all witnesses. Tell them at once if a doubt has begun or ended."""
+        effects: list[Effect] = []
+        if now >= self.due:
+            self.distrust_actor()
+            effects += self._release(ends_grace=True)
+        if self._was_in_doubt != bool(self._state.doubt.partitions):
+            self._was_in_doubt = not self._was_in_doubt
+            self._state.trees.was_written = True
+            effects += self.upkeep(now)
+        return effects
+
+    def distrust_actor(self) -> None:
+        """Take a new actor id, unless all witnesses have answered. Call it before a new version is
+        made. A copy that was made after a clean stop has the id of the run that followed, so the
+        version would cover that run's writes, and erase them."""
+        state = self._state
+        if state.unheard and state.actor == self._first_actor:
+            state.take_new_actor(regained=True)
+
+    def _release(self, *, ends_grace: bool) -> list[Effect]:
+        if ends_grace:
+            self.due, self._state.in_grace = inf, False
+        held = self._held
+        self._held = [event for event in held if self._has_to_wait(event.peer)]
+        return [Requeue(event) for event in held if not self._has_to_wait(event.peer)]
+
+    def _hear(self, peer: NodeId) -> list[Effect]:
+        """This member has said all that it remembers."""
+        unheard = self._state.unheard
+        if peer not in unheard:
+            return []
+        unheard.remove(peer)
+        self.awaited.discard(peer)
+        self._on_heard()
+        return self._release(ends_grace=not unheard)
+
+    # --- asking and telling -----------------------------------------------------------------------
+
+    def on_peer_up(self, peer: NodeId) -> list[Effect]:
+        if peer in self._state.unheard:
+            self.awaited.add(peer)
+        return self.on_link(peer)
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self.awaited.discard(peer)
+        self._state.peers_in_doubt.discard(peer)
+        self._held = [event for event in self._held if event.peer != peer]
+
+    def on_link(self, peer: NodeId) -> list[Effect]:
+        """A member has named its release, or one of the two connections with it is new. An answer
+        needs both."""
+        state = self._state
+        is_witness = peer in self._witnesses or peer in state.unheard
+        return self._ask(peer) if is_witness and peer in state.linked else []
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Raise the marks that are stale, and repeat what was not answered."""
+        state, trees = self._state, self._state.trees
+        self.awaited &= state.unheard & state.linked
+        if trees.was_written or trees.unknown or state.doubt.partitions:
+            trees.was_written = False
+            for marks in self.marks.values():
+                marks.is_stale = True
+        former = self.marks.keep_only(state.member_ids)
+        effects: list[Effect] = [Write(state.reader.stage(former))] if former else []
+        for peer in sorted(state.linked.intersection([*self._witnesses, *state.unheard])):
+            effects += self._ask(peer)
+        return effects
+
+    def _ask(self, peer: NodeId) -> list[Effect]:
+        """The next message to a witness, if one is due."""
+        state = self._state
+        if not state.features.supports(peer, Feature.MARKS):
+            return self._hear(peer) if state.features.lacks(peer, Feature.MARKS) else []
+        marks, in_doubt = self.marks[peer], bool(state.doubt.partitions)
+        if marks.confirmed is None:
+            return [Send(peer, Mark(self._run, 0, in_doubt))]
+        if not state.writable or (marks.confirmed == marks.told and not marks.is_stale):
+            return []
+        marks.told, marks.is_stale = marks.told + 1, False
+        return [self._store(peer, Send(peer, Mark(self._run, marks.told, in_doubt)), None)]
+
+    def on_mark(self, peer: bytes, message: Mark) -> list[Effect]:
+        """Remember a member's mark, and answer with the highest one so far."""
+        state, peer = self._state, NodeId(peer)
+        if not state.is_member(peer):
+            # It may be a former member, which will learn that from the topology.
+            return [Send(peer, Marked(message.run, 0, state.epoch))]
+        marks = self.marks[peer]
+        if not 0 < message.mark < marks.heard:
+            (state.peers_in_doubt.add if message.in_doubt else state.peers_in_doubt.discard)(peer)
+        marks.heard = max(marks.heard, message.mark)
+        answer = Send(peer, Marked(message.run, marks.heard, state.epoch))
+        if not message.mark:
+            return [Write(NO_ROWS, answer, answer)]
+        return [self._store(peer, answer, answer)]
+
+    def on_marked(self, peer: bytes, message: Marked) -> list[Effect]:
+        """Compare what a witness remembers with what the store holds."""
+        state, peer = self._state, NodeId(peer)
+        if message.run != self._run or not state.is_member(peer):
+            return []
+        marks, effects = self.marks[peer], list[Effect]()
+        if message.mark > marks.told:
+            marks.told = message.mark
+            is_damaged = state.store_damaged or marks.was_unreadable
+            effects += self._on_loss(Cause.DAMAGE if is_damaged else Cause.OLDER_COPY)
+        if message.epoch > state.epoch and marks.confirmed is None:
+            # The answer counts with the topology that it was given under. The tick asks again.
+            return [*effects, Send(peer, state.features.topology_request)]
+        is_first = marks.confirmed is None
+        marks.confirmed = max(message.mark, marks.confirmed or 0)
+        return effects + self._hear(peer) + (self._ask(peer) if is_first else [])
+
+    def _store(self, peer: NodeId, then: Send, otherwise: Send | None) -> Write:
+        """Write the marks for a member, together with the doubt that they may have caused."""
+        state = self._state
+        rows = state.reader.stage([self.marks.row(peer), *state.doubt.rows()])
+        return Write(rows, then, otherwise)

@@ -1,0 +1,118 @@
+"""Busy round: a collection round (``round``) for partitions that are written all the time. Some
+write is always on its way there, so the Merkle roots of the owners are never equal.
+
+The owners compare roots that writes at or above the round's time C do not change (``notes``). The
+*busy keys* are those that change on the driver, from a pause before the other owners begin their
+notes until a pause after it. So they include the keys whose writes were on their way then.
+
+::
+
+    driver                                 other members
+    begin notes; pause
+    SETTLE, C    -> all members            create no write below C; any hints? begin notes
+    pause; list the busy keys; pause
+    CONFIRM, C, busy keys -> owners        set the fence; all earlier writes applied:
+                                           the same root below C?
+    ADOPT and COLLECT, as in any round
+
+Why it is safe: what ``round`` proves for a whole partition at once is proved for each key.
+    - A busy key is compared behind the fence, by its part below C: the versions below C, which of
+      them are dead below C, and the context up to C. So all owners know the same writes below C,
+      also those that a later write has replaced, and agree on whether the row may be deleted.
+    - Any other key had the same record on all owners, on each at a moment after it had settled. So
+      the record covers each write below C that its coordinator has stored. Behind its fence, each
+      owner checks that the key has gained nothing since that the fence would have refused.
+    - Nothing depends on the pauses, or on which keys are listed. If a write takes longer than a
+      pause, the roots differ, and a later round tries again. So they do if a write of a busy key is
+      on its way at ``CONFIRM``, and is the first of its actor since C.
+
+Rules:
+    - Fences are set before the owners are known to be equal. They stand for one step, and for none
+      of the pauses, so repair goes on between them.
+    - The list of busy keys is bounded. The partitions with the lowest horizons come first, so each
+      gets its turn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.tombstone_gc.notes import ChangeNotes
+from dynamokv.protocol.repair.tombstone_gc.round import RoundDriver, Serve
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.rounds import BusyRound, Round, RoundStep
+from dynamokv.wire.stored.keys import partition_of
+
+PAUSE_SECONDS: Final = 0.25
+"""Time for a write to reach all owners, also under load. The keys of two pauses are listed."""
+
+BUSY_BYTES_MAX: Final = 256 * 1024
+KEY_COST_BYTES: Final = 64
+"""Size of a round's busy keys, and what each counts in addition to its length: some 3,000 keys,
+which an owner looks at in one step."""
+
+
+class BusyRoundDriver(RoundDriver):
+    """One busy round, on the member that drives it."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        notes: ChangeNotes,
+        serve: Serve,
+        time: int,
+        partitions: Iterable[int],
+    ) -> None:
+        super().__init__(state, serve, time, partitions)
+        self._notes = notes
+        self._keys: list[bytes] = []
+        self._after_pause: Callable[[], list[Effect]] | None = None
+
+    def start(self) -> list[Effect]:
+        """Begin the notes. The other members are asked to settle after a pause."""
+        self._notes.begin(self.left)
+        return self._pause(self._ask_to_settle)
+
+    def on_deadline(self) -> list[Effect]:
+        """A pause has ended, or the present step has timed out."""
+        then, self._after_pause = self._after_pause or self.give_up, None
+        return then()
+
+    def _pause(self, then: Callable[[], list[Effect]]) -> list[Effect]:
+        self.deadline, self._after_pause = self.state.clock.monotonic() + PAUSE_SECONDS, then
+        return []
+
+    def _settled(self) -> list[Effect]:
+        return self._pause(self._list_busy_keys)
+
+    def _list_busy_keys(self) -> list[Effect]:
+        room, adopted = BUSY_BYTES_MAX, self.state.horizons.adopted
+        for partition in sorted(self.left, key=lambda p: (adopted.get(p, 0), p)):
+            keys = self._notes.changed(partition)
+            size = sum(map(len, keys)) + KEY_COST_BYTES * len(keys)
+            if size <= room:
+                room -= size
+                self._keys += keys
+            else:
+                self.left.remove(partition)
+        return self._pause(super()._settled) if self.left else self.give_up()
+
+    def _present_roots(self) -> dict[int, bytes]:
+        return self._notes.roots_below(self.time, self.left, self._keys)
+
+    def _round(
+        self, id: int, step: RoundStep, target: NodeId, partitions: set[int]
+    ) -> Round | BusyRound:
+        if target == self.state.node_id or step not in (RoundStep.SETTLE, RoundStep.CONFIRM):
+            return super()._round(id, step, target, partitions)
+        if step == RoundStep.SETTLE:
+            return BusyRound(id, self.epoch, step, self.time, sorted(partitions), [], [])
+        owned = {p for p in partitions if target in self.state.owners[p]}
+        keys = [key for key in self._keys if partition_of(key) in owned]
+        asked = sorted(owned)
+        return BusyRound(
+            id, self.epoch, step, self.time, asked, [self._roots[p] for p in asked], keys
+        )

@@ -1,0 +1,315 @@
+"""Tombstone garbage collector: starts rounds, answers the rounds of others, and deletes what is
+dead below the agreed horizons.
+
+Rules:
+    - The first owner of a partition drives its rounds. It starts one only while all members are up
+      and the partition has something to collect, or a long context that needs a higher floor.
+    - A partition with rows also gets a round after each move. Its new owners need a horizon to
+      raise floors, and a deploy may replace all owners before they can pass theirs on.
+    - A member also drives rounds while its disk refuses writes. A disk that is full of expired
+      values may still take the small rows of a round, and nothing else would ever free it.
+    - A partition takes part in no round while it moves. Otherwise a copy could bring back what was
+      deleted. Rounds end when the members change, because each member has to agree.
+    - If a partition has left a plain round, and is written before the next, that one is a
+      ``busy_round``, provided that the releases of all members know it. The two kinds take turns,
+      because a plain round may succeed between two bursts that are too large for a busy one.
+    - A step of a round (``round``) is answered only when its promise is durable and all earlier
+      writes are applied. Otherwise a power cut could break a promise that others rely on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from dynamokv import limits
+from dynamokv.causality.hlc import time_at
+from dynamokv.protocol.base.effects import (
+    NO_ROWS,
+    Effect,
+    HorizonsGone,
+    Send,
+    SweepRefused,
+    Write,
+    WriteBarrier,
+)
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.tombstone_gc.busy_round import BusyRoundDriver
+from dynamokv.protocol.repair.tombstone_gc.horizon_gossip import HorizonGossip
+from dynamokv.protocol.repair.tombstone_gc.notes import ChangeNotes
+from dynamokv.protocol.repair.tombstone_gc.read_barrier import PendingReads, ReadBarrier
+from dynamokv.protocol.repair.tombstone_gc.resync import Resync
+from dynamokv.protocol.repair.tombstone_gc.round import RoundDriver, agreed
+from dynamokv.protocol.repair.tombstone_gc.sweeper import TombstoneSweeper
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.rounds import Agreed, BusyRound, Horizons, Round, RoundStep
+
+SHOW_GRACES = 10
+"""Horizons are sent at most once in this many grace periods."""
+
+
+class TombstoneCollector(Mechanism):
+    """Tombstone garbage collection of one member.
+
+    Attributes:
+        sweeper: deletes dead rows.
+        gossip: exchanges horizons.
+        resync: brings partitions up to date whose horizon is behind.
+    """
+
+    def __init__(self, state: NodeState, reads: PendingReads) -> None:
+        self.state = state
+        self.sweeper = TombstoneSweeper(state)
+        self.resync = Resync(state)
+        self.gossip = HorizonGossip(state, self.sweeper, self.resync)
+        self._notes = ChangeNotes(state)
+        # The partitions that have left a plain round, with their roots at its end.
+        self._dropped: dict[int, bytes | None] = {}
+        self._barrier = ReadBarrier(reads, state.new_id)
+        self._driver: RoundDriver | None = None
+        self._moving: set[int] = set()
+        self._round_at = self._show_at = 0.0
+        self.handlers = {Agreed: self.on_agreed, Horizons: self.gossip.on_horizons}
+        self.gated = dict.fromkeys((Round, BusyRound), lambda _, *it: self.serve_round(*it))
+        self.events = {
+            HorizonsGone: state.horizons.on_gone,
+            SweepRefused: self.sweeper.on_refused,
+            WriteBarrier: self.on_write_barrier,
+        }
+
+    @property
+    def due(self) -> float:
+        """When ``tick`` has something to do, in the clock's monotonic seconds."""
+        due = min(self._round_at, self._show_at, self.sweeper.due, self.resync.due)
+        due = min(due, self._barrier.due)
+        return due if self._driver is None else min(due, self._driver.deadline)
+
+    def tick(self, now: float) -> list[Effect]:
+        """Do what is due: time out, start a round, send horizons, release answers, sweep,
+        resynchronize."""
+        effects: list[Effect] = []
+        driver = self._driver
+        if driver is not None and now >= driver.deadline:
+            effects += self._after(driver.on_deadline())
+        grace = self.state.settings.tombstone_grace
+        if now >= self._round_at:
+            self._round_at = now + min(limits.COLLECT_SECONDS, grace)
+            self._notes.expire(now)
+            effects += self._begin(now)
+        if now >= self._show_at:
+            self._show_at = now + min(limits.COLLECT_SECONDS, SHOW_GRACES * grace)
+            effects += self.gossip.show_to_random_member()
+        effects += self._release(now)
+        return effects + self.sweeper.step(now) + self.resync.step(now)
+
+    def on_peer_down(self, peer: NodeId) -> None:
+        self.resync.on_peer_down(peer)
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """End the round if one of its partitions has changed. Every member removes the fences of
+        those on the same change, so no message is needed."""
+        driver = self._driver
+        if driver is not None and (
+            driver.left & changed or driver.epoch < self.state.members_epoch
+        ):
+            self._driver = None
+            self.state.counters["rounds_given_up"] += 1
+        if changed:
+            self.sweeper.forget(changed)
+            self.resync.on_topology_changed()
+        state, moved = self.state, self._moving
+        self._moving = set(filter(state.is_moving, changed | moved)) if state.owners else set()
+        for partition in filter(state.trees.rows, moved - self._moving):
+            state.horizons.wanted.setdefault(partition, time_at(state.clock.wall_ms()))
+
+    # --- driving rounds ---------------------------------------------------------------------------
+
+    def _begin(self, now: float) -> list[Effect]:
+        """Start a round, if there is something to collect and all members are up."""
+        state, topology = self.state, self.state.topology
+        if self._driver is not None or topology is None:
+            return []
+        grace_ms = round(state.settings.tombstone_grace * 1000)
+        # The id makes the time unique, even if the clock stands still.
+        time = time_at(max(0, state.clock.wall_ms() - grace_ms)) + state.new_id() % time_at(1)
+        needed = {*self._collectable(time), *self._with_long_contexts(time)}
+        partitions = sorted(needed)[: limits.ROUND_PARTITIONS_MAX]
+        all_up = state.up.issuperset(state.member_ids)
+        if not partitions or not all_up:
+            return []
+        others = [member for member in state.member_ids if member != state.node_id]
+        is_busy, features = self._is_busy(partitions), state.features
+        if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
+            self._driver = BusyRoundDriver(state, self._notes, self.serve_round, time, partitions)
+        else:
+            self._driver = RoundDriver(state, self.serve_round, time, partitions)
+        return self._after(self._driver.start())
+
+    def _is_busy(self, partitions: list[int]) -> bool:
+        """Whether one of these has left a plain round, and has been written since."""
+        earlier = {p: self._dropped.pop(p) for p in partitions if p in self._dropped}
+        return any(self.state.trees.root(p) != root for p, root in earlier.items())
+
+    def _collectable(self, time: int) -> list[int]:
+        """Partitions that this member drives, and that have a dead row below this time. One that
+        still has such rows below its present horizon is swept first."""
+        state, sweeper = self.state, self.sweeper
+        found = []
+        latest = max([time, *state.horizons.collected.values()])
+        for partition, owners in enumerate(state.owners):
+            if state.node_id not in owners or not sweeper.has_dead(partition, latest):
+                continue
+            if state.is_moving(partition):
+                continue
+            sweeper.begin(partition)
+            if sweeper.is_under_way(partition):
+                continue
+            if owners[0] == state.node_id and sweeper.has_dead(partition, time):
+                found.append(partition)
+        return found
+
+    def _with_long_contexts(self, time: int) -> list[int]:
+        """Partitions that this member drives, in which this horizon would shorten a context."""
+        state = self.state
+        wanted = [p for p, above in state.horizons.wanted.items() if above < time]
+        return [p for p in wanted if state.owners[p][0] == state.node_id and not state.is_moving(p)]
+
+    def _after(self, effects: list[Effect]) -> list[Effect]:
+        if self._driver is not None and self._driver.done:
+            if type(self._driver) is RoundDriver:
+                self._dropped |= {p: self.state.trees.root(p) for p in self._driver.dropped}
+            self._driver = None
+        return effects
+
+    def on_agreed(self, peer: bytes, message: Agreed) -> list[Effect]:
+        """A member has answered a step of the round, or has confirmed its horizon to the resync."""
+        if self.resync.awaits(message.id):
+            return self.resync.on_reply(peer, message)
+        return self._after(self._driver.on_agreed(peer, message)) if self._driver else []
+
+    # --- answering rounds -------------------------------------------------------------------------
+
+    def serve_round(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
+        """Perform one step of a round of the current epoch."""
+        state = self.state
+        if not state.is_member(peer):
+            state.counters["unexpected_messages"] += 1
+            return []
+        if message.epoch < state.members_epoch:
+            # The driver does not know all members yet.
+            return [Send(peer, Agreed(message.id, []))] if message.id else []
+        mine = [
+            p
+            for p in message.partitions
+            if state.node_id in state.owners_of(p) and not state.is_moving(p)
+        ]
+        match message.step:
+            case RoundStep.SETTLE:
+                return self._settle(peer, message)
+            case RoundStep.CONFIRM:
+                for partition in mine:
+                    state.horizons.fence(partition, message.time, peer)
+                return [Write(NO_ROWS, WriteBarrier(peer, message, state.horizons.drawn))]
+            case RoundStep.HOLD:
+                held = [p for p in mine if state.horizons.adopted.get(p, 0) >= message.time]
+                return [Send(peer, Agreed(message.id, held))]
+            case RoundStep.ABANDON:
+                for partition in mine:
+                    state.horizons.lift(partition, message.time, peer)
+                return []
+            case RoundStep.ADOPT:
+                return self._adopt(peer, message, mine)
+            case RoundStep.COLLECT:
+                return self.gossip.collect(dict.fromkeys(mine, message.time))
+        state.counters["unexpected_messages"] += 1
+        return []
+
+    def _settle(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
+        state = self.state
+        if not state.hybrid.observe(message.time, state.clock.wall_ms()):
+            # The clocks of this member and of the driver differ too much.
+            state.counters["rounds_refused"] += 1
+            return [Write(NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
+        is_busy, asked = type(message) is BusyRound, message.partitions
+        same = asked if is_busy else self._same(peer, message, asked)
+        free = [p for p in same if not self.state.hints.holds(p)]
+        rows = state.horizons.promise(message.time)
+        done = agreed(state, peer, Agreed(message.id, free))
+        if is_busy:
+            done = WriteBarrier(peer, message._replace(partitions=free))
+        return [Write(state.reader.stage(rows), done, synced=True)]
+
+    def _adopt(
+        self, peer: bytes, message: Round | BusyRound, partitions: list[int]
+    ) -> list[Effect]:
+        horizons, time = self.state.horizons, message.time
+        rows = [
+            horizons.adopt(p, time)
+            for p in partitions
+            if horizons.is_fenced(p, time, peer) or horizons.adopted.get(p) == time
+        ]
+        staged = self.state.reader.stage(rows)
+        return [Write(staged, WriteBarrier(peer, message), synced=bool(rows))]
+
+    def _adopted(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
+        """The horizons are durable. Answer when the earlier reads have ended."""
+        state, now = self.state, self.state.clock.monotonic()
+        adopted, time = state.horizons.adopted, message.time
+        done = [
+            p
+            for p in message.partitions
+            if adopted.get(p, 0) >= time or state.node_id not in state.owners_of(p)
+        ]
+        self._barrier.hold(peer, Agreed(message.id, done), now)
+        return self._release(now)
+
+    def _release(self, now: float) -> list[Effect]:
+        effects: list[Effect] = []
+        for peer, answer in self._barrier.release(now):
+            here = peer == self.state.node_id
+            effects += self.on_agreed(peer, answer) if here else [Send(peer, answer)]
+        return effects
+
+    def on_write_barrier(self, passed: WriteBarrier) -> list[Effect]:
+        """Write barrier: every write queued before ``message`` arrived has been applied."""
+        peer, message, drawn = passed
+        if type(message) is Agreed:
+            return self.on_agreed(peer, message)
+        if type(message) is Horizons:
+            return self.gossip.on_write_barrier(peer, message, drawn)
+        assert isinstance(message, Round | BusyRound)
+        if not all(self.state.agrees(p, message.epoch) for p in message.partitions):
+            return []
+        if message.step == RoundStep.SETTLE:
+            self._notes.begin(message.partitions)
+            return [Send(peer, Agreed(message.id, message.partitions))]
+        if message.step == RoundStep.ADOPT:
+            return self._adopted(peer, message)
+        return self._confirm(peer, message, drawn)
+
+    def _confirm(self, peer: bytes, message: Round | BusyRound, drawn: int) -> list[Effect]:
+        horizons, time = self.state.horizons, message.time
+        fenced = [p for p in message.partitions if horizons.is_fenced(p, time, peer, drawn)]
+        if peer == self.state.node_id:
+            return self._after(self._driver.on_fenced(message, fenced)) if self._driver else []
+        same = self._same(peer, message, fenced)
+        for partition in set(fenced) - set(same):
+            horizons.lift(partition, time, peer)
+        return [Send(peer, Agreed(message.id, same))]
+
+    def _same(self, peer: bytes, message: Round | BusyRound, partitions: list[int]) -> list[int]:
+        """Those of these partitions that equal the driver's, or that this member does not own."""
+        state = self.state
+        if peer == state.node_id:
+            return partitions
+        roots = dict(zip(message.partitions, message.roots, strict=False))
+        root_of: Callable[[int], bytes | None] = self.state.trees.root
+        if type(message) is BusyRound:
+            root_of = self._notes.roots_below(message.time, partitions, message.keys).get
+        return [
+            p
+            for p in partitions
+            if state.node_id not in state.owners_of(p)
+            or (not state.is_moving(p) and root_of(p) == roots.get(p, b""))
+        ]

@@ -1,0 +1,76 @@
+"""The read barrier of a round, a grace period as in read-copy-update (RCU): a member agrees that
+tombstones are dropped once the reads that it began earlier have ended.
+
+A read merges answers of different moments. Without the barrier, one answer could show a value whose
+deletion had not reached its owner yet. Another could come from after the tombstone was dropped.
+Merged, they return the deleted value.
+
+Rules:
+    - The order of events makes it hold, not time. No clock is compared, and a read may take any
+      time. While a coordinator is paused it does not agree, so nothing is dropped.
+    - An answer is held for ``READ_BARRIER_SECONDS`` at most. Then the partitions that earlier reads
+      still need leave the round. So a read with a timeout of minutes delays only the collection of
+      its own partitions.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection
+from typing import Protocol
+
+from dynamokv import limits
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.messages.rounds import Agreed
+
+
+class PendingReads(Protocol):
+    def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
+        """The partitions, among these, that unanswered reads with ids below ``before`` need. No
+        such read repairs a key in the other partitions afterwards."""
+        ...
+
+
+class _HeldAnswer(NamedTuple):
+    """An answer to ``peer`` that waits for the reads with ids below ``before``."""
+
+    peer: bytes
+    answer: Agreed
+    before: int
+    until: float
+
+
+class ReadBarrier:
+    """The answers that a member delays until its earlier reads have ended.
+
+    Attributes:
+        due: when ``release`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, reads: PendingReads, new_id: Callable[[], int]) -> None:
+        self.due = math.inf
+        self._reads = reads
+        self._new_id = new_id
+        self._held: list[_HeldAnswer] = []
+
+    def hold(self, peer: bytes, answer: Agreed, now: float) -> None:
+        """Delay this answer until all reads that are in progress now have ended."""
+        until = now + limits.READ_BARRIER_SECONDS
+        self._held.append(_HeldAnswer(peer, answer, self._new_id(), until))
+        self.due = now
+
+    def release(self, now: float) -> list[tuple[bytes, Agreed]]:
+        """Answers that are due, each with the peer that it is for."""
+        if now < self.due:
+            return []
+        released, waiting = [], []
+        for held in self._held:
+            peer, (id, partitions), before, until = held
+            read = self._reads.partitions_read(partitions, before)
+            if read and now < until:
+                waiting.append(held)
+            else:
+                released.append((peer, Agreed(id, [p for p in partitions if p not in read])))
+        self._held = waiting
+        self.due = now + limits.COLLECT_STEP_SECONDS if waiting else math.inf
+        return released

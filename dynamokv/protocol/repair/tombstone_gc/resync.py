@@ -1,0 +1,204 @@
+"""Resync: if a member's horizon is behind, a peer with a newer horizon brings the partition up to
+date. The two copies are not simply merged.
+
+The member may have been down, restored from a backup, or have lost its horizon. Then it still holds
+deleted writes whose tombstones are gone, and a merge would bring these back to life. So the member
+sends the peer its keys with versions below the peer's horizon. If the peer does not know such a
+version, it was deleted, and is deleted here too.
+
+Rules:
+    - A version is deleted only if the peer still has its horizon afterwards (``HOLD``). A peer that
+      has lost data meanwhile has dropped its horizon, and its answer proves nothing.
+    - Versions above the horizon are merged as usual.
+    - Resync only deletes and updates local rows. Anti-entropy and hints bring missing rows. When
+      both members are equal, the horizon is adopted (``horizon_gossip``).
+    - One page of one partition is outstanding at a time. Any failure ends the resync of that
+      partition; the next horizons from a peer that is ahead start it again.
+    - Partitions are resynchronized in the order in which they were requested. If one is requested
+      again while it is in progress, it is queued behind the others, so that it does not starve
+      them.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import islice
+from typing import Any
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import Effect, Send, Write
+from dynamokv.protocol.node_state import ClockDrift, NodeState
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages import Fetch, Fetched, Same
+from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
+from dynamokv.wire.stored import horizon_rules
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+
+ANSWER_SECONDS = limits.CATCH_UP_SECONDS + limits.ANSWER_BYTES_MAX / limits.LINK_BYTES_PER_SECOND
+BUDGET_MS = round(ANSWER_SECONDS * 1000)
+
+
+class Resync:
+    """The resynchronization of one member, one partition at a time.
+
+    Attributes:
+        due: when ``step`` has something to do, in the clock's monotonic seconds.
+        asked: id of the outstanding message; 0 for none.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self.due = math.inf
+        self.asked = 0
+        # The queue: by partition, the peer to ask and its horizon.
+        self._waiting: dict[int, tuple[bytes, int]] = {}
+        self._peer = b""
+        self._partition = 0
+        self._horizon = 0
+        self._cursor = b""
+        self._keys: list[bytes] = []
+        self._found: list[bytes] = []
+
+    def begin(self, peer: bytes, partition: int, horizon: int) -> None:
+        """Queue a partition for which this peer has a newer horizon and other records; start if
+        idle."""
+        self._waiting[partition] = peer, horizon
+        if self.due == math.inf:
+            self._next()
+
+    def _next(self) -> None:
+        partition = next(iter(self._waiting))
+        self._partition = partition
+        self._peer, self._horizon = self._waiting.pop(partition)
+        self._cursor = row_keys.partition_range(partition)[0]
+        self.due = self.state.clock.monotonic()
+        self.state.counters["rebuilds"] += 1
+
+    def step(self, now: float) -> list[Effect]:
+        """Send the next page. If the last answer is overdue, end this partition."""
+        if now < self.due:
+            return []
+        if self.asked:
+            return self._end()
+        background_rate = self.state.load.background_rate
+        if not background_rate.turn(now, "catching up"):
+            self.due = now + background_rate.pause(now)
+            return []
+        try:
+            page = self._page()
+        except StorageError:
+            self.state.damaged_read([self._partition])
+            return self._end()
+        if not page:
+            self.due = now + limits.COLLECT_STEP_SECONDS
+            return [] if self._cursor else self._end()
+        self._keys = [key for key, _ in page]
+        digests = [records.digest(record) for _, record in page]
+        return self._ask(
+            Fetch(self.state.new_id(), self.state.version, BUDGET_MS, self._keys, digests)
+        )
+
+    def _page(self) -> list[tuple[bytes, bytes]]:
+        """The next rows with versions below the horizon. Advances the cursor, and empties it after
+        the last row."""
+        end = row_keys.partition_range(self._partition)[1]
+        if not self._cursor:
+            return []
+        rows = list(islice(self.state.reader.scan(self._cursor, end), limits.CATCH_UP_ROWS))
+        self._cursor = rows[-1][0] + b"\0" if len(rows) == limits.CATCH_UP_ROWS else b""
+        return [row for row in rows if horizon_rules.unknown_below(row[1], {}, self._horizon)]
+
+    def _ask(self, message: Fetch | Round) -> list[Effect]:
+        self._forget_question()
+        self.asked = message.id
+        self.state.calls[message.id] = self.on_reply
+        self.due = self.state.clock.monotonic() + ANSWER_SECONDS
+        return [Send(self._peer, message)]
+
+    def _end(self) -> list[Effect]:
+        """End this partition, and start the next one in the queue."""
+        self._forget_question()
+        self.due = math.inf
+        if self._waiting:
+            self._next()
+        return []
+
+    def is_open(self, partition: int) -> bool:
+        """Whether a partition is queued or in progress."""
+        return partition in self._waiting or (self.due < math.inf and partition == self._partition)
+
+    def awaits(self, id: int) -> bool:
+        """Whether the message with this id is outstanding."""
+        return id != 0 and id == self.asked
+
+    def _forget_question(self) -> None:
+        self.state.calls.pop(self.asked, None)
+        self.asked = 0
+
+    def on_topology_changed(self) -> None:
+        """Drop all partitions, because their owners may have changed."""
+        self._waiting.clear()
+        self._end()
+
+    def on_peer_down(self, peer: bytes) -> None:
+        """Drop the partitions that this peer was to answer for."""
+        self._waiting = {p: it for p, it in self._waiting.items() if it[0] != peer}
+        if self.asked and peer == self._peer:
+            self._end()
+
+    def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+        """Handle an answer. Answers from other peers are ignored."""
+        if peer != self._peer:
+            return []
+        now = self.state.clock.monotonic()
+        match message:
+            case Same():
+                self._forget_question()
+                self.due = now
+            case Fetched(records=found) if 0 < len(found) <= len(self._keys):
+                self._found = found
+                self.state.load.background_rate.spend(now, message_bytes(message), len(found))
+                if len(found) < len(self._keys):
+                    self._cursor = self._keys[len(found)]
+                time, partitions = self._horizon, [self._partition]
+                step = RoundStep.HOLD
+                return self._ask(
+                    Round(self.state.new_id(), self.state.epoch, step, time, partitions, [])
+                )
+            case Agreed(partitions=[_]):
+                self._forget_question()
+                self.due = now
+                return self._rebuild()
+            case _:
+                return self._end()
+        return []
+
+    def _rebuild(self) -> list[Effect]:
+        """Update the rows of this page as the peer's answers require."""
+        rows: list[Row] = []
+        for key, theirs in zip(self._keys, self._found, strict=False):
+            try:
+                row = self._row(key, theirs)
+            except ClockDrift:
+                continue
+            except ValueError:
+                self.state.counters["poison_records"] += 1
+                continue
+            rows += [row] if row is not None else []
+        self.state.counters["rebuilt_rows"] += len(rows)
+        return [Write(self.state.reader.stage(rows))] if rows else []
+
+    def _row(self, key: bytes, theirs: bytes) -> Row | None:
+        """The new value of a row, or ``None`` if it does not change. Raises what
+        ``NodeState.merge`` raises."""
+        state = self.state
+        joined = state.merge(key, theirs) if theirs else None
+        held = state.held(key)
+        if held is None:
+            return (key, joined) if joined is not None else None
+        known = records.context_of(theirs) if theirs else {}
+        left = horizon_rules.admit(joined or held, known, self._horizon)
+        return None if left == held else (key, left or None)

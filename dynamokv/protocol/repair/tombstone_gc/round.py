@@ -1,0 +1,199 @@
+"""Tombstone collection round: all owners prove that they hold the same writes below a time C, so
+that tombstones below C can be dropped.
+
+::
+
+    driver                                 other members
+    SETTLE, C    -> all members            create no write below C; any hints? the same root?
+    CONFIRM, C   -> owners                 set the fence; all earlier writes applied: same root?
+    ADOPT, C     -> all members            store C as horizon; have earlier reads ended?
+    COLLECT, C   -> owners                 delete what is dead below C
+    ABANDON, C   -> owners                 the round failed: remove the fence
+
+Why it is safe:
+    - If a coordinator created a write below C, it did so before it settled. When it confirms, its
+      own store has applied or refused that write.
+    - All owners that confirm hold the same records, each at a moment after every member settled. So
+      each owner knows all writes below C that any owner knows.
+    - From its fence on, an owner refuses unknown writes below C. If such a write arrives later, no
+      owner has stored it, so no client was told that it succeeded.
+    - No row is deleted before every owner refuses older writes. Otherwise they would bring it back.
+    - No row is deleted before all reads have ended that began before every owner confirmed. So no
+      read merges a deleted value with an answer from after its tombstone was dropped. Every member
+      coordinates reads, so every member is asked (``read_barrier``).
+
+Rules:
+    - Any missing condition removes partitions from the round, or ends it: a missing answer or
+      member, a different root, an undelivered hint, a clock too far behind C. A later round tries
+      again.
+    - A fence is set only where the owners are equal already, and is removed when the round fails.
+      It would refuse the very repair that makes the owners equal.
+    - Owners of a partition that is written all the time are never equal. It needs a
+      ``busy_round``.
+    - The driver performs every step itself as well, with the same code (``collector``).
+    - The driver settles after all other members have accepted C. If its own clock is wrong, the
+      others refuse, and it is not left with a watermark in the future.
+
+Sources: Scylla's repair-based tombstone collection, and its bugs: issues 23712 (hints), 24415
+(failures that counted as success), 24332 (collected data came back by repair).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Send, WriteBarrier
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.rounds import Agreed, BusyRound, Round, RoundStep
+
+Serve = Callable[[bytes, Round | BusyRound], list[Effect]]
+
+
+class RoundDriver:
+    """One round, on the member that drives it.
+
+    Attributes:
+        left: partitions that are still in the round.
+        dropped: partitions that have left it.
+        deadline: when the present step times out, in the clock's monotonic seconds.
+        done: the round has ended, successfully or not.
+    """
+
+    def __init__(
+        self, state: NodeState, serve: Serve, time: int, partitions: Iterable[int]
+    ) -> None:
+        self.state = state
+        self.epoch = state.epoch
+        self.time = time
+        self.left = set(partitions)
+        self.dropped: set[int] = set()
+        self.step = RoundStep.SETTLE
+        self.deadline = 0.0
+        self.done = False
+        self._serve = serve
+        self._id = 0
+        self._roots: dict[int, bytes] = {}
+        self._asked: dict[bytes, list[int]] = {}
+
+    def start(self) -> list[Effect]:
+        """Ask all other members to settle."""
+        self.left -= self._record_roots()
+        return self._ask_to_settle() if self.left else self.give_up()
+
+    def on_agreed(self, peer: bytes, message: Agreed) -> list[Effect]:
+        """A member, possibly this one, has answered the present step."""
+        asked = self._asked.get(peer)
+        if message.id != self._id or asked is None:
+            return []
+        del self._asked[peer]
+        effects = self._drop(set(asked) - set(message.partitions))
+        if not self.left:
+            return effects + self.give_up()
+        return effects if self._asked else effects + self._finish_step(peer)
+
+    def on_fenced(self, message: Round | BusyRound, fenced: list[int]) -> list[Effect]:
+        """This node has set its fences, and applied all earlier writes. Ask the other owners to
+        compare their roots with its present ones."""
+        if message.id != self._id:
+            return []
+        effects = self._drop(self.left - set(fenced))
+        effects += self._drop(self._record_roots())
+        others = [owner for owner in self._owners(self.left) if owner != self.state.node_id]
+        if not self.left:
+            return effects + self.give_up()
+        return effects + (self._ask(RoundStep.CONFIRM, others) if others else self._adopt())
+
+    def on_deadline(self) -> list[Effect]:
+        """The present step has timed out."""
+        return self.give_up()
+
+    def give_up(self) -> list[Effect]:
+        self.done = True
+        self.state.counters["rounds_given_up"] += 1
+        return self._drop(set(self.left))
+
+    def _record_roots(self) -> set[int]:
+        """Record the present roots. Returns the partitions that have none."""
+        self._roots = self._present_roots()
+        return self.left - self._roots.keys()
+
+    def _present_roots(self) -> dict[int, bytes]:
+        roots = {partition: self.state.trees.root(partition) for partition in self.left}
+        return {partition: root for partition, root in roots.items() if root is not None}
+
+    def _drop(self, partitions: set[int]) -> list[Effect]:
+        """Remove partitions from the round, and let their owners remove the fences."""
+        dropped = partitions & self.left
+        fenced = self.step in (RoundStep.CONFIRM, RoundStep.ADOPT)
+        effects: list[Effect] = []
+        for owner in self._owners(dropped) if fenced else ():
+            message = self._round(0, RoundStep.ABANDON, owner, dropped)
+            here = owner == self.state.node_id
+            effects += self._serve(owner, message) if here else [Send(owner, message)]
+        self.left -= dropped
+        self.dropped |= dropped
+        return effects
+
+    def _finish_step(self, last: bytes) -> list[Effect]:
+        match self.step:
+            case RoundStep.SETTLE if last != self.state.node_id:
+                return self._settle()
+            case RoundStep.SETTLE:
+                return self._settled()
+            case RoundStep.CONFIRM:
+                return self._adopt()
+            case _:
+                return self._collect()
+
+    def _ask_to_settle(self) -> list[Effect]:
+        others = [member for member in self.state.member_ids if member != self.state.node_id]
+        return self._ask(RoundStep.SETTLE, others) if others else self._settle()
+
+    def _settle(self) -> list[Effect]:
+        return self._ask(RoundStep.SETTLE, [self.state.node_id])
+
+    def _settled(self) -> list[Effect]:
+        return self._ask(RoundStep.CONFIRM, [self.state.node_id])
+
+    def _adopt(self) -> list[Effect]:
+        return self._ask(RoundStep.ADOPT, self.state.member_ids)
+
+    def _collect(self) -> list[Effect]:
+        self.state.counters["rounds"] += 1
+        self.done = True
+        return self._ask(RoundStep.COLLECT, self._owners(self.left))
+
+    def _owners(self, partitions: set[int]) -> list[NodeId]:
+        return sorted({owner for partition in partitions for owner in self.state.owners[partition]})
+
+    def _ask(self, step: RoundStep, targets: Iterable[NodeId]) -> list[Effect]:
+        """Send a step to each target, with the partitions that concern it."""
+        state = self.state
+        self.step, self._id = step, state.new_id()
+        self.deadline = state.clock.monotonic() + limits.ROUND_STEP_SECONDS
+        self._asked = {}
+        effects: list[Effect] = []
+        for target in targets:
+            message = self._round(self._id, step, target, self.left)
+            self._asked[target] = message.partitions
+            here = target == state.node_id
+            effects += self._serve(target, message) if here else [Send(target, message)]
+        return effects
+
+    def _round(
+        self, id: int, step: RoundStep, target: NodeId, partitions: set[int]
+    ) -> Round | BusyRound:
+        asked = sorted(partitions)
+        if step not in (RoundStep.SETTLE, RoundStep.ADOPT):
+            asked = [p for p in asked if target in self.state.owners[p]]
+        compared = step in (RoundStep.SETTLE, RoundStep.CONFIRM) and target != self.state.node_id
+        roots = [self._roots[p] for p in asked] if compared else []
+        return Round(id, self.epoch, step, self.time, asked, roots)
+
+
+def agreed(state: NodeState, peer: bytes, message: Agreed) -> Send | WriteBarrier:
+    """The answer to the driver. On the driver itself, a write barrier takes the place of a
+    message."""
+    return WriteBarrier(peer, message) if peer == state.node_id else Send(peer, message)

@@ -1,0 +1,146 @@
+"""Tombstone sweeper: deletes the rows of a partition that are dead below its horizon.
+
+The partition's expiry index (``replica/expiry_index.py``) says where they are. The sweeper reads
+the rows that it lists one by one, and scans only the spans that the horizon has reached.
+
+Rules:
+    - A row is read and deleted in the same step, so no write can come in between and be lost.
+    - A listed row stays listed until the store has deleted it. If the disk refuses to delete the
+      rows of a scan, their keys become a span again. So a later sweep tries again.
+    - A partition without a Merkle tree has no index, and is swept when its tree has been built.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect, SweepRefused, Write
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.expiry_index import ExpiryIndex, KeySpan
+from dynamokv.wire.stored.horizon_rules import collectable_at
+from dynamokv.wire.stored.keys import partition_of
+
+NEVER: Final = float("inf")
+
+
+class TombstoneSweeper:
+    """The sweeps of one node.
+
+    Attributes:
+        due: when ``step`` has something to do, in the clock's monotonic seconds.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self.state = state
+        self.due = NEVER
+        # By partition, the listed rows that are still to be read; None until its scans have ended.
+        self._sweeps: dict[int, list[bytes] | None] = {}
+
+    def has_dead(self, partition: int, horizon: int) -> bool:
+        """Whether the partition may have something to collect at this horizon. It reads no row."""
+        index = self.state.trees.expiry_index(partition)
+        return index is not None and index.has_dead(horizon)
+
+    def begin(self, partition: int) -> None:
+        """Sweep the partition, if it has something to collect at its present horizon."""
+        if self.has_dead(partition, self._horizon(partition)):
+            self._sweeps[partition] = None
+            self.due = min(self.due, self.state.clock.monotonic())
+
+    def is_under_way(self, partition: int) -> bool:
+        """Whether a sweep of this partition is in progress."""
+        return partition in self._sweeps
+
+    def forget(self, partitions: frozenset[int]) -> None:
+        """End the sweeps of these partitions, because their owners have changed."""
+        for partition in partitions:
+            self._sweeps.pop(partition, None)
+        if not self._sweeps:
+            self.due = NEVER
+
+    def step(self, now: float) -> list[Effect]:
+        """Read the next rows, if a step is due."""
+        if now < self.due:
+            return []
+        background_rate = self.state.load.background_rate
+        if not background_rate.turn(now, "sweeping"):
+            self.due = now + background_rate.pause(now)
+            return []
+        effects, left = list[Effect](), limits.COLLECT_STEP_ROWS
+        while self._sweeps and left > 0:
+            partition = next(iter(self._sweeps))
+            try:
+                left -= limits.TREE_BEGIN_ROWS + self._sweep(partition, left, effects)
+            except StorageError:
+                self.state.damaged_read([partition])
+                del self._sweeps[partition]
+        self.due = now + limits.COLLECT_STEP_SECONDS if self._sweeps else NEVER
+        return effects
+
+    def on_refused(self, refused: SweepRefused) -> list[Effect]:
+        """The disk has refused to delete the dead rows that a scan found."""
+        partition = partition_of(refused.first)
+        if (index := self.state.trees.expiry_index(partition)) is not None:
+            index.cover(KeySpan(0, *refused))
+        # Otherwise this sweep would scan the new span at once, again and again.
+        self.forget(frozenset([partition]))
+        return []
+
+    def _horizon(self, partition: int) -> int:
+        return self.state.horizons.collected.get(partition, 0)
+
+    def _sweep(self, partition: int, count: int, effects: list[Effect]) -> int:
+        """Read up to ``count`` rows, and delete the dead ones. Returns how many were read."""
+        index, horizon = self.state.trees.expiry_index(partition), self._horizon(partition)
+        if index is None:
+            del self._sweeps[partition]
+            return 0
+        keys = self._sweeps[partition]
+        if keys is None and (span := index.to_scan(horizon)):
+            page = list(islice(self.state.reader.scan_visible(*span.within(partition)), count))
+            index.scanned(page[-1][0] + b"\0" if len(page) == count else None)
+            if dead := self._dead_in_page(index, page, horizon):
+                effects.append(self._delete(dead, SweepRefused(dead[0], dead[-1] + b"\0")))
+            return len(page)
+        if keys is None:
+            keys = index.dead(horizon)
+        keys, self._sweeps[partition] = keys[:count], keys[count:]
+        if dead := [key for key in keys if self._is_dead(index, key, horizon)]:
+            effects.append(self._delete(dead, None))
+        if not self._sweeps[partition]:
+            del self._sweeps[partition]
+        return len(keys)
+
+    def _dead_in_page(
+        self, index: ExpiryIndex, page: list[tuple[bytes, bytes]], horizon: int
+    ) -> list[bytes]:
+        """The dead rows of a scan. Those that can be collected later are added to the index."""
+        dead, staged = [], self.state.reader.staged
+        for key, record in page:
+            at = collectable_at(record)
+            if at is not None and at <= horizon and key not in staged:
+                dead.append(key)
+            elif at is not None:
+                index.add(key, at)
+        return dead
+
+    def _is_dead(self, index: ExpiryIndex, key: bytes, horizon: int) -> bool:
+        """Whether a listed row is dead. If it was listed too early, the index is corrected."""
+        reader = self.state.reader
+        record = reader.newest(key)
+        at = None if record is None else collectable_at(record)
+        if at is not None and at <= horizon:
+            return True
+        # A staged write corrects the index when it is applied, and must not if it is refused.
+        if key not in reader.staged:
+            index.remove(key)
+            if at is not None:
+                index.add(key, at)
+        return False
+
+    def _delete(self, keys: list[bytes], otherwise: SweepRefused | None) -> Write:
+        self.state.counters["collected"] += len(keys)
+        return Write(self.state.reader.stage([(key, None) for key in keys]), None, otherwise)

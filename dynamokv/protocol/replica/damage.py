@@ -1,0 +1,116 @@
+"""Repair of unreadable data: which key ranges of a partition the store has quarantined, and which
+owners have sent their copies since.
+
+Rules:
+    - If more ranges are lost, a new damage begins and all owners are asked again. What an owner
+      sent before cannot include what was lost later.
+    - Only new quarantined ranges count as new damage. A failed read or tree build inside a known
+      range does not. Otherwise the repair of a partition that is read often would never end.
+    - The quarantine is checked again even if no read failed: the store also quarantines ranges that
+      the protocol has never read.
+    - When all owners have sent their copies, only the recorded ranges are released for reading. The
+      store may lose more before it handles the release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from dynamokv.merkle.tree import SUM_BYTES, Tree
+from dynamokv.ports import Range, Reader
+from dynamokv.types import NodeId
+from dynamokv.wire.stored import keys as row_keys
+
+UNREADABLE: Final = b"\xff" * SUM_BYTES
+"""The root that an owner sends if it cannot read its whole partition. No tree has it."""
+
+
+class UnreadableTree(Tree):
+    """An empty tree, so that both sides of an exchange list all rows that they can read."""
+
+    def root(self) -> bytes:
+        return UNREADABLE
+
+
+class PartitionDamage:
+    """One damage of one partition. A later damage of the same partition is another object.
+
+    Attributes:
+        lost: quarantined ranges of the partition, as of the last check.
+        given: other owners that have sent their copies since this damage began.
+    """
+
+    __slots__ = ("given", "lost")
+
+    def __init__(self, lost: list[Range]) -> None:
+        self.lost = lost
+        self.given: set[NodeId] = set()
+
+    def covers(self, lost: list[Range]) -> bool:
+        """Whether all these ranges lie inside the known damage. A new write to a quarantined range
+        splits it, so the remaining pieces are no new damage."""
+        return all(
+            any(start <= first and last <= end for start, end in self.lost)
+            for first, last in set(lost).difference(self.lost)
+        )
+
+
+class DamagedPartitions(dict[int, PartitionDamage]):
+    """The current damage of each partition of this node.
+
+    Args:
+        fresh: list to which each partition with new damage is appended.
+    """
+
+    def __init__(self, reader: Reader, fresh: list[int]) -> None:
+        super().__init__()
+        self._reader = reader
+        self._fresh = fresh
+
+    def begin(self, partition: int) -> PartitionDamage:
+        """Record new damage of a partition. No owner has sent its copy yet."""
+        damage = self[partition] = PartitionDamage(self._lost(partition))
+        self._fresh.append(partition)
+        return damage
+
+    def now(self, partition: int) -> PartitionDamage | None:
+        """The damage of a partition; a new object if the store has quarantined more since."""
+        damage = self.get(partition)
+        if damage is None:
+            return None
+        lost = self._lost(partition)
+        if not damage.covers(lost):
+            return self.begin(partition)
+        damage.lost = lost
+        return damage
+
+    def given_by(
+        self, peer: NodeId, partition: int, damage: PartitionDamage | None, others: Iterable[NodeId]
+    ) -> PartitionDamage | None:
+        """Note that a peer has sent its copy of a damaged partition. After the last of the others,
+        the damage has ended: it is removed and returned."""
+        if damage is None or self.now(partition) is not damage:
+            # The partition became readable, or more was lost since this exchange began.
+            return None
+        damage.given.add(peer)
+        return self.pop(partition) if damage.given.issuperset(others) else None
+
+    def has_loss(self, partition: int) -> bool:
+        """Whether a partition is damaged, also if only the store knows that so far."""
+        return partition in self or bool(self._reader.quarantined() and self._lost(partition))
+
+    def text(self) -> str:
+        """Which partitions cannot be read, for operators; empty if there are none."""
+        if not self:
+            return ""
+        numbers = ", ".join(map(str, sorted(self)))
+        return (
+            "these partitions are damaged here, and wait for repair from their other owners: "
+            f"{numbers}"
+        )
+
+    def _lost(self, partition: int) -> list[Range]:
+        first, end = row_keys.partition_range(partition)
+        ranges = self._reader.quarantined()
+        return [(max(a, first), min(b, end)) for a, b in ranges if a < end and first < b]

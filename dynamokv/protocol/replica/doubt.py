@@ -1,0 +1,98 @@
+"""The partitions in which this member may lack writes that it has acknowledged.
+
+::
+
+    doubt row = version u8 = 1 | cause u8 | *partition u16      no row: no doubt
+
+Rules:
+    - A loss of unknown keys puts all partitions in doubt, also those of other owners. The stored
+      topology may be as old as the data.
+    - The row is written with the identity row, so it is durable before the store is told that its
+      loss is handled. After a restart, the comparisons begin again.
+    - A row that cannot be read may have said anything, so all partitions are in doubt.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import IntEnum
+from struct import iter_unpack
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.ports import Reader, Row
+from dynamokv.types import NodeId
+from dynamokv.wire.stored.keys import DOUBT_ROW
+
+DOUBT_VERSION: Final = 1
+
+
+class Cause(IntEnum):
+    """Why a member is in doubt. Append only."""
+
+    DAMAGE = 1
+    OLDER_COPY = 2
+    LOST_OWNERS = 3
+
+
+CAUSES: Final[dict[int, str]] = {
+    Cause.DAMAGE: "its store was damaged",
+    Cause.OLDER_COPY: "its data directory is older than another member remembers it",
+    Cause.LOST_OWNERS: "other owners of its partitions are gone",
+}
+
+
+class PartitionsInDoubt:
+    """The doubt of one member.
+
+    Attributes:
+        partitions: each with the owners whose copies this member has fetched since.
+        cause: of the latest doubt.
+        has_news: a doubt has begun or a comparison has ended, and ``catching_up`` has not seen it.
+    """
+
+    def __init__(self, reader: Reader) -> None:
+        self.partitions: dict[int, set[NodeId]] = {}
+        self.cause = Cause.DAMAGE
+        self.has_news = False
+        self._reader = reader
+
+    def load(self, partitions: int, *, damaged: bool) -> None:
+        """Resume the doubt of an earlier run. ``damaged``: the store has lost unknown writes."""
+        row = self._stored()
+        if damaged or (row is not None and not _is_valid(row)):
+            self.begin(range(partitions), Cause.DAMAGE)
+        elif row is not None:
+            self.begin([number for (number,) in iter_unpack(">H", row[2:])], Cause(row[1]))
+
+    def begin(self, partitions: Iterable[int], cause: Cause) -> None:
+        """Put partitions in doubt. Earlier comparisons do not count for them."""
+        self.partitions.update({partition: set() for partition in partitions})
+        self.cause, self.has_news = cause, True
+
+    def covers(self, partitions: Iterable[int]) -> bool:
+        """Whether any of these partitions is in doubt."""
+        return bool(self.partitions) and not self.partitions.keys().isdisjoint(partitions)
+
+    def on_equal(self, peer: NodeId, partition: int) -> None:
+        """This member has all that an owner holds of a partition."""
+        if partition in self.partitions:
+            self.partitions[partition].add(peer)
+            self.has_news = True
+
+    def rows(self) -> list[Row]:
+        """What has to be written so that the store has the present doubt."""
+        numbers = b"".join(partition.to_bytes(2) for partition in sorted(self.partitions))
+        row = bytes((DOUBT_VERSION, self.cause)) + numbers if numbers else None
+        return [] if row == self._stored() else [(DOUBT_ROW, row)]
+
+    def _stored(self) -> bytes | None:
+        """The row; ``b""`` if it cannot be read."""
+        try:
+            return self._reader.newest(DOUBT_ROW)
+        except StorageError:
+            return b""
+
+
+def _is_valid(row: bytes) -> bool:
+    return len(row) >= 2 and not len(row) % 2 and row[0] == DOUBT_VERSION and row[1] in CAUSES

@@ -1,0 +1,201 @@
+"""Expiry index: which rows of a partition can be collected next, and at which horizon. It is kept
+in memory beside the partition's Merkle tree, so a write stores no further row for it.
+
+It *lists* the keys of the tombstones and expiring values that can be collected first, as many as it
+has room for. Of the others it keeps one *span* for each bucket, as a zone map does: a key range,
+and the lowest horizon of its rows. A span is scanned when the horizon reaches it, and that scan
+lists the next rows. So a trickle of expiries causes no scan, however much else the store holds, and
+a flood causes one scan of its own key range for each full list.
+
+Rules:
+    - Each visible row that can ever be collected is listed, or lies in a span.
+    - A horizon in the index may be too low, which costs a read. It is never too high, which would
+      keep a dead row.
+    - The index only says where to look. What is deleted is decided from the row itself.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from math import inf
+from struct import Struct
+from typing import Final
+
+from dynamokv.limits import KiB, MiB
+from dynamokv.ports import Range
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.stored.keys import END_OF_DATA, bucket_prefix, partition_range
+
+MEMBER_BYTES: Final = 16 * MiB
+"""Memory for the lists of all partitions of a member: some 100,000 keys."""
+
+PARTITION_BYTES: Final = MiB // 2
+"""Memory for one list at most, so that it is sorted within a millisecond or two."""
+
+ENTRY_BYTES: Final = 130
+"""Memory of a listed row besides the bytes of its key: two objects, and their place in a dict."""
+
+KEPT_SHARE: Final = 3 / 4
+"""A full list is cut to this share of its room, so that it is not sorted for each new row."""
+
+STORED_BYTES: Final = 8 * KiB
+"""A list is cut to this size when it is stored, to leave the room of a shutdown to the trees."""
+
+SPANS_MAX: Final = 8
+"""Buckets of a partition that get a span of their own. Any others share one."""
+
+_SHARED: Final = b""
+_SCANNED: Final = b"scanned"
+"""Names of spans that belong to no bucket. No row key begins like the second."""
+
+_HORIZON_MAX: Final = (1 << 64) - 1
+"""No horizon gets this far, but an expiry time may."""
+
+_ENTRY: Final = Struct(">QHH")
+"""Of a stored span: its horizon, and the lengths of its two keys. A listed row has no second."""
+
+
+class KeySpan(NamedTuple):
+    """Rows with first <= key < end that are not listed. None is dead below the horizon ``at``."""
+
+    at: int
+    first: bytes
+    end: bytes
+
+    def within(self, partition: int) -> Range:
+        """Its keys that belong to this partition."""
+        first, end = partition_range(partition)
+        return max(first, self.first), min(end, self.end)
+
+
+UNKNOWN_ROWS: Final = KeySpan(0, b"", END_OF_DATA)
+"""The span of rows that the store has taken in unseen."""
+
+
+class ExpiryIndex:
+    """The index of one partition.
+
+    Attributes:
+        room: bytes of memory for the list.
+        listed: by key, the lowest horizon at which its row can be collected.
+    """
+
+    __slots__ = ("_lowest", "_size_bytes", "_spans", "listed", "room")
+
+    def __init__(self, room: int = PARTITION_BYTES) -> None:
+        self.room = room
+        self.listed: dict[bytes, int] = {}
+        self._spans: dict[bytes, KeySpan] = {}
+        self._size_bytes = 0
+        # No listed row has a lower horizon. A removal leaves it too low, until it is asked for.
+        self._lowest: float = inf
+
+    # --- changes ----------------------------------------------------------------------------------
+
+    def add(self, key: bytes, at: int) -> None:
+        """List a row. If it is listed, the lower horizon stays: a scan may show an older record
+        than the last change did."""
+        known = self.listed.get(key)
+        if known is not None and known <= at:
+            return
+        self.listed[key] = at
+        if at < self._lowest:
+            self._lowest = at
+        if known is None:
+            self._size_bytes += len(key) + ENTRY_BYTES
+            if self._size_bytes > self.room:
+                self.cut_to(self.room * KEPT_SHARE)
+
+    def remove(self, key: bytes) -> None:
+        """Take a row off the list, if it is there."""
+        if self.listed.pop(key, None) is not None:
+            self._size_bytes -= len(key) + ENTRY_BYTES
+
+    def cut_to(self, size_bytes: float) -> None:
+        """Move the rows with the highest horizons into spans, until the list has this size."""
+        listed, cut, size = self.listed, list[bytes](), self._size_bytes
+        for key in sorted(listed, key=listed.__getitem__, reverse=True):
+            if size <= size_bytes:
+                break
+            cut.append(key)
+            size -= len(key) + ENTRY_BYTES
+        self._size_bytes = size
+        cut.sort()
+        while cut:
+            # The keys of the last bucket.
+            first = bisect_left(cut, bucket_prefix(cut[-1]))
+            self.cover(KeySpan(min(map(listed.pop, cut[first:])), cut[first], cut[-1] + b"\0"))
+            del cut[first:]
+
+    def cover(self, span: KeySpan) -> None:
+        """Add a span, or widen that of its bucket."""
+        spans, name = self._spans, bucket_prefix(span.first)
+        if not span.end.startswith(name) or (name not in spans and len(spans) >= SPANS_MAX):
+            name = _SHARED
+        at, first, end = spans.get(name, span)
+        spans[name] = KeySpan(min(at, span.at), min(first, span.first), max(end, span.end))
+
+    # --- what is dead -----------------------------------------------------------------------------
+
+    def has_dead(self, horizon: int) -> bool:
+        """Whether a row may be dead below this horizon."""
+        if self._lowest <= horizon:
+            self._lowest = min(self.listed.values(), default=inf)
+        return self._lowest <= horizon or any(it.at <= horizon for it in self._spans.values())
+
+    def dead(self, horizon: int, since: int = -1) -> list[bytes]:
+        """The listed rows that are dead below this horizon, and were not below ``since``."""
+        return sorted([key for key, at in self.listed.items() if since < at <= horizon])
+
+    def spans(self) -> Iterator[KeySpan]:
+        return iter(self._spans.values())
+
+    # --- scanning spans ---------------------------------------------------------------------------
+
+    def to_scan(self, horizon: int) -> KeySpan | None:
+        """The rest of the span that is being scanned, or else one that the horizon has reached. It
+        is set apart, because the rows that its scan cannot list form a new span."""
+        spans = self._spans
+        if _SCANNED not in spans:
+            name = next((name for name, it in spans.items() if it.at <= horizon), None)
+            if name is None:
+                return None
+            spans[_SCANNED] = spans.pop(name)
+        return spans[_SCANNED]
+
+    def scanned(self, following: bytes | None) -> None:
+        """The rows of that span before the key ``following`` were added or deleted; with ``None``,
+        all of them."""
+        span = self._spans.pop(_SCANNED)
+        if following is not None:
+            self._spans[_SCANNED] = span._replace(first=following)
+
+    # --- clean shutdown and restart ---------------------------------------------------------------
+
+    def encode(self) -> bytes:
+        """Cut the list to ``STORED_BYTES``, and return the index as bytes."""
+        self.cut_to(STORED_BYTES)
+        listed = [KeySpan(at, key, b"") for key, at in self.listed.items()]
+        return b"".join(
+            _ENTRY.pack(min(at, _HORIZON_MAX), len(first), len(end)) + first + end
+            for at, first, end in sorted([*listed, *self._spans.values()])
+        )
+
+    def load(self, data: bytes) -> None:
+        """Add what ``encode`` has returned.
+
+        Raises:
+            ValueError: the bytes end inside an entry.
+        """
+        offset = 0
+        while offset + _ENTRY.size <= len(data):
+            at, first_bytes, end_bytes = _ENTRY.unpack_from(data, offset)
+            middle = offset + _ENTRY.size + first_bytes
+            first, offset = data[middle - first_bytes : middle], middle + end_bytes
+            if end_bytes:
+                self.cover(KeySpan(at, first, data[middle:offset]))
+            else:
+                self.add(first, at)
+        if offset != len(data):
+            raise ValueError("the stored expiry index ends inside an entry")

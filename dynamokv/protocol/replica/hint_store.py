@@ -1,0 +1,470 @@
+"""Hinted handoff, storage: the hints that this member holds for others, and how many there are.
+
+A hint records that a member, its target, missed a write of one row. There are two kinds:
+
+*with data*     This member is a fallback replica, not an owner of the row. The hint contains the
+                record, and may be the last copy of an acknowledged write.
+*by reference*  This member is an owner of the row. The hint contains only a digest of the record.
+
+The row of a hint::
+
+    key   = HINTS | target id | row key of the missed write
+    value = kind u8 | since u64, wall time in ms | content
+
+Rules:
+    - A hint is stored in the same batch as the write that it belongs to. Memory holds only totals,
+      which are counted again after a start, in slices (``count``). So no hint is lost in a restart.
+    - Each row has at most one hint for each target. A later write is merged into it.
+    - A hint is deleted when its target has acknowledged the record, and only if the hint has not
+      changed since it was sent (``forget``). Otherwise a newer write would be lost.
+    - Hints are bounded, for each target and in total. A hint with data that does not fit is refused
+      before a coordinator counts it. A hint by reference that does not fit is dropped and counted,
+      and its partition is scheduled for anti-entropy.
+    - A stored hint is never dropped for lack of room: it may be the last copy (decision record 19).
+    - An unreadable hint blocks no others, except those that the store has quarantined with it.
+      ``holds`` reports its partition as pending until a later count can read every row.
+    - An unreadable hint may become readable again, and then be subtracted from totals that never
+      included it. So totals alone do not prove that a target has no hints left; only a scan does.
+
+Sources: Dynamo (DeCandia et al., SOSP 2007), section 4.6.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from enum import IntEnum
+from struct import Struct
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.ports import Clock, Reader, Row
+from dynamokv.types import NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+
+_HEAD = Struct(">BQ")
+
+WINDOW_PARTITIONS = 32
+"""Partitions of one target whose hints are scanned at once."""
+
+
+class HintKind(IntEnum):
+    """Kind of a hint. The numbers are on disk: append only.
+
+    ``DATA`` contains the record. ``REFERENCE`` contains a digest, and the record is in the local
+    store.
+    """
+
+    DATA = 1
+    REFERENCE = 2
+
+
+class StoredHint(NamedTuple):
+    """A decoded hint; ``since_ms`` is the wall time of the first missed write."""
+
+    target: NodeId
+    key: bytes
+    kind: HintKind
+    since_ms: int
+    content: bytes
+
+    @classmethod
+    def read(cls, at: bytes, value: bytes) -> StoredHint:
+        target, key = row_keys.split_hint_row(at)
+        kind, since_ms = _HEAD.unpack_from(value)
+        return cls(target, key, HintKind(kind), since_ms, value[_HEAD.size :])
+
+    @staticmethod
+    def pack(kind: HintKind, since_ms: int, content: bytes) -> bytes:
+        return _HEAD.pack(kind, since_ms) + content
+
+    @property
+    def partition(self) -> int:
+        return row_keys.partition_of(self.key)
+
+
+def partitions_of(at: bytes) -> list[int]:
+    """The partition of a hint's key, as a list; empty if the key is too short to name one."""
+    row = row_keys.split_hint_row(at)[1]
+    return [row_keys.partition_of(row)] if len(row) >= row_keys.ROW_PREFIX_BYTES - 1 else []
+
+
+def after_partition(at: bytes) -> bytes:
+    """The first key of the next partition of the same target."""
+    target, row = row_keys.split_hint_row(at)
+    return row_keys.HINTS + target + (row_keys.partition_of(row) + 1).to_bytes(2)
+
+
+def after_window(cursor: bytes, partitions: int) -> bytes:
+    """Where a scan from this cursor ends, if it wants only some rows. A store copies all rows of
+    the range that it holds in memory, however few are read."""
+    for partition in partitions_of(cursor):
+        if partition + WINDOW_PARTITIONS < partitions:
+            return after_partition(cursor)[:-2] + (partition + WINDOW_PARTITIONS).to_bytes(2)
+    return row_keys.END_OF_HINTS
+
+
+STRAY_ITEMS = 8
+"""Reassigning one hint takes as long as counting this many hints."""
+
+_DIGEST_BYTES = 8
+_END = row_keys.END_OF_HINTS
+
+
+class HintPage(NamedTuple):
+    """Hints to deliver to one target in one message.
+
+    ``rows`` are the hints as stored; ``keys`` and ``records`` are what they stand for. ``gone`` are
+    hints by reference whose record is not in the store any more. The following page begins at
+    ``next``.
+    """
+
+    rows: list[tuple[bytes, bytes]]
+    keys: list[bytes]
+    records: list[bytes]
+    gone: list[tuple[bytes, bytes]]
+    next: bytes
+
+
+class HintStats:
+    """Totals of the hints for one target. No hint is older than ``oldest_ms``, a wall time."""
+
+    __slots__ = ("keys", "oldest_ms", "partitions", "size")
+
+    def __init__(self, since_ms: int) -> None:
+        self.keys = 0
+        self.size = 0
+        self.oldest_ms = since_ms
+        self.partitions: Counter[int] = Counter()
+
+
+class HintStore:
+    """All hints that a member holds.
+
+    Attributes:
+        by_target: totals, by target with at least one hint.
+        size: bytes of all hints.
+        doubtful: partitions with hints that could not be read in the last count.
+        unhinted: partitions in which an owner missed a write without a hint; anti-entropy has to
+            compare them.
+        missed_ms: by owner, the wall time of the first such write that it may still lack.
+        arriving_until: until then, in monotonic seconds, another region is taken to be still
+            delivering its hints to this member.
+    """
+
+    def __init__(
+        self,
+        reader: Reader,
+        clock: Clock,
+        counters: Counter[str],
+        *,
+        target_bytes: int,
+        all_bytes: int,
+    ) -> None:
+        self.by_target: dict[NodeId, HintStats] = {}
+        self.size = 0
+        self.unhinted: set[int] = set()
+        self.missed_ms: dict[NodeId, int] = {}
+        self.arriving_until = -math.inf
+        self._reader = reader
+        self._clock = clock
+        self._counters = counters
+        self._target_bytes = target_bytes
+        self._all_bytes = all_bytes
+        # The totals include all rows before this key, except unreadable ones (``doubtful``).
+        self._cursor = row_keys.HINTS
+        self.doubtful: set[int] = set()
+        # The targets of unreadable hints.
+        self._unreadable_targets: set[NodeId] = set()
+
+    # --- totals -----------------------------------------------------------------------------------
+
+    @property
+    def counted(self) -> bool:
+        """Whether the totals include every hint that can be read."""
+        return self._cursor == _END
+
+    def holds(self, partition: int) -> bool:
+        """Whether this partition has undelivered hints here, or may have some."""
+        if not self.counted or partition in self.doubtful:
+            return True
+        return any(stats.partitions[partition] for stats in self.by_target.values())
+
+    def status(self) -> dict[str, dict[str, float]]:
+        """For each target, in hex: the number of keys and bytes that wait for it, and the greatest
+        possible age of its oldest hint in seconds."""
+        now_ms = self._clock.wall_ms()
+        return {
+            target.hex(): {
+                "keys": max(0, stats.keys),
+                "bytes": max(0, stats.size),
+                "oldest_seconds": max(0, now_ms - stats.oldest_ms) / 1000,
+            }
+            for target, stats in sorted(self.by_target.items())
+        }
+
+    # --- adding -----------------------------------------------------------------------------------
+
+    def add_unhinted(self, owners: Iterable[NodeId], keys: Iterable[bytes]) -> None:
+        """These owners miss a write of these rows, and get no hint of it."""
+        self.unhinted.update(map(row_keys.partition_of, keys))
+        for owner in owners:
+            self.missed_ms.setdefault(owner, self._clock.wall_ms())
+
+    def add_reference(
+        self, target: NodeId, keys: Sequence[bytes], new: Sequence[bytes]
+    ) -> list[Row]:
+        """Rows with hints by reference, to be written in one batch with the records. Empty if there
+        is no room for them."""
+        rows = self._add_hints(target, keys, new, HintKind.REFERENCE)
+        if rows is None:
+            self._counters["hints_dropped"] += len(keys)
+            self.add_unhinted([target], keys)
+            return []
+        self._counters["hints_owed"] += len(rows)
+        return rows
+
+    def add_data(
+        self, target: NodeId, keys: Sequence[bytes], new: Sequence[bytes], *, bounded: bool = True
+    ) -> list[Row] | None:
+        """Rows with hints that contain these records; ``None`` if there is no room. The caller has
+        validated the records."""
+        rows = self._add_hints(target, keys, new, HintKind.DATA, bounded=bounded)
+        if rows is None:
+            self._counters["hints_refused"] += len(keys)
+        else:
+            self._counters["hints_kept"] += len(rows)
+        return rows
+
+    def _add_hints(
+        self,
+        target: NodeId,
+        keys: Sequence[bytes],
+        new: Sequence[bytes],
+        kind: HintKind,
+        *,
+        bounded: bool = True,
+    ) -> list[Row] | None:
+        taken: list[tuple[bytes, bytes | None, bytes]] = []
+        grown = 0
+        for key, record in zip(keys, new, strict=True):
+            at = row_keys.hint_row(target, key)
+            before = self._read(at)
+            value = self._value(at, before, kind, record)
+            taken.append((at, before, value))
+            grown += len(value) - len(before) if before else len(at) + len(value)
+        if bounded and not self._has_room(target, grown):
+            return None
+        for at, before, value in taken:
+            if before is not None:
+                self._add(at, before, -1)
+            self._add(at, value, 1)
+        return [(at, value) for at, _, value in taken]
+
+    def _value(self, at: bytes, before: bytes | None, kind: HintKind, record: bytes) -> bytes:
+        """The new value of a hint, merged with the record that it stood for before."""
+        since_ms = self._clock.wall_ms()
+        if before is not None:
+            held = StoredHint.read(at, before)
+            since_ms = held.since_ms
+            if kind is HintKind.DATA or held.kind is HintKind.DATA:
+                # The ownership of the row changed between the two writes.
+                kind, stood_for = HintKind.DATA, self._record(held)
+                record = records.join_records(stood_for, record)
+        content = record
+        if kind is HintKind.REFERENCE:
+            content = records.digest(record).to_bytes(_DIGEST_BYTES)
+        return StoredHint.pack(kind, since_ms, content)
+
+    def _has_room(self, target: NodeId, grown: int) -> bool:
+        stats = self.by_target.get(target)
+        held = stats.size if stats is not None else 0
+        return held + grown <= self._target_bytes and self.size + grown <= self._all_bytes
+
+    # --- delivering -------------------------------------------------------------------------------
+
+    def page(self, target: NodeId, start: bytes, items: int) -> HintPage:
+        """The next hints for a target, from ``start`` on; from the first one if none follow
+        ``start``.
+
+        Raises:
+            StorageError: the target has hints, and none can be read.
+        """
+        first = row_keys.HINTS + target
+        if start > first:
+            with suppress(StorageError):
+                page = self._page(start, first, items)
+                if page.rows or page.gone:
+                    return page
+        return self._page(first, first, items)
+
+    def _page(self, start: bytes, first: bytes, items: int) -> HintPage:
+        """One attempt from ``start``. After an unreadable row, continue with the readable rest of
+        its partition, then with the partitions after it."""
+        page = HintPage([], [], [], [], start)
+        stats = self.by_target.get(NodeId(first[len(row_keys.HINTS) :]))
+        partitions = sorted(stats.partitions) if stats is not None else []
+        begins = [first + partition.to_bytes(2) for partition in partitions]
+        damage: StorageError | None = None
+        for begin in [start, *(begin for begin in begins if begin > start)]:
+            try:
+                self._fill(page, self._reader.scan(begin, first + row_keys.END_OF_DATA), items)
+            except StorageError as error:
+                damage = error
+                self.unhinted.update(partitions_of(begin))
+                if not (page.rows or page.gone) and partitions_of(begin):
+                    with suppress(StorageError):
+                        rest = self._reader.scan_readable(begin, after_partition(begin))
+                        self._fill(page, rest, items)
+            else:
+                break
+            if page.rows or page.gone:
+                break
+        seen = [at for at, _ in page.rows[-1:] + page.gone[-1:]]
+        if damage is not None:
+            if not seen:
+                raise damage
+            self._counters["damaged_reads"] += 1
+        return page._replace(next=max(seen) + b"\x00") if seen else page
+
+    def _fill(self, page: HintPage, found: Iterable[tuple[bytes, bytes]], items: int) -> None:
+        size = 0
+        for at, value in found:
+            hint = StoredHint.read(at, value)
+            record = self._record(hint)
+            if record is None:
+                page.gone.append((at, value))
+                continue
+            page.rows.append((at, value))
+            page.keys.append(hint.key)
+            page.records.append(record)
+            size += len(record)
+            if len(page.rows) == items or size >= limits.HINT_PAGE_BYTES:
+                break
+
+    def _record(self, hint: StoredHint) -> bytes | None:
+        """The record that a hint stands for: its content, or the current one in the local store."""
+        if hint.kind is HintKind.DATA:
+            return hint.content
+        return self._read(hint.key)
+
+    def forget(self, rows: Sequence[tuple[bytes, bytes]]) -> list[Row]:
+        """Rows that delete these hints, without those that have changed since."""
+        same = [at for at, value in rows if self._read(at) == value]
+        values = dict(rows)
+        for at in same:
+            self._add(at, values[at], -1)
+        return [(at, None) for at in same]
+
+    # --- counting ---------------------------------------------------------------------------------
+
+    def recount(self) -> None:
+        """Start a new count, because totals are wrong or owners have changed. Targets stay listed
+        meanwhile."""
+        self.by_target = {
+            target: HintStats(stats.oldest_ms) for target, stats in self.by_target.items()
+        }
+        self.size = 0
+        self._cursor = row_keys.HINTS
+        self.doubtful.clear()
+        self._unreadable_targets.clear()
+
+    def count(
+        self, owners: Sequence[Sequence[NodeId]], items: int = limits.HINT_COUNT_ITEMS
+    ) -> list[tuple[bytes, bytes]]:
+        """Count up to ``items`` more rows, or skip one unreadable partition. Returns the hints
+        whose target does not own the row."""
+        strays: list[tuple[bytes, bytes]] = []
+        try:
+            end = after_window(self._cursor, len(owners))
+            if self._count(self._reader.scan(self._cursor, end), owners, strays, items):
+                self._cursor = end
+        except StorageError:
+            self._skip_unreadable(owners, strays)
+        if self.counted:
+            self.by_target = {
+                target: stats
+                for target, stats in self.by_target.items()
+                if stats.keys or target in self._unreadable_targets
+            }
+            for target, stats in self.by_target.items():
+                if not self._has_room(target, limits.BATCH_GROUP_BYTES):
+                    # Further hints may not have fitted, and a restart has forgotten that.
+                    self.missed_ms.setdefault(target, stats.oldest_ms)
+        return strays
+
+    def _count(
+        self,
+        found: Iterable[tuple[bytes, bytes]],
+        owners: Sequence[Sequence[NodeId]],
+        strays: list[tuple[bytes, bytes]],
+        items: float = math.inf,
+    ) -> bool:
+        """Returns whether the iterator was exhausted."""
+        for at, value in found:
+            self._cursor = at + b"\x00"
+            self._add(at, value, 1)
+            hint = StoredHint.read(at, value)
+            if hint.target not in owners[hint.partition]:
+                strays.append((at, value))
+                items -= STRAY_ITEMS
+            items -= 1
+            if items <= 0:
+                return False
+        return True
+
+    def _skip_unreadable(
+        self, owners: Sequence[Sequence[NodeId]], strays: list[tuple[bytes, bytes]]
+    ) -> None:
+        """Count past an unreadable row. If it is in the current partition, count only the rows
+        there that the store has not quarantined."""
+        partitions = [p for p in partitions_of(self._cursor) if p < len(owners)]
+        if partitions:
+            end = after_partition(self._cursor)
+        else:
+            # The cursor names no partition, so the unreadable hints may belong to any of them.
+            partitions = list(range(len(owners)))
+            begins = {row_keys.HINTS + owner + bytes(2) for row in owners for owner in row}
+            end = min((begin for begin in begins if begin > self._cursor), default=_END)
+        try:
+            self._count(self._reader.scan(self._cursor, end), owners, strays)
+        except StorageError:
+            self._counters["damaged_reads"] += 1
+            self.doubtful.update(partitions)
+            self._unreadable_targets.add(row_keys.split_hint_row(self._cursor)[0])
+            self.unhinted.update(partitions)
+            with suppress(StorageError):
+                self._count(self._reader.scan_readable(self._cursor, end), owners, strays)
+        self._cursor = end
+
+    def _add(self, at: bytes, value: bytes, sign: int) -> None:
+        hint = StoredHint.read(at, value)
+        stats = self.by_target.get(hint.target)
+        if at >= self._cursor:
+            # The count will reach this row later. List its target already.
+            if stats is None and sign > 0:
+                self.by_target[hint.target] = HintStats(hint.since_ms)
+            return
+        if stats is None:
+            stats = self.by_target[hint.target] = HintStats(hint.since_ms)
+        stats.keys += sign
+        size = sign * (len(at) + len(value))
+        stats.size += size
+        self.size += size
+        stats.oldest_ms = min(stats.oldest_ms, hint.since_ms)
+        stats.partitions[hint.partition] += sign
+        if self.counted and not stats.keys and hint.target not in self._unreadable_targets:
+            del self.by_target[hint.target]
+
+    def _read(self, key: bytes) -> bytes | None:
+        """The newest value of a row, including writes in progress; ``None`` also if it cannot be
+        read."""
+        try:
+            return self._reader.newest(key)
+        except StorageError:
+            self._counters["damaged_reads"] += 1
+            return None

@@ -1,0 +1,318 @@
+"""Horizons: for each partition, the time below which every owner knows all writes. They decide
+which tombstones may be dropped, which old versions are refused, and how high the floor of a
+context may be.
+
+The *horizon* of a partition is a hybrid time; 0 means none. This node knows all writes below it
+that any owner knows, and no coordinator creates one any more. The *collected* time is at most the
+horizon. All owners have a horizon of at least that time, so rows that are dead below it may be
+deleted. The *write watermark* of a node is the highest time below which it has promised to create
+no write.
+
+::
+
+    horizon row   = version u8 = 1 | horizon u64 | collected u64      one for each partition
+    watermark row = version u8 = 1 | watermark u64
+
+Rules:
+    - Every record from another node passes ``admit`` before ``NodeState.join`` merges it. If a
+      version is below the horizon and unknown here, it was deleted, and is left out. Otherwise it
+      would come back to life.
+    - The sender of such a write gets the answer ``OUTDATED``. A hint is then done. A new write is
+      not acknowledged: its coordinator has lost its watermark, and does not know that yet.
+    - While a horizon is being agreed upon, a *write fence* refuses unknown versions below it.
+      Nothing proves yet that they were deleted, so the whole record is refused, and not
+      acknowledged.
+    - The expiry of a version may be extended without a new write. That is refused for a record that
+      was dead below the horizon, or below a fence: other owners may have deleted it by then.
+    - A horizon row is written synced, and the log keeps the order of writes. So after a power cut,
+      a horizon never stands without a write that it covers.
+    - If this node may have lost a write below a horizon, it drops that horizon (``doubt``) before
+      it merges anything else. Otherwise it would refuse the lost write as deleted.
+    - The horizon row is deleted as well, even if it cannot be read: it may be readable at the next
+      start. Rows that the store does not have are left out, because there may be very many.
+    - If the disk refuses that deletion, each later write repeats it until one is applied. So no
+      record is stored while the store still has a dropped horizon.
+    - A watermark is durable before it is announced, so a restarted node creates no write below it.
+
+Sources: Scylla issues 3560, 23712, 29854 (data that came back after its tombstone was collected).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection
+from enum import Enum
+from struct import Struct
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.causality.vector_clock import Context
+from dynamokv.errors import StorageError
+from dynamokv.ports import Clock, Reader, Row
+from dynamokv.protocol.base.effects import Effect, HorizonsGone, Write
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.stored import horizon_rules
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+
+HORIZON_VERSION: Final = 1
+_HORIZON: Final = Struct(">BQQ")
+_WATERMARK: Final = Struct(">BQ")
+
+
+class KeptOut(Enum):
+    """Why a record from another node is refused as a whole."""
+
+    FENCED = "the write is older than a tombstone collection that is in progress"
+    OUTDATED = "the write is older than the tombstone collection horizon, so it counts as deleted"
+
+
+class WriteFence(NamedTuple):
+    """A refusal of unknown writes below ``time``, while a round agrees on that time as horizon.
+
+    ``drawn_by`` is the driver of the round, and ``until`` the expiry in monotonic seconds. Each
+    fence has its own ``number``, so a fence that expired and was set again is another one.
+    """
+
+    time: int
+    drawn_by: bytes
+    until: float
+    number: int
+
+
+class HorizonTable:
+    """All horizons of one node.
+
+    Attributes:
+        watermark: this node creates no write below it.
+        adopted: the horizons, by partition that has one.
+        collected: by partition, the time below which all dead rows may be deleted.
+        wanted: by partition, a time above which a horizon would shorten a long context.
+        heard: members whose watermarks this node knows.
+        drawn: number of fences set so far.
+        raised: number of horizons adopted so far.
+        doubtful: partitions whose horizon rows have to be deleted, with the number of the doubt.
+    """
+
+    def __init__(self, reader: Reader, clock: Clock, counters: Counter[str]) -> None:
+        self.watermark = 0
+        self.adopted: dict[int, int] = {}
+        self.collected: dict[int, int] = {}
+        self.wanted: dict[int, int] = {}
+        self.heard: set[bytes] = set()
+        self.drawn = self.raised = 0
+        # The highest horizon so far.
+        self._highest = 0
+        self._fences: dict[int, WriteFence] = {}
+        # Horizons dropped so far, and how many of them a write to the store has covered.
+        self.doubtful: dict[int, int] = {}
+        self._doubts = self._doubts_written = 0
+        self._clock = clock
+        self._counters = counters
+        self._reader = reader
+
+    def load(self, *, forgot: bool, partitions: int) -> None:
+        """Read all horizons from the store.
+
+        Args:
+            forgot: the store has lost writes of unknown partitions, so all horizons are dropped.
+                The same happens if a horizon cannot be read.
+            partitions: number of partitions in the ring.
+        """
+        for read in (self._load_watermark, self._load_horizons):
+            try:
+                read()
+            except StorageError:
+                self._counters["damaged_reads"] += 1
+                forgot = True
+        if forgot:
+            # The other owners bring a node without horizons up to date (``resync``).
+            for partition in list(self.adopted):
+                self.doubt(partition)
+            self._doubts += 1
+            there = (p for p in range(partitions) if _may_be_there(self._reader, p))
+            self.doubtful |= dict.fromkeys(there, self._doubts)
+
+    def _load_watermark(self) -> None:
+        row = self._reader.newest(row_keys.WATERMARK_ROW)
+        if row is not None and len(row) == _WATERMARK.size and row[0] == HORIZON_VERSION:
+            _, self.watermark = _WATERMARK.unpack(row)
+
+    def _load_horizons(self) -> None:
+        for key, value in self._reader.scan(row_keys.HORIZONS, row_keys.WATERMARK_ROW):
+            if len(value) == _HORIZON.size and value[0] == HORIZON_VERSION:
+                partition = int.from_bytes(key[len(row_keys.HORIZONS) :])
+                _, self.adopted[partition], self.collected[partition] = _HORIZON.unpack(value)
+                self._highest = max(self._highest, self.adopted[partition])
+
+    def rows(self, partitions: int) -> list[Row]:
+        """The horizon rows of all partitions, given their number, and the watermark row."""
+        return [*map(self._row, range(partitions)), *self.promise(self.watermark)]
+
+    def _row(self, partition: int) -> Row:
+        """The row of a partition's horizon; a deletion if it has none."""
+        if partition not in self.adopted:
+            return row_keys.horizon_row(partition), None
+        numbers = self.adopted[partition], self.collected.get(partition, 0)
+        return row_keys.horizon_row(partition), _HORIZON.pack(HORIZON_VERSION, *numbers)
+
+    # --- refusing old writes ----------------------------------------------------------------------
+
+    def admit(self, key: bytes, incoming: bytes, ours: Context) -> bytes | KeptOut:
+        """The part of a record from another node that may be merged, or why nothing may be.
+        ``ours`` is what this node knows of the key."""
+        if not self.adopted and not self._fences:
+            return incoming
+        partition = row_keys.partition_of(key)
+        fence = self._fence(partition)
+        if fence is not None and horizon_rules.unknown_below(incoming, ours, fence.time):
+            self._counters["fenced"] += 1
+            return KeptOut.FENCED
+        admitted = horizon_rules.admit(incoming, ours, self.adopted.get(partition, 0))
+        if admitted is incoming:
+            return incoming
+        self._counters["below_horizon"] += 1
+        return admitted if admitted and records.dots_of(admitted) else KeptOut.OUTDATED
+
+    def let_in(self, time: int) -> bool:
+        """Whether ``admit`` is certain to accept all writes from this time on."""
+        return not self._fences and time >= self._highest
+
+    def is_outdated(self, record: bytes) -> bool:
+        """Whether every version in a record is older than this node's write watermark."""
+        latest = max((dot.time for dot in records.dots_of(record)), default=self.watermark)
+        return latest < self.watermark
+
+    def believe(self, key: bytes, shown: bytes, held: bytes) -> bytes:
+        """The part of another owner's record that is not known to be deleted. ``held`` is this
+        node's current record. The other owner may have been down, or restored from a backup."""
+        horizon = self.adopted.get(row_keys.partition_of(key), 0)
+        if not shown or not horizon:
+            return shown
+        return horizon_rules.admit(shown, records.context_of(held) if held else {}, horizon)
+
+    def forgets(self, key: bytes, claimed: int, known: int) -> bool:
+        """Whether a peer's knowledge proves that this node lost some of its own writes to a key.
+
+        ``claimed`` is the time up to which the peer knows them, and ``known`` the time up to which
+        this node does. Writes below the horizon prove nothing, because their row may have been
+        collected.
+        """
+        if claimed <= known:
+            return False
+        return claimed >= self.adopted.get(row_keys.partition_of(key), 0)
+
+    # --- raising horizons -------------------------------------------------------------------------
+
+    def want(self, partition: int, context: Context) -> None:
+        """Note a long context. The horizon has to pass its entries even if nothing was deleted."""
+        collected = self.collected.get(partition, 0)
+        if times := [time for time in context.values() if time >= collected]:
+            self.wanted[partition] = min(*times, self.wanted.get(partition, times[0]))
+
+    def promise(self, time: int) -> list[Row]:
+        """Create no write below this time from now on. Returns rows that must be durable before the
+        watermark is announced."""
+        self.watermark = max(self.watermark, time)
+        return [(row_keys.WATERMARK_ROW, _WATERMARK.pack(HORIZON_VERSION, self.watermark))]
+
+    def fence(self, partition: int, time: int, drawn_by: bytes) -> None:
+        """Refuse unknown writes below this time during a round. If the fence of this round is still
+        active, extend it."""
+        until = self._clock.monotonic() + limits.FENCE_SECONDS
+        if self.is_fenced(partition, time, drawn_by):
+            self._fences[partition] = self._fences[partition]._replace(until=until)
+            return
+        self.drawn += 1
+        self._fences[partition] = WriteFence(time, drawn_by, until, self.drawn)
+
+    def is_fenced(
+        self, partition: int, time: int, drawn_by: bytes, drawn: int | None = None
+    ) -> bool:
+        """Whether the fence of this round is active, and is not newer than fence number
+        ``drawn``."""
+        fence = self._fence(partition)
+        if fence is None or (fence.time, fence.drawn_by) != (time, drawn_by):
+            return False
+        return drawn is None or fence.number <= drawn
+
+    def lift(self, partition: int, time: int, drawn_by: bytes) -> None:
+        """Remove the fence of this round, if it is active."""
+        if self.is_fenced(partition, time, drawn_by):
+            del self._fences[partition]
+
+    def lift_all(self, partitions: Collection[int]) -> None:
+        for partition in self._fences.keys() & partitions:
+            del self._fences[partition]
+
+    def _fence(self, partition: int) -> WriteFence | None:
+        fence = self._fences.get(partition)
+        if fence is not None and fence.until <= self._clock.monotonic():
+            del self._fences[partition]
+            return None
+        return fence
+
+    def adopt(self, partition: int, horizon: int) -> Row:
+        """Set the horizon of a partition. Returns its row, which has to be written synced."""
+        self._fences.pop(partition, None)
+        self.doubtful.pop(partition, None)
+        self.adopted[partition] = max(horizon, self.adopted.get(partition, 0))
+        self.raised += 1
+        self._highest = max(horizon, self._highest)
+        return self._row(partition)
+
+    def collect(self, partition: int, time: int) -> list[Row]:
+        """All owners have a horizon of at least this time. Returns the row to write, if the time is
+        new."""
+        time = min(time, self.adopted.get(partition, 0))
+        if time <= self.collected.get(partition, 0):
+            return []
+        self.collected[partition] = time
+        if self.wanted.get(partition, time) < time:
+            del self.wanted[partition]
+        return [self._row(partition)]
+
+    def doubt(self, partition: int) -> None:
+        """Drop the horizon of a partition, because a write below it may be lost."""
+        self._fences.pop(partition, None)
+        self.collected.pop(partition, None)
+        if self.adopted.pop(partition, 0):
+            self._counters["horizons_forgotten"] += 1
+            self._doubts += 1
+            self.doubtful[partition] = self._doubts
+
+    def before(self, effects: list[Effect]) -> list[Effect]:
+        """Put the deletion of dropped horizon rows before these effects: at once after a doubt, and
+        then before every other write until the store has applied it."""
+        if not self.doubtful:
+            return effects
+        if self._doubts == self._doubts_written and not any(type(x) is Write for x in effects):
+            return effects
+        self._doubts_written = self._doubts
+        rows = [(row_keys.horizon_row(partition), None) for partition in sorted(self.doubtful)]
+        return [Write(self._reader.stage(rows), HorizonsGone(self._doubts)), *effects]
+
+    def on_gone(self, gone: HorizonsGone) -> list[Effect]:
+        """The store has deleted the horizon rows that were in doubt when this write was issued."""
+        self.doubtful = {p: doubt for p, doubt in self.doubtful.items() if doubt > gone.doubts}
+        return []
+
+
+def has_ended(horizons: HorizonTable, key: bytes, held: bytes) -> KeptOut | None:
+    """Why a record of this node must not live longer; ``None`` if it may. All of its versions may
+    have expired this long ago that other owners delete it now, or have done so."""
+    partition, ended = row_keys.partition_of(key), horizon_rules.collectable_at(held)
+    if ended is None:
+        return None
+    fence = horizons._fence(partition)
+    if fence is not None and ended <= fence.time:
+        return KeptOut.FENCED
+    return KeptOut.OUTDATED if ended <= horizons.adopted.get(partition, 0) else None
+
+
+def _may_be_there(reader: Reader, partition: int) -> bool:
+    """Whether the store has a horizon row, readable or not."""
+    try:
+        return reader.newest(row_keys.horizon_row(partition)) is not None
+    except StorageError:
+        return True

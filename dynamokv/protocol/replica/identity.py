@@ -1,0 +1,79 @@
+"""Node identity across restarts: the node id, and the actor id that names this node in version
+vectors.
+
+    identity row = CBOR [version = 1, node id, actor, clean, clock ceiling]
+
+Rules:
+    - The node id is created once per store. The address is not part of it, so a member can move.
+    - The *actor* id is 8 random bytes. After any event that may have lost writes, the node takes a
+      new one. Under the old id, the next write's version vector would cover the lost writes, and
+      erase them on other replicas.
+    - The actor id is random and not a counter, because the counter itself could be lost.
+    - ``clean`` is true only after a clean shutdown. It is durably reset before the first write of
+      the next run.
+    - The wall clock was below the clock ceiling at each stored write, so the next run starts there.
+
+Sources: riak_kv issues 679, 1094 and 1643 (actor epochs after amnesia).
+"""
+
+from __future__ import annotations
+
+from dynamokv.ports import Rng
+from dynamokv.types import ACTOR_BYTES, NODE_ID_BYTES, Actor, NodeId
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire import codec
+from dynamokv.wire.declaration import U64_MAX
+
+IDENTITY_VERSION = 1
+
+
+class Identity(NamedTuple):
+    """The content of the identity row."""
+
+    node_id: NodeId
+    actor: Actor
+    clean: bool
+    ceiling: int
+
+    def encode(self) -> bytes:
+        return codec.encode([IDENTITY_VERSION, *self])
+
+    @classmethod
+    def decode(cls, data: bytes) -> Identity:
+        """Read the row. Raises ``ValueError`` for anything that ``encode`` does not make."""
+        fields = codec.decode(data)
+        if type(fields) is not list or len(fields) != 5 or fields[0] != IDENTITY_VERSION:
+            raise ValueError(
+                "the stored node identity is damaged, or is not of format version "
+                f"{IDENTITY_VERSION}"
+            )
+        _, node_id, actor, clean, ceiling = fields
+        if type(node_id) is not bytes or len(node_id) != NODE_ID_BYTES:
+            raise ValueError("the stored node identity is damaged: its node id is invalid")
+        if type(actor) is not bytes or len(actor) != ACTOR_BYTES:
+            raise ValueError("the stored node identity is damaged: its actor id is invalid")
+        if type(clean) is not bool or type(ceiling) is not int or not 0 <= ceiling <= U64_MAX:
+            raise ValueError(
+                "the stored node identity is damaged: its shutdown flag or clock ceiling is invalid"
+            )
+        return cls(NodeId(node_id), Actor(actor), clean, ceiling)
+
+
+def new_actor(rng: Rng) -> Actor:
+    """An actor id that was never used before, by this or any other store."""
+    return Actor(rng.randbytes(ACTOR_BYTES))
+
+
+def next_life(stored: bytes | None, *, forgot: bool, rng: Rng) -> Identity:
+    """The identity for a new run on a store with this identity row; ``forgot``: the engine found
+    data missing.
+
+    Raises:
+        ValueError: the row is damaged. The node must not start under a new identity, because its
+            old one is unknown.
+    """
+    if stored is None:
+        return Identity(NodeId(rng.randbytes(NODE_ID_BYTES)), new_actor(rng), False, 0)
+    before = Identity.decode(stored)
+    keep = before.clean and not forgot
+    return before._replace(actor=before.actor if keep else new_actor(rng), clean=False)

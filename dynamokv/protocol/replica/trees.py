@@ -1,0 +1,525 @@
+"""Merkle trees: one hash tree for each partition that this node owns, updated with every write to
+the store.
+
+Rules:
+    - A tree covers the rows that are *visible* in the store, and changes when a batch is applied.
+      So it always equals a tree that is built from the store at that moment.
+    - Sums commute, so a build takes rows of its snapshot and later changes in any order. The
+      snapshot is taken between two batches: each change is either in it or reported afterwards,
+      never both.
+    - If one change of a partition could not be tracked, its tree is dropped and built again.
+    - A clean shutdown stores the trees in rows that name the actor. A restart keeps the actor only
+      after a clean stop without loss, so a stale tree is never loaded.
+    - One batch writes the trees and the mark of a clean shutdown. If a record changes while that
+      mark stands, the same batch deletes the stored trees, because they are stale.
+    - Each tree has an expiry index (``expiry_index.py``), which follows the same changes, and
+      is built and stored with it (``docs/formats/trees.md``).
+    - The seed comes from the topology and its secret: shared by all owners, unknown to others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice
+from struct import Struct
+from typing import Final
+
+from xxhash import xxh3_64_intdigest
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.merkle.tree import Tree, decode
+from dynamokv.ports import Changes, Reader, Row
+from dynamokv.protocol.base.effects import Effect, Write
+from dynamokv.protocol.replica.damage import DamagedPartitions
+from dynamokv.protocol.replica.expiry_index import (
+    MEMBER_BYTES,
+    PARTITION_BYTES,
+    UNKNOWN_ROWS,
+    ExpiryIndex,
+)
+from dynamokv.ring.record import RingRecord
+from dynamokv.types import Actor
+from dynamokv.wire.messages.blocks import BlockSummary
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.horizon_rules import collectable_at
+from dynamokv.wire.stored.keys import is_data_row, partition_of
+from dynamokv.wire.stored.record import head_of
+
+TOLD_MAX: Final = 8
+"""Pending changes of a tree. To count the rows of all trees, a node looks at each of these in one
+step."""
+
+WRITTEN_MAX: Final = 4096
+"""Keys that are noted for a streamed partition. Beyond that, an exchange has to find them."""
+
+NOTED_MAX: Final = 8192
+"""Keys of a partition that are noted for a round of tombstone collection. Beyond that, the notes
+end, and the partition leaves the round."""
+
+
+class PartitionTree:
+    """The Merkle tree of one partition, its number of rows, and its expiry index.
+
+    Changes are queued, and hashed when the tree is read or the queue is full. So a key that is
+    written repeatedly is hashed once, and the rest costs less in a batch. To count rows hashes
+    nothing, because a node counts those of all its trees in one step.
+
+    Attributes:
+        seed: hash seed of the tree.
+        after: the queue: for each changed key, the head of its record; ``None`` if it was deleted.
+        written: the keys that have left the queue since a stream began; ``None`` without a stream,
+            or if they were too many.
+    """
+
+    __slots__ = (
+        "_before",
+        "_index",
+        "_more_passing",
+        "_noted",
+        "_passing",
+        "_rows",
+        "_tree",
+        "after",
+        "seed",
+        "written",
+    )
+
+    def __init__(
+        self, tree: Tree, rows: int = 0, passing: int = 0, index: ExpiryIndex | None = None
+    ) -> None:
+        self.seed = tree.seed
+        self.after: dict[bytes, bytes | None] = {}
+        self.written: set[bytes] | None = None
+        self._before: dict[bytes, bytes | None] = {}
+        self._noted: dict[bytes, bytes | None] | None = None
+        self._tree = tree
+        self._rows = rows
+        self._passing = passing
+        # What the queue adds to that, once it is counted: each status asks for it.
+        self._more_passing: int | None = 0
+        self._index = index or ExpiryIndex()
+
+    def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
+        """Queue the change of a record from ``old`` to ``new``; the head of ``old`` is enough."""
+        after, self._more_passing = self.after, None
+        if key not in after:
+            self._before[key] = head_of(old) if old is not None else None
+        after[key] = head_of(new) if new is not None else None
+        if len(after) >= TOLD_MAX:
+            self._apply_pending()
+
+    def take(self, key: bytes, record: bytes) -> None:
+        """Add a row of the snapshot. Changes of the same row may be applied before or after it."""
+        self._replace(key, None, record)
+
+    def take_block(self, summary: BlockSummary) -> None:
+        """Add the rows of a stream's block, none of which the store had."""
+        self._apply_pending()
+        self.end_notes()
+        self._tree.add(decode(summary.tree, self.seed))
+        self._rows += summary.rows
+        self._passing += summary.passing
+        if summary.passing:
+            self._index.cover(UNKNOWN_ROWS)
+
+    def _apply_pending(self) -> Tree:
+        before, after = self._before, self.after
+        if not after:
+            return self._tree
+        self._before, self.after, self._more_passing = {}, {}, 0
+        if self.written is not None:
+            self.written.update(after)
+            if len(self.written) > WRITTEN_MAX:
+                self.written = None
+        if self._noted is not None:
+            for key, old in before.items():
+                self._noted.setdefault(key, old)
+            if len(self._noted) > NOTED_MAX:
+                self.end_notes()
+        for key, new in after.items():
+            self._replace(key, before[key], new)
+        return self._tree
+
+    def _replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
+        self._tree.replace(key, records.digest(old), records.digest(new))
+        if old is not None:
+            self._rows -= 1
+            if records.is_passing(old):
+                self._passing -= 1
+                self._index.remove(key)
+        if new is not None:
+            self._rows += 1
+            if records.is_passing(new) and (at := collectable_at(new)) is not None:
+                self._passing += 1
+                self._index.add(key, at)
+
+    # --- notes of changes, for ``tombstone_gc/notes.py`` ------------------------------------------
+
+    def begin_notes(self) -> bytes:
+        """Note each key that changes from now on. Returns the present root."""
+        root = self.root()
+        self._noted = {}
+        return root
+
+    def notes(self) -> dict[bytes, bytes | None] | None:
+        """For each key that has changed, the head of its record when the notes began. ``None`` if
+        there are no notes, or they would be incomplete."""
+        self._apply_pending()
+        return self._noted
+
+    def end_notes(self) -> None:
+        self._noted = None
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    @property
+    def rows(self) -> int:
+        before, rows = self._before, self._rows
+        for key, new in self.after.items():
+            rows += (new is not None) - (before[key] is not None)
+        return rows
+
+    @property
+    def passing(self) -> int:
+        """Number of rows that are tombstones, or hold only values that expire."""
+        if self._more_passing is None:
+            before, self._more_passing = self._before, 0
+            # A loop, because ``sum`` with a generator takes longer for so few.
+            for key, new in self.after.items():
+                self._more_passing += _is_passing(new) - _is_passing(before[key])
+        return self._passing + self._more_passing
+
+    def expiry_index(self) -> ExpiryIndex:
+        # Each round of collection asks all trees in one step, so none hashes without need.
+        changes = chain(self._before.values(), self.after.values())
+        if any(map(records.is_passing, filter(None, changes))):
+            self._apply_pending()
+        return self._index
+
+    def root(self) -> bytes:
+        return self._apply_pending().root()
+
+    def branches(self) -> bytes:
+        return self._apply_pending().branches()
+
+    def leaves(self, branch: int) -> bytes:
+        return self._apply_pending().leaves(branch)
+
+    def encode(self) -> bytes:
+        return self._apply_pending().encode()
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, PartitionTree):
+            return NotImplemented
+        self._apply_pending()
+        other._apply_pending()
+        counts = (self._rows, self._passing) == (other._rows, other._passing)
+        return counts and self._tree == other._tree
+
+
+def _is_passing(record: bytes | None) -> bool:
+    return record is not None and records.is_passing(record)
+
+
+KEPT_VERSION: Final = 2
+_KEPT: Final = Struct(">B8sQQ")
+"""Header of a stored tree: version, actor, rows, rows that are tombstones or expire."""
+
+_LENGTH_BYTES: Final = 4
+"""Of the length of the expiry index, which follows the header from version 2 on."""
+
+
+class TreeBuild:
+    """A tree that is being built.
+
+    Attributes:
+        rows: the rest of its snapshot; None until the snapshot is taken.
+        error: why the snapshot could not be taken.
+    """
+
+    __slots__ = ("error", "partition", "rows", "tree")
+
+    def __init__(self, partition: int, tree: PartitionTree) -> None:
+        self.partition = partition
+        self.tree = tree
+        self.rows: Iterator[tuple[bytes, bytes]] | None = None
+        self.error = ""
+
+    def is_reading(self, partition: int) -> bool:
+        """Whether it has taken its snapshot of this partition, and so misses later writes."""
+        return partition == self.partition and self.rows is not None
+
+
+class MerkleTrees:
+    """The Merkle trees of one node.
+
+    Attributes:
+        seed: hash seed of all trees.
+        by_partition: the known trees.
+        unknown: owned partitions without a tree, in the order in which they are built.
+        build: the build in progress, for a partition in either of these.
+        unreadable: damage of partitions that cannot be read; these have no tree.
+        fresh: partitions to schedule for comparison, because their tree has become known or because
+            they are damaged.
+        checked_at: when the last partition of a whole verification round was finished, in the
+            clock's monotonic seconds; None before that.
+        compared_at: when all trees were last compared with those of the other owners; None before
+            that.
+        kept: keys of stored trees, from the last clean shutdown or from this one.
+        was_written: a record has changed since ``repair/recovery/witnesses.py`` last reset this.
+        late: a record changed during the shutdown, so no tree is stored.
+    """
+
+    def __init__(self, reader: Reader) -> None:
+        self.seed = 0
+        self.by_partition: dict[int, PartitionTree] = {}
+        self.unknown: dict[int, None] = {}
+        self.build: TreeBuild | None = None
+        self.fresh: list[int] = []
+        self.unreadable = DamagedPartitions(reader, self.fresh)
+        self.checked_at: float | None = None
+        self.compared_at: float | None = None
+        self.kept: list[bytes] = []
+        self.late = self.was_written = False
+        self._reader = reader
+        self._in_store: list[bytes] | None = None
+        self._index_room = PARTITION_BYTES
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    def root(self, partition: int) -> bytes | None:
+        """Root hash of a partition, 16 bytes; ``None`` while the tree is not known."""
+        tree = self.by_partition.get(partition)
+        return tree.root() if tree is not None else None
+
+    def tree(self, partition: int) -> PartitionTree | None:
+        """The live tree of a partition, if it is known."""
+        return self.by_partition.get(partition)
+
+    def rows(self, partition: int) -> int:
+        """Number of rows in a partition; 0 while the tree is not known."""
+        tree = self.by_partition.get(partition)
+        return tree.rows if tree is not None else 0
+
+    def expiry_index(self, partition: int) -> ExpiryIndex | None:
+        """Where the rows of a partition are that can be collected; ``None`` while the tree is not
+        known."""
+        tree = self.by_partition.get(partition)
+        return tree.expiry_index() if tree is not None else None
+
+    # --- which trees there are --------------------------------------------------------------------
+
+    def adopt(self, topology: RingRecord, owned: Iterable[int], actor: Actor) -> None:
+        """Keep trees for these partitions from now on. The first call loads the trees that the last
+        clean shutdown stored under ``actor``."""
+        seed = xxh3_64_intdigest(topology.context_key, topology.seed)
+        if seed != self.seed:
+            self.by_partition, self.unknown, self.build = {}, {}, None
+        self.seed = seed
+        wanted = set(owned)
+        for partition in [*self.by_partition, *self.unknown]:
+            if partition not in wanted:
+                self.forget(partition)
+                self.unreadable.pop(partition, None)
+                del self.unknown[partition]
+        if self._in_store is None:
+            self._load_stored(wanted, actor, topology.partitions)
+        for partition in sorted(wanted):
+            if partition not in self.by_partition:
+                self.unknown.setdefault(partition)
+        room = min(PARTITION_BYTES, MEMBER_BYTES // max(1, len(wanted)))
+        if room != self._index_room:
+            self._index_room = room
+            for tree in self.by_partition.values():
+                tree.expiry_index().room = room
+
+    def _empty_tree(self) -> PartitionTree:
+        return PartitionTree(Tree(self.seed), index=ExpiryIndex(self._index_room))
+
+    def begin_empty(self, partition: int) -> None:
+        """Keep a tree for a partition of which the store has no row."""
+        self.unknown.pop(partition, None)
+        self.by_partition[partition] = self._empty_tree()
+        self.fresh.append(partition)
+
+    def forget(self, partition: int) -> None:
+        """Drop a tree that may be wrong. The partition is built again, after the others."""
+        self.by_partition.pop(partition, None)
+        self.unknown.pop(partition, None)
+        self.unknown[partition] = None
+        if self.build is not None and self.build.partition == partition:
+            self.build = None
+
+    def cannot_read(self, partition: int) -> bool:
+        """Drop the tree of a partition with an unreadable row: it would promise rows that this node
+        cannot serve. The other owners restore the row. Returns whether this is news."""
+        owned = partition in self.by_partition or partition in self.unknown
+        if not owned or partition in self.unreadable:
+            return False
+        self.forget(partition)
+        self.unreadable.begin(partition)
+        return True
+
+    # --- ports.ChangeListener ---------------------------------------------------------------------
+
+    def about_to_change(
+        self, rows: Iterable[Row], visible: Callable[[bytes], bytes | None]
+    ) -> Changes:
+        """Look up the old records of rows whose tree is known or being built."""
+        # If a batch holds a row more than once, the last one counts.
+        before: dict[bytes, bytes | None] = {}
+        after = dict(rows)
+        for key in after:
+            # ``partition_of``, inlined: this runs for each row of each write.
+            partition = key[0] << 8 | key[1]
+            tree = self.by_partition.get(partition)
+            if tree is not None:
+                # A queued change already has the current head.
+                before[key] = tree.after[key] if key in tree.after else visible(key)
+            elif self.build and self.build.is_reading(partition):
+                before[key] = visible(key)
+        return before, after
+
+    def changed(self, changes: Changes) -> None:
+        """Apply the changes of a batch that the store has applied."""
+        before, after = changes
+        for key, old in before.items():
+            partition = key[0] << 8 | key[1]
+            tree = self.by_partition.get(partition)
+            if tree is not None:
+                tree.change(key, old, after[key])
+                self.was_written = True
+            if self.build and self.build.is_reading(partition):
+                self.build.tree.change(key, old, after[key])
+
+    def lost_track(self, key: bytes) -> None:
+        """Drop the tree of a row that changed while its old record was unknown."""
+        partition = partition_of(key)
+        if partition in self.by_partition or partition in self.unknown:
+            self.forget(partition)
+
+    def ingested(self, partition: int, summary: BlockSummary, seed: int) -> None:
+        """The store has taken in a block, whose tree has this seed."""
+        tree = self.by_partition.get(partition)
+        if self.build is not None and self.build.partition == partition:
+            # Its snapshot may or may not have the block.
+            self.build = None
+        if tree is not None and tree.seed == seed:
+            tree.take_block(summary)
+        elif tree is not None:
+            self.forget(partition)
+
+    # --- building ---------------------------------------------------------------------------------
+
+    def begin(self, partition: int) -> TreeBuild:
+        """Start to build a tree. The snapshot is taken as soon as no batch is being applied. A
+        known tree stays in use meanwhile."""
+        self.build = build = TreeBuild(partition, self._empty_tree())
+
+        def take() -> None:
+            try:
+                build.rows = self._reader.scan_visible(*row_keys.partition_range(partition))
+            except StorageError as error:
+                build.error = str(error)
+
+        self._reader.at_rest(take)
+        return build
+
+    def grow(self, build: TreeBuild, count: int) -> int:
+        """Add up to ``count`` rows of the snapshot. Returns how many; fewer at the end of the
+        partition.
+
+        Raises:
+            StorageError: the rows cannot be read.
+        """
+        assert build.rows is not None
+        take, taken = build.tree.take, 0
+        for key, record in islice(build.rows, count):
+            if is_data_row(key):
+                take(key, record)
+            taken += 1
+        return taken
+
+    def finish(self) -> PartitionTree | None:
+        """Replace the known tree with the one that was built. Returns the old one."""
+        assert self.build is not None
+        partition, tree = self.build.partition, self.build.tree
+        self.build = None
+        self.unknown.pop(partition, None)
+        self.unreadable.pop(partition, None)
+        before = self.by_partition.get(partition)
+        self.by_partition[partition] = tree
+        if before is None:
+            self.fresh.append(partition)
+        elif before.written is not None:
+            tree.written = before.written.union(before.after)
+        return before
+
+    # --- clean shutdown and restart ---------------------------------------------------------------
+
+    def keep(self, actor: Actor) -> list[Row]:
+        """Rows that store the trees, for the last batch before a clean stop: those with the most
+        rows first, as far as there is room. The batch also deletes the trees of an earlier stop."""
+        rows: dict[bytes, bytes | None] = dict.fromkeys(self._in_store or ())
+        size_bytes = 0
+        for partition, tree in sorted(self.by_partition.items(), key=lambda item: -item[1].rows):
+            head = _KEPT.pack(KEPT_VERSION, actor, tree.rows, tree.passing)
+            index = tree.expiry_index().encode()
+            data = b"".join((head, len(index).to_bytes(_LENGTH_BYTES), index, tree.encode()))
+            size_bytes += len(data)
+            if self.late or size_bytes > limits.TREES_KEPT_BYTES:
+                break
+            rows[row_keys.tree_row(partition)] = data
+        self.kept = list(rows)
+        return list(rows.items())
+
+    def while_clean(self, effects: list[Effect], *, stopping: bool) -> list[Effect]:
+        """Delete the stored trees, in the same batch, if these effects change a record while the
+        store is still marked as cleanly stopped."""
+        changed = any(
+            is_data_row(key)
+            for effect in effects
+            if type(effect) is Write
+            for key, _ in effect.rows
+        )
+        if not changed:
+            return []
+        self.late = self.late or stopping
+        return [Write(self._reader.stage((key, None) for key in self.kept))] if self.kept else []
+
+    def _load_stored(self, owned: set[int], actor: Actor, partitions: int) -> None:
+        self._in_store = []
+        try:
+            for key, data in self._reader.scan_visible(row_keys.TREE_ROWS, row_keys.END_OF_TREES):
+                self._in_store.append(key)
+                self.kept.append(key)
+                tree = self._decode(data, actor)
+                partition = partition_of(key[len(row_keys.TREE_ROWS) :])
+                if tree is not None and partition in owned:
+                    self.by_partition[partition] = tree
+                    self.fresh.append(partition)
+        except StorageError:
+            # Stored trees only save time: without them, all trees are built.
+            self.by_partition = {}
+            self._in_store = [row_keys.tree_row(number) for number in range(partitions)]
+            self.kept = self._in_store
+
+    def _decode(self, data: bytes, actor: Actor) -> PartitionTree | None:
+        if len(data) < _KEPT.size:
+            return None
+        version, whose, rows, passing = _KEPT.unpack_from(data)
+        if version not in (1, KEPT_VERSION) or whose != actor:
+            return None
+        index, rest = ExpiryIndex(), data[_KEPT.size :]
+        try:
+            if version == KEPT_VERSION:
+                end = _LENGTH_BYTES + int.from_bytes(rest[:_LENGTH_BYTES])
+                index.load(rest[_LENGTH_BYTES:end])
+                rest = rest[end:]
+            elif passing:
+                index.cover(UNKNOWN_ROWS)
+            return PartitionTree(decode(rest, self.seed), rows, passing, index)
+        except ValueError:
+            return None

@@ -1,0 +1,1 @@
+"""Small helpers that know nothing of rings or stores. Every layer may use them."""

@@ -1,0 +1,96 @@
+"""Forks: what belongs to which process, and what a child does before anything else.
+
+A forked child has a copy of every object and descriptor of its parent, but none of its threads. An
+object that must not be used by a child keeps its ``origin()``. A module whose state must not be
+inherited resets it ``in_child``.
+
+Rules:
+    - No other module compares process ids or registers a fork hook.
+    - C code can fork without running Python's hooks. Such a child catches up in ``origin``, which
+      precedes whatever it opens. ``servers.uwsgi`` calls that as soon as a worker starts.
+    - The actions run once in each child, in the order of their registration, also if one fails.
+"""
+
+from __future__ import annotations
+
+import os
+from _thread import RLock
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Final, Generic, TypeVar
+
+from dynamokv.util.system import IS_POSIX
+
+T = TypeVar("T")
+
+
+class HomeProcess:
+    """The process in which something was made.
+
+    Attributes:
+        is_parent: ``is_inherited`` without a system call, for the path of a get or put. It is set
+            just before the actions of a child run, which is too late for a finalizer.
+    """
+
+    __slots__ = ("_pid", "is_parent")
+
+    def __init__(self) -> None:
+        self._pid = os.getpid()
+        self.is_parent = False
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the caller runs in a process that was forked from this one."""
+        return self.is_parent or self._pid != os.getpid()
+
+
+_origin = HomeProcess()
+_actions: Final[list[Callable[[], object]]] = []
+_locks: Final[dict[int, RLock]] = {}
+"""By process id, because a child may inherit its parent's while that is held."""
+
+
+def origin() -> HomeProcess:
+    """This process. The first call in a child runs the actions, and other threads wait for that."""
+    global _origin
+    with _locks.setdefault(os.getpid(), RLock()):
+        if _origin.is_inherited:
+            _origin.is_parent, _origin = True, HomeProcess()
+            with ExitStack() as stack:
+                for action in reversed(_actions):
+                    stack.callback(action)
+        return _origin
+
+
+if IS_POSIX:
+    os.register_at_fork(after_in_child=origin)
+
+
+def in_child(action: Callable[[], T]) -> Callable[[], T]:
+    """Run an action in every child from now on. This is also a decorator."""
+    _actions.append(action)
+    return action
+
+
+def before_fork(action: Callable[[], T]) -> Callable[[], T]:
+    """Run an action before every fork by Python from now on. This is also a decorator."""
+    if IS_POSIX:
+        os.register_at_fork(before=action)
+    return action
+
+
+class PerProcess(Generic[T]):
+    """An object of which a forked child makes its own. Making one must start nothing."""
+
+    def __init__(self, make: Callable[[], T]) -> None:
+        self._make = make
+        self._made: dict[HomeProcess, T] = {}
+
+    def get(self) -> T:
+        """The object of this process."""
+        here = origin()
+        return self._made.get(here) or self._made.setdefault(here, self._make())
+
+    def pop(self) -> T | None:
+        """Forget the object of this process, and return it if there was one."""
+        return self._made.pop(origin(), None)

@@ -1,0 +1,92 @@
+"""Loggers that can neither block nor break a member.
+
+A signal handler may interrupt an application thread that is logging, and so holds the lock of a
+logging handler. If the signal handler calls a member, and the library's thread logs before it
+answers, the two threads deadlock. So a thread of the library waits for such a lock only briefly.
+After that, a separate thread writes the record.
+
+A message is always one line, whatever the keys and the errors in it contain.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import cache
+from typing import Final
+
+from dynamokv.errors import one_line
+from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.util.threads import OwnThread, on_own_thread
+
+LOCK_TIMEOUT_SECONDS: Final = 0.05
+"""Wait for a handler's lock: long enough for another thread to finish writing a record."""
+
+
+class _Logger(logging.Logger):
+    def isEnabledFor(self, level: int) -> bool:
+        """The standard check, without the lock of the logging module."""
+        return not self.disabled and self.manager.disable < level >= self.getEffectiveLevel()
+
+    def callHandlers(self, record: logging.LogRecord) -> None:
+        """Write a record. Called by ``handle``."""
+        try:
+            if not on_own_thread():
+                super().callHandlers(record)
+            elif not self._write_if_unlocked(record):
+                OwnThread("dynamokv-log", super().callHandlers, record).start()
+        except BaseException as error:
+            if not on_own_thread():
+                raise_interrupt(error)
+                if not isinstance(error, Exception):
+                    raise
+            # An application's logging handler has failed: drop the record, keep the member running.
+            logging.Handler().handleError(record)
+
+    def _write_if_unlocked(self, record: logging.LogRecord) -> bool:
+        with ExitStack() as held:
+            for handler in _handlers(self):
+                if handler.lock is None:
+                    continue
+                if not handler.lock.acquire(timeout=LOCK_TIMEOUT_SECONDS):
+                    return False
+                held.callback(handler.lock.release)
+            super().callHandlers(record)
+            return True
+
+
+@cache
+def get_logger(name: str) -> logging.Logger:
+    """The logger of this name, with the behaviour above."""
+    logger = logging.getLogger(name)
+    if type(logger) is logging.Logger:  # keep a class that the application has set
+        logger.__class__ = _Logger
+    logger.addFilter(_escape)
+    return logger
+
+
+@cache
+def warn_once(name: str, text: str) -> None:
+    """Log a warning about the settings, which many objects of a process may find."""
+    get_logger(name).warning("%s", text)
+
+
+def _escape(record: logging.LogRecord) -> bool:
+    with ignoring(Exception):  # the handler reports an argument that cannot be formatted
+        if not (message := record.getMessage()).isprintable():
+            record.msg, record.args = one_line(message), ()
+    return True
+
+
+def _handlers(logger: logging.Logger) -> Iterator[logging.Handler]:
+    """The handlers that get the records of this logger."""
+    each: logging.Logger | None = logger
+    found = False
+    while each is not None:
+        for handler in each.handlers:
+            found = True
+            yield handler
+        each = each.parent if each.propagate else None
+    if not found and logging.lastResort is not None:
+        yield logging.lastResort

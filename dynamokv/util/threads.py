@@ -1,0 +1,151 @@
+"""The threads of this library, and a check whether code runs on one of them.
+
+Application code can run on these threads: a logging handler, a ``__del__`` method that the garbage
+collector calls, a storage engine. A blocking dynamokv call from such code would deadlock, because
+the same thread would have to answer it. So such a call is refused at once.
+
+With gevent or eventlet, these threads are greenlets. Unlike threads, greenlets keep running in a
+forked child, where they would use the parent's sockets and write to its store. So the child
+suspends them.
+
+uWSGI's signal handlers finalize Python on whichever thread gets the signal. On one of these threads
+they would wait for the main thread for ever. So under uWSGI, these threads block its signals.
+
+Python 3.12, unlike 3.11 and 3.13, starts no thread once the main thread has ended. But a worker
+that exits may have to open the shared member, to hand its data over. So there, these threads are
+started through Python's C API.
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from mmap import mmap
+from typing import Any, Final
+
+from dynamokv.errors import UsageError
+from dynamokv.util import forks, gil
+
+START_BYTES: Final = 12 << 20
+"""The stack of a thread, which is 8 MiB on Linux, and what it needs to begin."""
+
+_own: set[int] = set()
+"""Identifiers of the library's running threads."""
+
+_greenlets: set[Any] = set()
+"""The library's running threads that are greenlets."""
+
+_entries: list[object] = []
+"""The C functions that threads have begun in. They must outlive their threads."""
+
+
+class OwnThread(threading.Thread):
+    """A daemon thread of this library."""
+
+    def __init__(self, name: str, job: Callable[..., object], *arguments: Any) -> None:
+        super().__init__(name=name, target=job, args=arguments, daemon=True)
+
+    def start(self) -> None:
+        """Start the thread. Raises ``RuntimeError`` at the thread limit, or without memory.
+
+        Memory is checked first, because Python hangs if a thread gets a stack but cannot start.
+        """
+        try:
+            mmap(-1, START_BYTES).close()
+        except OSError as error:
+            raise RuntimeError(f"not enough memory to start a thread: {error.strerror}") from error
+        try:
+            super().start()
+        except RuntimeError as error:
+            if not (is_refused_at_exit(error) and _start_in_c(self)):
+                raise
+
+    def run(self) -> None:
+        _own.add(threading.get_ident())
+        greenlet = sys.modules.get("greenlet")
+        current = greenlet and greenlet.getcurrent()
+        if current and current.parent is not None:
+            _greenlets.add(current)
+        elif "uwsgi" in sys.modules:
+            signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGHUP, signal.SIGINT, signal.SIGTERM))
+        try:
+            super().run()
+        finally:
+            _greenlets.discard(current)
+            _own.discard(threading.get_ident())
+
+
+def is_refused_at_exit(error: Exception) -> bool:
+    """Whether Python 3.12 has refused a thread that could still run."""
+    is_exiting = vars(threading).get("_SHUTTING_DOWN", False) and not sys.is_finalizing()
+    return sys.version_info[:2] == (3, 12) and is_exiting and "shutdown" in str(error)
+
+
+def _start_in_c(thread: Any) -> bool:
+    """Start a thread of Python 3.12, by that version's private names. Returns whether it runs."""
+    start = gil.c_function("PyThread_start_new_thread", "long", "void_p", "void_p")
+    if start is None:
+        return False
+    import ctypes  # optional, but ``c_function`` has found it
+
+    entry = ctypes.CFUNCTYPE(None, ctypes.c_void_p)(lambda _: thread._bootstrap())
+    _entries.append(entry)
+    starting = vars(threading)["_limbo"]
+    starting[thread] = thread
+    if start(entry, None) == -1:
+        del starting[thread]
+        return False
+    thread._started.wait()
+    return True
+
+
+def on_own_thread() -> bool:
+    return threading.get_ident() in _own
+
+
+def check_may_wait() -> None:
+    """Refuse a blocking call on a thread of this library: raise ``UsageError``."""
+    if threading.get_ident() in _own:
+        raise UsageError(
+            "this blocking call would deadlock: it was made on an internal thread of dynamokv, for "
+            "example by a logging handler, a __del__ method or a storage engine. Nothing was "
+            "applied. Pass the work to a thread of the application, e.g. by a queue.SimpleQueue"
+        )
+
+
+@forks.in_child
+def _forget_parent() -> None:
+    """A forked child runs none of these threads, and may reuse their identifiers."""
+    _own.clear()
+    while _greenlets:
+        _suspend(_greenlets.pop())
+
+
+def _suspend(target: Any) -> None:
+    """Suspend a greenlet permanently. Killing it would run its clean-up on the parent's files.
+
+    A trace function is the only way to run other code in a greenlet. ``stay`` never returns.
+    """
+    greenlet = sys.modules["greenlet"]
+    caller = greenlet.getcurrent()
+    if target is caller:
+        return
+
+    def stay() -> None:
+        greenlet.settrace(None)
+        next_one = caller
+        while True:  # the hub, its parent, may still wake it for a timeout
+            with suppress(BaseException):
+                next_one.switch()
+            next_one = target.parent
+
+    # Without ``call_tracing``, Python would stay in its trace mode, where debuggers see nothing.
+    previous = greenlet.settrace(lambda *_: sys.call_tracing(stay, ()))
+    try:
+        with suppress(greenlet.error):  # it belonged to another thread, which is gone
+            target.switch()
+    finally:
+        greenlet.settrace(previous)

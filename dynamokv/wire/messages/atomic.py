@@ -1,0 +1,447 @@
+"""Atomic keys: their messages, and the encoding of what such a key holds.
+
+The rules are in ``protocol/extensions/paxos``. What a key holds is the value of an ordinary record,
+so copies of it travel, merge, and are collected like all others.
+
+::
+
+    name    = 128 + bucket length u8 | bucket | key
+    value   = format u8 = 1 | term 24 bytes | version u64 | expires_ms u64 | crowded_ms u64
+              | requests u8 | requests x (token 16 bytes | version u64 | number i64)
+              | content
+    content = nothing, if the key has no value
+              0 u8 | the encoded value
+              1 u8 | integer i64
+    term    = version of the partition u64 | counter u64 | actor 8 bytes
+    token   = 0xDA7ED001 | when the request began, ms u48 | 6 random bytes
+              or any other 16 bytes: the hash of a name that the caller gave
+
+A batch carries several calls in one message, and its answer has their outcomes::
+
+    call    = action u8 | keeps_expiry u8 | expected u64 | ttl_ms u64 | token 16 bytes | content
+    outcome = applied u8 | version u64 | expires_ms u64 | content
+              empty: this call was not applied, and has to be retried alone
+
+Rule: terms are ordered as bytes. Those of a later version of the partition are above all earlier
+ones.
+"""
+
+from __future__ import annotations
+
+import struct
+from enum import IntEnum
+from struct import Struct
+from typing import Annotated, Final, TypeAlias
+
+from dynamokv import limits
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.types import ACTOR_BYTES, Actor
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Parallel, ParallelOrEmpty, Trait, message
+from dynamokv.wire.fields import (
+    DISTINCT,
+    NOT_EMPTY,
+    ONE,
+    Duration,
+    exactly,
+)
+from dynamokv.wire.stored.keys import is_atomic_name, is_atomic_row
+
+FORMAT: Final = 1
+TOKEN_BYTES: Final = 16
+NO_TOKEN: Final = bytes(TOKEN_BYTES)
+
+_DATED: Final = b"\xda\x7e\xd0\x01"
+_DATE_BYTES: Final = 6
+_DATE: Final = slice(len(_DATED), len(_DATED) + _DATE_BYTES)
+UNIQUE_BYTES: Final = TOKEN_BYTES - len(_DATED) - _DATE_BYTES
+
+VALUE: Final = b"\0"
+"""Begins the content of a key with an encoded value."""
+
+INTEGER: Final = b"\1"
+"""Begins the content of a key with an integer, which ``INCREMENT`` can change."""
+
+INTEGER_MAX: Final = (1 << 63) - 1
+
+_HEAD: Final = Struct(">B24sQQQB")
+_APPLIED: Final = Struct(">16sQq")
+_TERM: Final = Struct(">QQ8s")
+_INTEGER: Final = Struct(">q")
+_INTEGERS: Final = Struct(">qq")
+
+_APPLIED_BYTES: Final = _APPLIED.size
+
+TERM_BYTES: Final = _TERM.size
+ANY_VERSION: Final = (1 << 64) - 1
+"""``AtomicRequest.expected`` of a write that does not depend on the version."""
+
+ANY_VALUE: Final = ANY_VERSION - 1
+"""``AtomicRequest.expected`` of an increment that does nothing if the key has no value."""
+
+
+class Action(IntEnum):
+    """What an ``AtomicRequest`` asks for. Append only."""
+
+    READ = 0
+    WRITE = 1
+    INCREMENT = 2
+    TOUCH = 3
+
+
+READ, WRITE, INCREMENT, TOUCH = map(int, Action)
+"""The same as plain numbers, which are several times as quick to find and to compare."""
+
+
+Term: TypeAlias = Annotated[bytes, exactly(TERM_BYTES)]
+Terms: TypeAlias = Annotated[list[Term], NOT_EMPTY]
+Token: TypeAlias = Annotated[bytes, exactly(TOKEN_BYTES)]
+ActionNumber: TypeAlias = Annotated[int, Bounds(most=max(Action).value)]
+AtomicContent: TypeAlias = Annotated[bytes, Bounds(most=limits.VALUE_BYTES_MAX + 1)]
+AtomicName: TypeAlias = Annotated[bytes, Bounds(test=is_atomic_name)]
+AtomicRow: TypeAlias = Annotated[bytes, Bounds(test=is_atomic_row)]
+AtomicRows: TypeAlias = Annotated[list[AtomicRow], DISTINCT]
+OneAtomicName: TypeAlias = Annotated[list[AtomicName], ONE]
+OneAtomicRow: TypeAlias = Annotated[list[AtomicRow], ONE]
+
+
+@message(60, Trait.OWNER_WRITE | Trait.ATOMIC)
+class AtomicRequest(NamedTuple):
+    """Read or change an atomic key.
+
+    ``names`` has one name. ``content`` is what to write, nothing for a delete; for ``INCREMENT`` it
+    is made by ``increment``. ``TOUCH`` sets the expiry only. A write takes place only if the key
+    has the version ``expected``, 0 for no value. ``keeps_expiry``: the ``ttl_ms`` counts only if
+    the key has no value yet. A request with the ``token`` of an earlier one is applied once;
+    ``again`` says that there was an earlier one, which may have been applied.
+
+    For ``TOUCH``, ``expected`` counts only if the key holds the head of a large entry. Members of
+    version 0.4.0 and earlier ignore it.
+    """
+
+    id: int
+    version: int
+    budget_ms: Duration
+    names: OneAtomicName
+    action: ActionNumber
+    content: AtomicContent
+    expected: int
+    ttl_ms: Duration
+    keeps_expiry: bool
+    token: Token
+    again: bool
+
+
+@message(61, Trait.CALL_ANSWER | Trait.HEAVY)
+class AtomicDone(NamedTuple):
+    """The outcome of an ``AtomicRequest``, decided by a majority.
+
+    ``applied``: the write took place; for a read, there is a value. ``version`` is that of the key
+    now, or for an applied write the one that it made; 0 for no value.
+    """
+
+    id: int
+    applied: bool
+    version: int
+    content: AtomicContent
+    expires_ms: int
+
+
+@message(62, Trait.TO_REPLICA)
+class Claim(NamedTuple):
+    """Promise to refuse writes of these keys under lower terms, and show the records. Answered by
+    ``Same`` if they match the digests, by ``Claimed``, or by ``Outbid``."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    term: Term
+    keys: OneAtomicRow
+    digests: ParallelOrEmpty[list[int]]
+
+
+@message(63, Trait.REPLICA_ANSWER | Trait.HEAVY)
+class Claimed(NamedTuple):
+    """The records that a claim asked for, ``b""`` for a missing one."""
+
+    id: int
+    records: Annotated[list[bytes], ONE]
+
+
+@message(64, Trait.REPLICA_ANSWER)
+class Outbid(NamedTuple):
+    """The replica has promised this higher term to another coordinator."""
+
+    id: int
+    term: Term
+
+
+@message(65, Trait.TO_REPLICA | Trait.WRITE)
+class Propose(NamedTuple):
+    """``Replicate`` for atomic keys: refused if the replica has promised a higher term."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    term: Term
+    keys: OneAtomicRow
+    records: Parallel[list[bytes]]
+
+
+class Register(NamedTuple):
+    """What an atomic key holds.
+
+    Attributes:
+        term: under which it was written.
+        version: of the value, or of the delete. It does not change when another coordinator writes
+            the same again.
+        expires_ms: 0 for never.
+        crowded_ms: no request that was dropped from ``applied`` began later than this.
+        applied: the last requests that changed the key, encoded, oldest first.
+        content: nothing, if there is no value.
+    """
+
+    term: bytes
+    version: int
+    expires_ms: int
+    crowded_ms: int
+    applied: bytes
+    content: bytes
+
+    def encode(self) -> bytes:
+        term, version, expires_ms, crowded_ms, applied, content = self
+        count = len(applied) // _APPLIED_BYTES
+        return _HEAD.pack(FORMAT, term, version, expires_ms, crowded_ms, count) + applied + content
+
+    def outcome_of(self, token: bytes) -> tuple[int, int] | None:
+        """The version that the request with this token made, and the number that was its result;
+        None if it is not among the last ones."""
+        if token not in self.applied:
+            return None
+        at = self.applied.find(token)
+        while at > 0 and at % _APPLIED_BYTES:
+            at = self.applied.find(token, at + 1)
+        if at < 0:
+            return None
+        _, version, number = _APPLIED.unpack_from(self.applied, at)
+        return version, number
+
+    def youngest_ms(self) -> int:
+        """No request that was applied to the key began later than this."""
+        remembered = _APPLIED.iter_unpack(self.applied)
+        return max([self.crowded_ms, *(_began_ms(token, made) for token, made, _ in remembered)])
+
+    def requests_with(
+        self, token: bytes, version: int, number: int, oldest: int, most: int
+    ) -> tuple[int, bytes]:
+        """``crowded_ms`` and ``applied`` with one more request, and without those of versions
+        before ``oldest``. These are ``most`` at most."""
+        applied, crowded_ms = self.applied, self.crowded_ms
+        for first, made, _ in _APPLIED.iter_unpack(applied):
+            if made >= oldest and len(applied) < most * _APPLIED_BYTES:
+                break
+            applied = applied[_APPLIED_BYTES:]
+            crowded_ms = max(crowded_ms, _began_ms(first, made))
+        return crowded_ms, applied + _APPLIED.pack(token, version, number)
+
+
+def _began_ms(token: bytes, version: int) -> int:
+    """When a remembered request began. One without a date began before it made its version."""
+    return date_of(token) or wall_ms_of(version)
+
+
+def decode(value: bytes) -> Register:
+    """What an atomic key holds.
+
+    Raises:
+        ValueError: ``Register.encode`` did not make this.
+    """
+    try:
+        form, term, version, expires_ms, crowded_ms, count = _HEAD.unpack_from(value)
+    except struct.error:
+        raise ValueError(
+            f"the stored value of an atomic key is truncated: it has only {len(value)} bytes"
+        ) from None
+    end = _HEAD.size + count * _APPLIED_BYTES
+    if form != FORMAT or len(value) < end:
+        raise ValueError(
+            "the stored value of an atomic key is truncated or has an unknown format: its format "
+            f"is {form}, and this release reads {FORMAT}"
+        )
+    fields = (term, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
+    return _new(Register, fields)
+
+
+def is_emptied(value: bytes) -> bool:
+    """Whether this is an encoded register without content. It copies nothing."""
+    if len(value) < _HEAD.size:
+        return False
+    count: int = _HEAD.unpack_from(value)[-1]
+    return len(value) == _HEAD.size + count * _APPLIED_BYTES
+
+
+def dated_token(wall_ms: int, unique: bytes) -> bytes:
+    """The token of a request that its caller began at this time. ``unique``: ``UNIQUE_BYTES``
+    random bytes."""
+    return _DATED + wall_ms.to_bytes(_DATE_BYTES) + unique
+
+
+def date_of(token: bytes) -> int | None:
+    """The time in a ``dated_token``; None for the token of a named request, or of an old client."""
+    if not token.startswith(_DATED):
+        return None
+    return int.from_bytes(token[_DATE])
+
+
+def term_of(version: int, counter: int, actor: Actor | bytes) -> bytes:
+    return _TERM.pack(version, counter, actor)
+
+
+def next_term(version: int, above: bytes, actor: Actor) -> bytes:
+    """The lowest term of this actor, under this version of the partition, that is above another
+    one."""
+    counter = 0
+    if above:
+        known, last, _ = _TERM.unpack(above)
+        counter = last if known == version else 0
+    return term_of(version, counter + 1, actor)
+
+
+def highest_term(version: int, counter: int) -> bytes:
+    """Above all terms with this counter."""
+    return term_of(version, counter, b"\xff" * ACTOR_BYTES)
+
+
+def integer(number: int) -> bytes:
+    """The content of a key with this integer."""
+    return INTEGER + _INTEGER.pack(number)
+
+
+def integer_in(content: bytes) -> int:
+    """The integer in a key's content.
+
+    Raises:
+        ValueError: it holds another value.
+    """
+    if content[:1] != INTEGER or len(content) != 1 + _INTEGER.size:
+        raise ValueError("cannot increment the key, because its value is not an integer")
+    number: int = _INTEGER.unpack_from(content, 1)[0]
+    return number
+
+
+def increment(delta: int, start: int) -> bytes:
+    """The content of an ``INCREMENT`` by ``delta``, from ``start`` if there is no value."""
+    return _INTEGERS.pack(delta, start)
+
+
+def increment_in(content: bytes) -> tuple[int, int]:
+    """The two numbers of an ``INCREMENT``. Raises ``ValueError`` if there are others."""
+    if len(content) != _INTEGERS.size:
+        raise ValueError(
+            "malformed increment request: it must hold two 64-bit integers, the delta and the "
+            "default"
+        )
+    delta, start = _INTEGERS.unpack(content)
+    return delta, start
+
+
+_CALL: Final = Struct(f">B?QQ{TOKEN_BYTES}s")
+_OUTCOME: Final = Struct(">?QQ")
+
+CALL_BYTES: Final = _CALL.size
+OUTCOME_BYTES: Final = _OUTCOME.size
+"""Bytes of a call, and of an outcome, without their contents."""
+
+ALONE: Final = b""
+"""The outcome of a call that has to be repeated by itself."""
+
+_LAST_ACTION: Final = max(Action)
+_new: Final = tuple.__new__
+
+
+@message(66, Trait.OWNER_WRITE | Trait.ATOMIC)
+class AtomicBatch(NamedTuple):
+    """Serve these calls, one after the other, for keys with the same owners. Answered by
+    ``AtomicBatchDone``. A ``Failed`` with ``REGROUP`` or ``REPEAT`` asks the sender to repeat each
+    call by itself.
+
+    ``confirmed``: what an earlier release has sent in advance of a claim. It is ignored."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    names: Annotated[list[AtomicName], NOT_EMPTY]
+    calls: Parallel[list[Annotated[bytes, Bounds(test=is_call)]]]
+    confirmed: ParallelOrEmpty[list[int]]
+
+
+@message(67, Trait.CALL_ANSWER | Trait.HEAVY)
+class AtomicBatchDone(NamedTuple):
+    """The outcome of each call of an ``AtomicBatch``."""
+
+    id: int
+    outcomes: Annotated[list[Annotated[bytes, Bounds(test=is_outcome)]], NOT_EMPTY]
+
+
+@message(68, Trait.TO_REPLICA)
+class ClaimAll(NamedTuple):
+    """Confirm that these terms are promised, and that the records match the digests. Answered by
+    ``Same``, or refused as a whole."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    terms: Terms
+    keys: Parallel[AtomicRows]
+    digests: ParallelOrEmpty[list[int]]
+
+
+@message(69, Trait.TO_REPLICA | Trait.WRITE)
+class ProposeAll(NamedTuple):
+    """``Propose`` for several keys: refused as a whole if a higher term is promised for any."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    terms: Terms
+    keys: Parallel[AtomicRows]
+    records: Parallel[list[bytes]]
+
+
+def encode_call(request: AtomicRequest) -> bytes:
+    """A call of a batch. It is a first attempt."""
+    _, _, _, _, action, content, expected, ttl_ms, keeps_expiry, token, _ = request
+    return _CALL.pack(action, keeps_expiry, expected, ttl_ms, token) + content
+
+
+def decode_call(name: bytes, call: bytes) -> AtomicRequest:
+    action, keeps_expiry, expected, ttl_ms, token = _CALL.unpack_from(call)
+    options = (action, call[CALL_BYTES:], expected, ttl_ms, keeps_expiry, token, False)
+    return _new(AtomicRequest, (0, 0, 0, [name], *options))
+
+
+def calls_of(request: AtomicRequest | AtomicBatch) -> list[AtomicRequest]:
+    """The calls of a batch, or a request alone."""
+    if isinstance(request, AtomicRequest):
+        return [request]
+    return list(map(decode_call, request.names, request.calls))
+
+
+def encode_outcome(applied: bool, version: int, content: bytes, expires_ms: int) -> bytes:
+    return _OUTCOME.pack(applied, version, expires_ms) + content
+
+
+def decode_outcome(id: int, outcome: bytes) -> AtomicDone:
+    applied, version, expires_ms = _OUTCOME.unpack_from(outcome)
+    return _new(AtomicDone, (id, applied, version, outcome[_OUTCOME.size :], expires_ms))
+
+
+def is_call(call: bytes) -> bool:
+    if not CALL_BYTES <= len(call) <= CALL_BYTES + 1 + limits.VALUE_BYTES_MAX:
+        return False
+    action, _, _, ttl_ms, _ = _CALL.unpack_from(call)
+    return bool(action <= _LAST_ACTION and ttl_ms <= limits.DURATION_MS_MAX)
+
+
+def is_outcome(outcome: bytes) -> bool:
+    return not outcome or len(outcome) >= _OUTCOME.size

@@ -1,0 +1,154 @@
+"""Streams: the messages by which a next owner gets its first copy of a partition, and their blocks.
+
+A *block* holds the rows of a key range, in key order. Helper processes encode and decode it, and
+members pass it on as bytes::
+
+    data = checksum u64 | CBOR [start, following, keys, records]
+
+Rules:
+    - Those of ``wire.messages``. These messages go only to members with ``Feature.STREAMS``.
+    - The checksum is made where the rows are read, and checked where their table is built. It
+      covers the range too, so a block cannot pass for another one.
+    - Each key and each record is validated like those of any other message.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from operator import lt
+from typing import Final
+
+from xxhash import xxh3_64_digest
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire import codec
+from dynamokv.wire.declaration import Parallel, Trait, message
+from dynamokv.wire.fields import (
+    Cursor,
+    PartitionNumber,
+    Position,
+    RowKeys,
+)
+from dynamokv.wire.stored.keys import are_data_rows
+
+_CHECKSUM_BYTES: Final = 8
+
+
+@message(76, Trait.ANSWERED_AT_CLOSE)
+class AskStreams(NamedTuple):
+    """Ask an owner which partitions it would send as streams."""
+
+    id: int
+    version: int
+
+
+@message(77)
+class StreamsOffered(NamedTuple):
+    """The partitions that are large enough for a stream; none if the store cannot make blocks."""
+
+    id: int
+    partitions: list[int]
+
+
+@message(78, Trait.ANSWERED_AT_CLOSE)
+class FetchBlock(NamedTuple):
+    """Ask for about ``size_bytes`` of a partition's rows, from the key ``start`` on."""
+
+    id: int
+    version: int
+    partition: PartitionNumber
+    start: Position
+    size_bytes: int
+
+
+@message(79)
+class BlockFetched(NamedTuple):
+    """The rows up to the key ``following``, where the next block starts or the partition ends.
+    Without data, the sender is still copying the partition itself, and has to be asked again."""
+
+    id: int
+    following: Position
+    data: bytes
+
+
+@message(82, Trait.COMPARISON)
+class FetchChanges(NamedTuple):
+    """Ask for the rows of these partitions that were written since their first block was read, from
+    the key ``start`` on."""
+
+    id: int
+    version: int
+    partitions: list[int]
+    start: Cursor
+
+
+@message(83)
+class ChangesFetched(NamedTuple):
+    """The first of these rows. ``following`` is the key of the next one; empty if there is none."""
+
+    id: int
+    following: Cursor
+    keys: RowKeys
+    records: Parallel[list[bytes]]
+
+
+@dataclass(frozen=True, slots=True)
+class Block:
+    """The encoded rows with start <= key < following."""
+
+    start: bytes
+    following: bytes
+    data: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class BlockSummary:
+    """What the receiver of a block has to know of its rows, without looking at them."""
+
+    tree: bytes
+    """Their Merkle tree, encoded."""
+    rows: int
+    passing: int
+    """Rows that are tombstones, or expire."""
+    latest: int
+    """The latest timestamp in their contexts."""
+    has_own: bool
+    """A context names the receiver's actor."""
+
+
+def encode_block(
+    rows: Iterable[tuple[bytes, bytes | None]], start: bytes, end: bytes, size_bytes: int
+) -> Block:
+    """The first rows of a range, until they fill ``size_bytes``. Deleted rows are left out."""
+    keys: list[bytes] = []
+    found: list[bytes] = []
+    for key, record in rows:
+        if keys and size_bytes <= 0:
+            end = key
+            break
+        if record is not None:
+            keys.append(key)
+            found.append(record)
+            size_bytes -= len(key) + len(record)
+    body = codec.encode([start, end, keys, found])
+    return Block(start, end, xxh3_64_digest(body) + body)
+
+
+def decode_block(block: Block) -> tuple[list[bytes], list[bytes]]:
+    """The keys of a block, and their records, which the caller has to validate.
+
+    Raises:
+        ValueError: the block is damaged, or is not that of its range.
+    """
+    body = block.data[_CHECKSUM_BYTES:]
+    if xxh3_64_digest(body) != block.data[:_CHECKSUM_BYTES]:
+        raise ValueError("a block of a stream fails its checksum")
+    match codec.decode(body):
+        case [block.start, block.following, list(keys), list(found)] if len(keys) == len(
+            found
+        ) and {bytes}.issuperset(map(type, keys + found)):
+            ends = [*keys, block.following]
+            if block.start <= ends[0] and all(map(lt, keys, ends[1:])) and are_data_rows(keys):
+                return keys, found
+    raise ValueError("a block of a stream does not hold the sorted rows of its range")

@@ -1,0 +1,111 @@
+"""Messages of channels, and the records in which ``News`` carries what was published.
+
+::
+
+    record = 0x00                                      the subscription stands from here on
+           | 0x01                                      messages may be missing here
+           | 0x02 | publisher u64 | number u64 | previous u64 | value
+
+The highest bit of ``previous`` is ``ELSEWHERE``.
+
+Rules: those of ``wire.polls``.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import OrderedDict
+from typing import Annotated, Final
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Trait, message
+from dynamokv.wire.fields import (
+    ONE,
+    Duration,
+    Name,
+    Value,
+)
+
+SUBSCRIBED: Final = b"\x00"
+GAP: Final = b"\x01"
+
+ELSEWHERE: Final = 1 << 63
+"""The owner that fans this message out does not remember the previous one, so another owner may
+have taken that. A subscriber of an earlier release reads it as a missing number."""
+
+NUMBERS_PER_SECOND: Final = 1_000_000
+"""A number is a time of its publisher's monotonic clock. So a message tells how long before it the
+previous one was published. Earlier releases count, which makes that seem a moment ago."""
+
+CHANNELS_MAX: Final = 10_000
+"""Channels whose last number a publisher remembers. The one used least recently is forgotten."""
+
+_MESSAGE: Final = 2
+_HEAD: Final = struct.Struct(">BQQQ")
+
+
+# It is answered at once, and must stay with the first owner, so it takes no credit.
+@message(74, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.BY_NAMES)
+class Publish(NamedTuple):
+    """Pass a value to the subscribers of the one channel in ``names``. Answered by ``Published``.
+
+    ``publisher`` identifies a handle, and is 0 until its process has numbered the request.
+    ``number`` rises with each of its messages, and ``previous`` is the number of its last one on
+    this channel, or 0. By these, subscribers recognise repeated, late and missing messages.
+    """
+
+    id: int
+    version: int
+    budget_ms: Duration
+    names: Annotated[list[Name], ONE]
+    value: Value
+    publisher: int
+    number: int
+    previous: int
+
+
+@message(75, Trait.CALL_ANSWER)
+class Published(NamedTuple):
+    """An owner of the channel has queued the message for its subscribers."""
+
+    id: int
+
+
+class MessageNumbers:
+    """The numbers of one publisher. They belong to its handle, and pass from core to core when a
+    member leaves or joins again: a new identity would hide the loss of its last messages."""
+
+    def __init__(self) -> None:
+        self.identity = self._number = 0
+        self._last: OrderedDict[bytes, int] = OrderedDict()
+
+    def give(self, publish: Publish, now: float) -> Publish:
+        """The request with the next number. ``identity`` has to be set."""
+        name = publish.names[0]
+        previous = self._last.pop(name, 0)
+        self._last[name] = self._number = max(self._number + 1, int(now * NUMBERS_PER_SECOND))
+        if len(self._last) > CHANNELS_MAX:
+            self._last.popitem(last=False)
+        return Publish(*publish[:5], self.identity, self._number, previous)
+
+    def take_back(self, publish: Publish) -> None:
+        """It was certainly not published. If it is the last of its channel, it leaves no gap."""
+        name = publish.names[0]
+        if publish.publisher == self.identity and self._last.get(name) == publish.number:
+            self._last[name] = publish.previous
+
+
+def encode_message(publish: Publish) -> bytes:
+    """The record of a published message."""
+    return _HEAD.pack(_MESSAGE, publish.publisher, publish.number, publish.previous) + publish.value
+
+
+def is_message(record: bytes) -> bool:
+    """Whether these bytes are the record of a published message."""
+    return len(record) >= _HEAD.size and record[0] == _MESSAGE
+
+
+def decode_message(record: bytes) -> tuple[int, int, int, bytes]:
+    """Publisher, number, previous number and value of a record that ``is_message``."""
+    _, publisher, number, previous = _HEAD.unpack_from(record)
+    return publisher, number, previous, record[_HEAD.size :]

@@ -1,0 +1,97 @@
+"""The messages with which a cache is cleared in one step (``protocol/extensions/clearing/``).
+
+``prefix`` and ``lengths`` select atomic keys, as in a ``ClearMark`` of the ring record. A *version*
+is the latest version of any partition in a member's topology.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+from dynamokv import limits
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Trait, message
+from dynamokv.wire.fields import (
+    Duration,
+    MemberId,
+)
+from dynamokv.wire.stored.keys import is_atomic_name, is_lease_name
+
+CLEARED_MS: Final = 1
+"""The expiry that a cleared value is shown with until it is swept: long ago by any clock."""
+
+
+def _is_cache_prefix(prefix: bytes) -> bool:
+    """Whether it has the whole name of one atomic bucket, which is not that of the locks."""
+    return is_atomic_name(prefix + b"-") and not is_lease_name(prefix)
+
+
+_Prefix: TypeAlias = Annotated[bytes, Bounds(test=_is_cache_prefix, is_data=False)]
+_Length: TypeAlias = Annotated[int, Bounds(most=limits.KEY_BYTES_MAX)]
+_Lengths: TypeAlias = Annotated[list[_Length], Bounds(most=limits.CLEAR_LENGTHS_MAX)]
+
+
+# It waits for a change of the ring, so it takes no credit.
+@message(
+    112, Trait.DATA_CALL | Trait.WRITE | Trait.HANDED_OVER | Trait.FOR_ANY_MEMBER | Trait.HEDGED
+)
+class ClearRequest(NamedTuple):
+    """Put a clear mark into force that is later than the version ``after``. One is made only while
+    the ring has that version, so a late or repeated request clears nothing again. With 0, it only
+    asks for the version, and ``UNSUPPORTED`` says that the keys have to be deleted one by one."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    prefix: _Prefix
+    lengths: _Lengths
+    after: int
+
+    @property
+    def names(self) -> list[bytes]:
+        """It names no key."""
+        return []
+
+
+@message(113, Trait.CALL_ANSWER)
+class ClearReply(NamedTuple):
+    """The mark is in force, or else the request has to be repeated with this version."""
+
+    id: int
+    is_done: bool
+    version: int
+
+
+@message(114)
+class WantClear(NamedTuple):
+    """Asks the leader for a mark in the record that follows this epoch."""
+
+    epoch: int
+    prefix: _Prefix
+    lengths: _Lengths
+    absent: list[MemberId]
+
+
+@message(115, Trait.NEEDS_STORED_TOPOLOGY)
+class AskVersion(NamedTuple):
+    """Answered by ``StoredVersion`` once the receiver has this epoch on its disk, and the read
+    leases have ended that it granted before a clear mark."""
+
+    id: int
+    epoch: int
+
+
+@message(116)
+class StoredVersion(NamedTuple):
+    """The version of the sender's stored topology."""
+
+    id: int
+    version: int
+
+
+@message(117)
+class Swept(NamedTuple):
+    """Tells the leader whether a whole pass under this epoch has found no cleared value."""
+
+    epoch: int
+    is_clean: bool

@@ -1,0 +1,68 @@
+"""Feature levels: which release understands which messages, and how a member is asked for its own.
+
+Rule: a member drops a whole frame that has a message which it does not know. So the messages of a
+feature are sent only to members that have named its level, or a higher one.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.version import PREVIOUS_RELEASE
+from dynamokv.wire.declaration import message
+
+
+class Feature(IntEnum):
+    """The level that brought each feature. A release without any has level 0. Append only."""
+
+    POLLS = CHANNELS = STREAMS = PAGES = 1
+    MARKS = 2
+    READ_LEASES = 3
+    BUSY_ROUNDS = LARGE_ENTRIES = 4
+    USE_TIMES = 5
+    HAND_OVER = YIELDING = VITALS = INVALIDATION = 6
+    CACHE_ROOM = READ_COUNTS = CLEARS = 7
+    PARTIAL_LEASES = SUMMARIES = LOANS = 8
+    INSPECTION = 9
+    FLOORS = COALESCING = 10
+    ONE_ROUND_TRIP = 11
+    REGIONS = LONG_LEASES = 12
+    RING_LEVELS = 13
+
+
+FEATURE_LEVEL: Final = max(Feature).value
+"""The level of this release."""
+
+RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13}
+"""The level of each release, the oldest first."""
+
+PREVIOUS_LEVEL: Final = RELEASES[PREVIOUS_RELEASE]
+
+ASKS_FEATURES: Final = 1 << 63
+"""The id of a ``TopologyRequest`` that asks for ``Features``. A member of level 0 takes it for an
+ordinary id, and repeats it in a ``TopologyReply``."""
+
+NAMES_LEVEL: Final = ASKS_FEATURES + FEATURE_LEVEL
+"""The id of any other ``TopologyRequest``. It names the sender's level, so that the answer is a
+record that the sender reads. Releases before 0.4.0 send 0."""
+
+
+def level_named_by(request_id: int) -> int:
+    """The level that the sender of a ``TopologyRequest`` has at least."""
+    return max(0, request_id - ASKS_FEATURES)
+
+
+@message(71)
+class Features(NamedTuple):
+    """The ``FEATURE_LEVEL`` of the sender."""
+
+    level: int
+
+
+@message(141)
+class WantLevel(NamedTuple):
+    """Asks the leader to raise the level of the ring record. It needs ``Feature.RING_LEVELS``."""
+
+    level: int

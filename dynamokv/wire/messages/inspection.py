@@ -1,0 +1,97 @@
+"""Introspection: the messages behind ``explain``, ``buckets`` and ``top``.
+
+They need ``Feature.INSPECTION``. The core only routes them to ``runtime/inspection``.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Annotated, TypeAlias
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
+from dynamokv.wire.fields import (
+    AnyName,
+    Duration,
+    MemberId,
+    Position,
+)
+
+
+class InspectTopic(IntEnum):
+    """What an ``Inspect`` asks about, and what its ``subject`` is. Append only."""
+
+    KEY = 1
+    """A name: what the member holds of it."""
+    SIZES = 2
+    """A row key: the sizes of the next rows of its partition."""
+    ACTIVITY = 3
+    """A random id of the asker: the hot keys and slow calls since it last asked."""
+    WAITS = 4
+    """A name: what it waited for at the member, from ``since_ms`` to ``until_ms``."""
+
+
+class RowKind(IntEnum):
+    """What a row holds, in the answer about ``SIZES``. Append only."""
+
+    DEAD = 0
+    """Its value was deleted or cleared, or has expired."""
+    KEPT = 1
+    EVICTABLE = 2
+    SET = 3
+
+
+_Count: TypeAlias = Annotated[int, Bounds(most=(1 << 48) - 1)]
+"""Sums of these are sent on, and have to fit into 64 bits."""
+
+
+@message(130, Trait.ANY_CALL | Trait.OPEN_TO_CLIENTS | Trait.RATE_LIMITED)
+class Inspect(NamedTuple):
+    """Ask one member about itself. Answered by ``StatusReply``, whose document also lists the
+    members if ``known_epoch`` is outdated."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    member: MemberId
+    known_epoch: int
+    topic: int
+    subject: Position
+    since_ms: int
+    until_ms: int
+
+    @property
+    def names(self) -> tuple[bytes, ...]:
+        """It reads no key, so it counts as the use of none."""
+        return ()
+
+
+@message(131)
+class SampleReads(NamedTuple):
+    """To a worker or a client: send your ``ReadSample``, and sample for this much longer."""
+
+    duration_ms: Duration
+
+
+@message(132)
+class ReadSample(NamedTuple):
+    """The local reads of a worker or a client since its last sample, and their most frequent names.
+    Also an empty one tells the member that its sender understands ``SampleReads``."""
+
+    total: _Count
+    names: list[AnyName]
+    counts: Parallel[list[_Count]]
+
+
+@message(133)
+class SlowCall(NamedTuple):
+    """A call that was slow for its caller. ``name`` is the first of its ``keys``. ``cpu_ms``: what
+    other threads of the process computed meanwhile; 0 if that is not known."""
+
+    process: str
+    action: str
+    name: AnyName
+    keys: int
+    since_ms: _Count
+    duration_ms: Duration
+    cpu_ms: int

@@ -1,0 +1,104 @@
+"""Introductions: what a process knows of itself, for another one that it meets
+(``protocol/membership/joining/verdicts.py``).
+
+Rule: an ``Introduction`` that is not an answer travels alone, in a frame without a ring tag. So
+another ring reads it, and an earlier release drops nothing else with it.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Annotated, Final
+
+from dynamokv.types import CLUSTER_ID_BYTES
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, message
+from dynamokv.wire.fields import (
+    MemberId,
+)
+
+ASKS_INTRODUCTION: Final = 1 << 63
+"""The id of an ``Identify`` that asks for an ``Introduction``. An earlier release takes it for an
+ordinary id, and answers with ``Identified``."""
+
+
+class Reach(IntEnum):
+    """How far a member is from serving. Append only."""
+
+    MINORITY = 0
+    MAJORITY = 1
+    """It reaches a quorum of some partition, at least in one region, but does not serve."""
+    SERVING = 2
+
+
+class Stake(IntEnum):
+    """What would be lost if a ring gave way to another. Append only."""
+
+    NOTHING = 0
+    INDEPENDENCE = 1
+    """A member has no seeds, so it was never told to join anything."""
+    WRITES = 2
+
+
+class Intent(IntEnum):
+    """Why an introduction is sent. Append only."""
+
+    ANSWER = 0
+    QUESTION = 1
+    """The receiver answers with its own."""
+    RELAY = 2
+    """It is not the sender's own, but that of a rival of the sender's ring."""
+
+
+def _is_ring_id(ring: bytes) -> bool:
+    return len(ring) in (0, CLUSTER_ID_BYTES)
+
+
+@message(134)
+class Introduction(NamedTuple):
+    """One process. Without a ring, only the fields up to ``run`` have a meaning.
+
+    Attributes:
+        cluster, partitions, n: its settings, which are those of its ring.
+        member: its node id, which belongs to its data directory.
+        run: a random number, which differs between two processes on copies of one directory.
+        ring: the id of its ring; empty if it has none.
+        epoch, lineage: of its ring record. Records of one epoch that have different lineages come
+            from a fork.
+        size: the number of members in that record.
+        is_durable: its ring was founded with data directories.
+        is_provisional: its ring was founded lately, because no seed knew of another one.
+        rejoins: its settings let it set its store aside, and join as a new member.
+        is_home: this run began at the address that its directory had recorded, or other members
+            have accepted its new one.
+        used_ms, started_ms: when the run before last used the directory, and when this one began.
+    """
+
+    cluster: str
+    partitions: int
+    n: int
+    member: MemberId
+    address: str
+    run: int
+    ring: Annotated[bytes, Bounds(test=_is_ring_id)]
+    epoch: int
+    lineage: int
+    size: int
+    is_durable: bool
+    is_provisional: bool
+    reach: int
+    stake: int
+    rejoins: bool
+    is_home: bool
+    used_ms: int
+    started_ms: int
+    intent: int
+
+
+def newcomer(
+    cluster: str, partitions: int, n: int, member: bytes, address: str, run: int
+) -> Introduction:
+    """The introduction of a process that has no ring."""
+    no_ring = b"", 0, 0, 0, False, False, Reach.MINORITY.value, Stake.NOTHING.value
+    no_past = False, False, 0, 0, Intent.ANSWER.value
+    return Introduction(cluster, partitions, n, member, address, run, *no_ring, *no_past)

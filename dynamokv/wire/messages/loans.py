@@ -1,0 +1,98 @@
+"""Loans: the messages between a lender and a borrower (``protocol/extensions/leases``).
+
+Rules: those of ``wire.messages``. Only members with ``Feature.LOANS`` are asked for a loan. A
+``run`` names one borrower for as long as its process lives, whatever its connection.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Parallel, Trait, message
+from dynamokv.wire.fields import (
+    AnyName,
+    Duration,
+)
+
+
+@message(123, Trait.OPEN_TO_CLIENTS)
+class LoanRequest(NamedTuple):
+    """Grant or renew a loan. ``number`` rises with each request of a run.
+
+    Attributes:
+        wanted, spans_ms: keys to lend, each unless it was written within this time.
+        used, hits: a sample of the lent keys that were read lately, and how often in all.
+        unused: lent keys that the borrower has dropped.
+    """
+
+    run: int
+    number: int
+    wanted: list[AnyName]
+    spans_ms: Parallel[list[int]]
+    used: list[AnyName]
+    hits: int
+    unused: list[AnyName]
+
+
+@message(124)
+class LoanGranted(NamedTuple):
+    """The loan runs for ``term_ms`` from its request, and is to be renewed every ``period_ms``.
+    Earlier copies stay valid if ``generation`` is that of the last grant."""
+
+    run: int
+    number: int
+    generation: int
+    term_ms: Duration
+    period_ms: Duration
+    names: list[AnyName]
+    copies: Parallel[list[bytes]]
+
+
+class NoLoan(IntEnum):
+    """Why a member lends nothing. Append only."""
+
+    SWITCHED_OFF = 0
+    RATE_LIMITED = 1
+    NO_LEASES = 2
+    TOO_MANY = 3
+    SLOW_BORROWER = 4
+    SLOW_OTHERS = 5
+
+
+@message(125)
+class LoanRefused(NamedTuple):
+    """Do not ask again within this time; ``reason`` is a ``NoLoan``."""
+
+    reason: int
+    pause_ms: Duration
+
+
+@message(126)
+class LoanReturned(NamedTuple):
+    """The sender uses no loan any more that it has asked for up to this ``number``."""
+
+    run: int
+    number: int
+
+
+@message(127)
+class Recall(NamedTuple):
+    """Drop the copies of these keys; without keys, all of this lender. Answered by ``Recalled``."""
+
+    id: int
+    names: list[AnyName]
+
+
+@message(128)
+class Recalled(NamedTuple):
+    """The copies are gone, and no earlier request will bring them back."""
+
+    id: int
+
+
+@message(129)
+class Recalling(NamedTuple):
+    """To a coordinator: the answer to its request with this id only waits for borrowers."""
+
+    id: int

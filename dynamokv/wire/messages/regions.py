@@ -1,0 +1,73 @@
+"""The messages between regions. They need ``Feature.REGIONS``."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypeAlias
+
+from dynamokv import limits
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
+from dynamokv.wire.fields import Duration, MemberId, RowKeys
+from dynamokv.wire.messages import CALL, Purpose, Replicate, atomic
+
+Onward: TypeAlias = Annotated[list[MemberId], Bounds(most=2 * limits.REPLICAS_MAX, is_data=False)]
+
+
+@message(138, Trait.TIMED | Trait.BY_KEYS)
+class Relay(NamedTuple):
+    """A ``Replicate`` of ``coordinator``, which gets the answer. The receiver also passes it on to
+    the owners ``onward``, which are in its region. ``is_regional``: see ``Purpose.REGIONAL``."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    coordinator: MemberId
+    onward: Onward
+    keys: RowKeys
+    records: Parallel[list[bytes]]
+    is_regional: bool = False
+
+
+@message(139, Trait.TIMED | Trait.BY_KEYS)
+class RelayProposal(NamedTuple):
+    """The same for a ``Propose`` or a ``ProposeAll``."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    coordinator: MemberId
+    onward: Onward
+    terms: atomic.Terms
+    keys: Parallel[atomic.AtomicRows]
+    records: Parallel[list[bytes]]
+
+
+@message(140)
+class DropRegion(NamedTuple):
+    """Asks the leader to let all members of a region leave. Answered like a ``ChangeRequest``."""
+
+    id: int
+    region: str
+
+
+Replicating: TypeAlias = Replicate | atomic.Propose | atomic.ProposeAll
+AnyRelay: TypeAlias = Relay | RelayProposal
+
+
+def relay_of(write: Replicating, coordinator: bytes, onward: list[bytes]) -> AnyRelay:
+    head = write.id, write.version, write.budget_ms, coordinator, onward
+    if isinstance(write, Replicate):
+        return Relay(*head, write.keys, write.records, write.purpose is Purpose.REGIONAL)
+    terms = write.terms if isinstance(write, atomic.ProposeAll) else [write.term]
+    return RelayProposal(*head, terms, write.keys, write.records)
+
+
+def write_of(relay: AnyRelay) -> Replicating:
+    """The reverse of ``relay_of``. A proposal of one key is a ``Propose``."""
+    head = relay.id, relay.version, relay.budget_ms
+    if isinstance(relay, Relay):
+        purpose = Purpose.REGIONAL if relay.is_regional else CALL
+        return Replicate(*head, relay.keys, relay.records, purpose)
+    if len(relay.keys) > 1:
+        return atomic.ProposeAll(*head, relay.terms, relay.keys, relay.records)
+    return atomic.Propose(*head, relay.terms[0], relay.keys, relay.records)

@@ -1,0 +1,36 @@
+"""Messages about members that stop (``hand_over`` and ``removals`` in ``protocol/membership``).
+They are sent only to members with ``Feature.HAND_OVER``."""
+
+from __future__ import annotations
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import message
+from dynamokv.wire.fields import (
+    MemberId,
+)
+
+
+@message(96)
+class StopNotice(NamedTuple):
+    """The sender is about to stop. ``for_good``: it will not return with its disk. ``is_urgent``:
+    there is no time to keep the number of copies. ``is_guess``: perhaps only a worker ends, and its
+    host runs a member again in a moment."""
+
+    for_good: bool
+    is_urgent: bool
+    is_guess: bool
+
+
+@message(97)
+class CopyProgress(NamedTuple):
+    """The answer of a member that takes partitions over. ``steps`` grows while its copies do."""
+
+    steps: int
+
+
+@message(102)
+class Absence(NamedTuple):
+    """For a member that has just started: another one has been away for this time."""
+
+    member: MemberId
+    away_ms: int

@@ -1,0 +1,87 @@
+"""The messages of a write in one round trip (``protocol/fast_path/``).
+
+Each stands for an older message, which its receiver serves in its place. They need
+``Feature.ONE_ROUND_TRIP``.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Bounds, Parallel, Trait, message
+from dynamokv.wire.fields import NOT_EMPTY, Duration, MemberId
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.atomic import AtomicBatch, AtomicBatchDone, AtomicDone, AtomicRequest
+
+_new: Final = tuple.__new__
+
+_TO_COORDINATOR: Final = Trait.TAKES_CREDIT | Trait.ANSWERED_AT_CLOSE | Trait.HANDED_OVER
+
+
+@message(135, _TO_COORDINATOR | Trait.TIMED | Trait.BY_NAMES)
+class Submit(NamedTuple):
+    """From an owner to the coordinator: an ``AtomicRequest``, or an ``AtomicBatch`` of several
+    calls. It is answered like these, or by a ``Proposal`` and a ``Replicated`` of each owner."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    names: Annotated[list[atomic.AtomicName], NOT_EMPTY]
+    calls: Parallel[list[Annotated[bytes, Bounds(test=atomic.is_call)]]]
+
+
+@message(136, Trait.TIMED | Trait.BY_KEYS)
+class Proposal(NamedTuple):
+    """From the coordinator to the other owners: the ``Propose`` or ``ProposeAll`` for a ``Submit``
+    with this id. Each owner sends its answer to ``caller``, the sender of that ``Submit``.
+
+    ``outcomes``: of the calls. They leave out a content that the caller has sent itself."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    caller: MemberId
+    terms: atomic.Terms
+    keys: Parallel[atomic.AtomicRows]
+    records: Parallel[list[bytes]]
+    outcomes: Annotated[list[Annotated[bytes, Bounds(least=1, test=atomic.is_outcome)]], NOT_EMPTY]
+
+
+def submit_of(id: int, version: int, request: Any) -> Submit:
+    calls = [atomic.encode_call(request)] if type(request) is AtomicRequest else request.calls
+    return _new(Submit, (id, version, request.budget_ms, request.names, calls))
+
+
+def request_of(submit: Submit) -> AtomicRequest | AtomicBatch:
+    _, _, _, names, calls = submit
+    if len(names) > 1:
+        return AtomicBatch(*submit, [])
+    return _new(AtomicRequest, submit[:3] + atomic.decode_call(names[0], calls[0])[3:])
+
+
+def propose_of(proposal: Proposal) -> atomic.Propose | atomic.ProposeAll:
+    id, version, budget_ms, _, terms, keys, records, _ = proposal
+    if len(keys) > 1:
+        return _new(atomic.ProposeAll, (id, version, budget_ms, terms, keys, records))
+    return _new(atomic.Propose, (id, version, budget_ms, terms[0], keys, records))
+
+
+def brief(call: AtomicRequest, outcome: tuple[bool, int, bytes, int]) -> bytes:
+    """The outcome of a call in a ``Proposal``."""
+    applied, version, content, expires_ms = outcome
+    is_known = applied and call.action == atomic.WRITE and content == call.content
+    return atomic.encode_outcome(applied, version, b"" if is_known else content, expires_ms)
+
+
+def _whole(call: AtomicRequest, outcome: bytes) -> bytes:
+    """The reverse of ``brief``. An outcome begins with ``applied``."""
+    is_brief = len(outcome) == atomic.OUTCOME_BYTES and outcome[0] and call.action == atomic.WRITE
+    return outcome + call.content if is_brief else outcome
+
+
+def answer_to(id: int, request: Any, proposal: Proposal) -> AtomicDone | AtomicBatchDone:
+    """What the coordinator would have answered to a request."""
+    if type(request) is AtomicRequest:
+        return atomic.decode_outcome(id, _whole(request, *proposal.outcomes))
+    return AtomicBatchDone(id, [*map(_whole, atomic.calls_of(request), proposal.outcomes)])

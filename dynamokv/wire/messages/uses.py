@@ -1,0 +1,77 @@
+"""When and how often keys were read: the messages and the timestamps of ``protocol.eviction``.
+
+Members exchange ages, not times, so their clocks need not agree. The messages are sent only to
+members with ``Feature.USE_TIMES``.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from xxhash import xxh3_64_intdigest
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import message
+from dynamokv.wire.fields import (
+    RowKeys,
+)
+
+STAMP_BYTES: Final = 4
+STAMP_MASK: Final = (1 << 8 * STAMP_BYTES) - 1
+"""A stamp is the low bits of the wall clock's milliseconds, which repeat after 49 days."""
+
+COUNT_MASK: Final = 15
+"""In the table of copies, these bits of a stamp count reads: one for each 16 ms at most."""
+
+UNUSED_MS: Final = STAMP_MASK - 3_600_000
+"""The age of a key that was not read. Greater ages come from a clock that was set back."""
+
+
+@message(94)
+class AskUses(NamedTuple):
+    """Note all reads from now on, and report those of these keys, by ``Reads`` or ``Uses``."""
+
+    id: int
+    keys: RowKeys
+
+
+@message(95)
+class Uses(NamedTuple):
+    """The milliseconds since each key was last read."""
+
+    id: int
+    ages_ms: list[int]
+
+    def as_reads(self) -> Reads:
+        """The least that this answer shows: one read of each key."""
+        return Reads(self.id, self.ages_ms, [1] * len(self.ages_ms), [0] * len(self.ages_ms))
+
+
+@message(104)
+class Reads(NamedTuple):
+    """``Uses`` for a member with ``Feature.READ_COUNTS``. It adds the number of each key's recent
+    reads, and the time from the first to the last of them."""
+
+    id: int
+    ages_ms: list[int]
+    counts: list[int]
+    spans_ms: list[int]
+
+
+def counted(stamp: int, wall_ms: int) -> int:
+    """A stamp of the table of copies, after a read at this time."""
+    now = wall_ms & STAMP_MASK
+    if stamp ^ now <= COUNT_MASK:
+        return stamp
+    return now & ~COUNT_MASK | min((stamp & COUNT_MASK) + 1, COUNT_MASK)
+
+
+def slot_of(name: bytes, slots: int) -> int:
+    """Where an array of this length has the stamp of a key."""
+    return xxh3_64_intdigest(name) % slots
+
+
+def age_of(stamp: int, wall_ms: int) -> int:
+    """The milliseconds since a stamp. The stamp 0 stands for none."""
+    age_ms = (wall_ms - stamp) & STAMP_MASK if stamp else UNUSED_MS
+    return age_ms if age_ms <= UNUSED_MS else 0

@@ -1,0 +1,34 @@
+"""Messages by which members learn of faults that probes do not show
+(``protocol/membership/failure_detector/vitals.py``).
+
+Rules: those of ``wire.messages``. They are sent only to members with ``Feature.VITALS``.
+"""
+
+from __future__ import annotations
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import message
+
+
+@message(98)
+class Vitals(NamedTuple):
+    """The time that a write of the sender would have, and whether its store has reached its bound.
+    Answered by ``ClockLead``."""
+
+    time_ms: int
+    full: bool
+
+
+@message(99)
+class ClockLead(NamedTuple):
+    """How far that time is ahead of the sender's clock; 0 if the sender would accept the write."""
+
+    ahead_ms: int
+
+
+@message(108)
+class CacheRoom(NamedTuple):
+    """The bytes that the sender can give to each of its partitions before it has to evict
+    (``protocol/extensions/eviction/budget.py``). It needs ``Feature.CACHE_ROOM``."""
+
+    partition_bytes: int

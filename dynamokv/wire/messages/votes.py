@@ -1,0 +1,77 @@
+"""Messages by which voters choose the next topology record, see ``membership/agreeing/paxos.py``.
+
+A *ballot* is the number of an attempt. It consists of a counter of 8 bytes and the proposer's node
+id, so ballots are ordered as bytes. ``NO_BALLOT`` is below all others. Ballots belong to one epoch.
+
+Rules: those of ``messages``.
+"""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias
+
+from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.declaration import Trait, message
+from dynamokv.wire.fields import (
+    Label,
+)
+
+NO_BALLOT: Final = b""
+
+
+@message(48, Trait.NEEDS_STORED_TOPOLOGY)
+class Prepare(NamedTuple):
+    """Phase 1: asks for a promise to refuse all lower ballots."""
+
+    epoch: int
+    ballot: Label
+
+
+@message(49, Trait.NEEDS_STORED_TOPOLOGY)
+class Accept(NamedTuple):
+    """Phase 2: asks a voter to accept a value."""
+
+    epoch: int
+    ballot: Label
+    value: bytes
+
+
+@message(50)
+class Promise(NamedTuple):
+    """Answers ``Prepare``, with the value that this voter accepted last: ``accepted`` is its
+    ballot, or ``NO_BALLOT``."""
+
+    epoch: int
+    ballot: Label
+    accepted: Label
+    value: bytes
+
+
+@message(51)
+class Accepted(NamedTuple):
+    """Answers ``Accept``."""
+
+    epoch: int
+    ballot: Label
+
+
+@message(52)
+class Outvoted(NamedTuple):
+    """The voter has promised a higher ballot. As an outcome: try again, with a ballot above
+    ``promised``. The value may have been chosen nevertheless."""
+
+    epoch: int
+    ballot: Label
+    promised: Label
+
+
+@message(53)
+class Superseded(NamedTuple):
+    """The voter has a newer record, of this epoch. As an outcome: fetch that record. It may be the
+    proposer's own."""
+
+    epoch: int
+
+
+VoteRequest: TypeAlias = Prepare | Accept
+VoteAnswer: TypeAlias = Promise | Accepted | Outvoted | Superseded

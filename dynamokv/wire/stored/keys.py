@@ -1,0 +1,232 @@
+"""Row keys: the encoding of a bucket and a key for hashing, for messages, and for the store.
+
+::
+
+    name = bucket length u8 | bucket | key                  hashed, and sent by clients
+           atomic keys: 128 + bucket length
+    row  = partition u16 | keyspace u8 | name               used by stores and replicas
+
+So each partition is one contiguous key range in the store. Partitions from 0x8000 up hold no data.
+The last of these prefixes hold the node's own rows, which are never sent under these keys::
+
+    term     = 0xFFFA | partition u16
+    copy     = 0xFFFB | partition u16
+    horizon  = 0xFFFC | partition u16                       0xFFFF: the write watermark
+    tree     = 0xFFFD | partition u16
+    hint     = 0xFFFE | node id of the target, 16 bytes | row
+    the node = 0xFFFF | 0 u8 | a name, such as "identity", "topology" or "votes"
+    marks    = 0xFFFF | 0 u8 | "marks" | node id of the other member, 16 bytes
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.types import NODE_ID_BYTES, NodeId
+
+KEYSPACE_DATA: Final = 1
+"""The keyspace of client data. Numbers are append-only."""
+
+ROW_PREFIX_BYTES: Final = 3
+ROW_KEY_BYTES_MAX: Final = (
+    ROW_PREFIX_BYTES + 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
+)
+
+TERMS: Final = b"\xff\xfa"
+END_OF_TERMS: Final = b"\xff\xfb"
+"""The promises to coordinators of atomic keys, one row for each partition."""
+
+COPIES: Final = b"\xff\xfb"
+END_OF_COPIES: Final = b"\xff\xfc"
+"""Which move the rows of a partition belong to, one row for each."""
+
+HORIZONS: Final = b"\xff\xfc"
+WATERMARK_ROW: Final = HORIZONS + b"\xff\xff"
+"""The horizons, one row for each partition, followed by the row of the write watermark."""
+
+TREE_ROWS: Final = b"\xff\xfd"
+END_OF_TREES: Final = b"\xff\xfe"
+"""The range of the Merkle trees that a clean shutdown stores, one row for each partition."""
+
+HINTS: Final = b"\xff\xfe"
+END_OF_HINTS: Final = b"\xff\xff"
+"""The range of all hints. The hints for one target are a contiguous part of it."""
+
+IDENTITY_ROW: Final = b"\xff\xff\x00identity"
+TOPOLOGY_ROW: Final = b"\xff\xff\x00topology"
+VOTES_ROW: Final = b"\xff\xff\x00votes"
+DOUBT_ROW: Final = b"\xff\xff\x00doubt"
+LENDING_ROW: Final = b"\xff\xff\x00lending"
+LONG_LEASES_ROW: Final = b"\xff\xff\x00long leases"
+SUCCESSOR_ROW: Final = b"\xff\xff\x00successor"
+UNCONFIRMED_ROW: Final = b"\xff\xff\x00unconfirmed"
+FORMER_SEEDS_ROW: Final = b"\xff\xff\x00former seeds"
+LAST_ADDRESS_ROW: Final = b"\xff\xff\x00last address"
+HANDED_OVER_ROW: Final = b"\xff\xff\x00handed over"
+
+END_OF_DATA: Final = b"\x80\x00\x00"
+"""All data rows, of every possible partition, are below this key."""
+
+# Module constants, because they are used for every key of every message.
+_BUCKET_MAX: Final = limits.BUCKET_NAME_BYTES_MAX
+_KEY_MAX: Final = limits.KEY_BYTES_MAX
+_ATOMIC: Final = 128
+
+LEASE_BUCKET: Final = "dynamokv.locks"
+"""The atomic bucket of all locks and elections."""
+
+_LEASES: Final = bytes((_ATOMIC + len(LEASE_BUCKET),)) + LEASE_BUCKET.encode()
+
+BARRIER_BUCKET: Final = b"dynamokv.barriers"
+"""The bucket of the keys that barriers delete (``protocol/coordinator/lost_write.py``). It holds no
+value."""
+
+_BARRIERS: Final = bytes((len(BARRIER_BUCKET),)) + BARRIER_BUCKET
+
+
+def _lengths(before: int, *kinds: int) -> list[range]:
+    """For each first byte of a name, the valid lengths of the name with ``before`` more bytes."""
+    lengths = [range(0)] * 256
+    for kind in kinds:
+        for bucket in range(_BUCKET_MAX + 1):
+            shortest = before + 1 + bucket + 1
+            lengths[kind + bucket] = range(shortest, shortest + _KEY_MAX)
+    return lengths
+
+
+_NAME_LENGTHS: Final = _lengths(0, 0)
+_ATOMIC_NAME_LENGTHS: Final = _lengths(0, _ATOMIC)
+_ROW_LENGTHS: Final = _lengths(ROW_PREFIX_BYTES, 0, _ATOMIC)
+_ATOMIC_ROW_LENGTHS: Final = _lengths(ROW_PREFIX_BYTES, _ATOMIC)
+
+
+def name_of(bucket: bytes, key: bytes) -> bytes:
+    """The name of a key in a bucket; the default bucket is ``b""``."""
+    return bytes((len(bucket),)) + bucket + key
+
+
+def atomic_name(bucket: bytes, key: bytes) -> bytes:
+    return bytes((_ATOMIC + len(bucket),)) + bucket + key
+
+
+def split_name(name: bytes) -> tuple[bytes, bytes]:
+    """The bucket and the key of an ordinary or an atomic name."""
+    end = 1 + name[0] % _ATOMIC
+    return name[1:end], name[end:]
+
+
+def bucket_prefix(row: bytes) -> bytes:
+    """The part of a data row's key that all keys of its bucket share in that partition. A shorter
+    key is returned as it is."""
+    length = row[ROW_PREFIX_BYTES] % _ATOMIC if len(row) > ROW_PREFIX_BYTES else 0
+    return row[: ROW_PREFIX_BYTES + 1 + length]
+
+
+def row_key(partition: int, name: bytes) -> bytes:
+    return partition.to_bytes(2) + b"\x01" + name
+
+
+def partition_range(partition: int) -> tuple[bytes, bytes]:
+    """The key range of a partition: first key, and end (exclusive)."""
+    return partition.to_bytes(2) + b"\x00", (partition + 1).to_bytes(2) + b"\x00"
+
+
+def prefix_range(partition: int, prefix: bytes) -> tuple[bytes, bytes]:
+    """The range of the data rows in a partition whose names begin with this prefix."""
+    first = row_key(partition, prefix)
+    stem = first.rstrip(b"\xff")
+    return first, stem[:-1] + bytes((stem[-1] + 1,))
+
+
+def partition_of(row: bytes) -> int:
+    """The partition of a data row, or of any key with such a prefix."""
+    return row[0] << 8 | row[1]
+
+
+def tree_row(partition: int) -> bytes:
+    """Where a store keeps the tree of a partition while the node is down."""
+    return TREE_ROWS + partition.to_bytes(2)
+
+
+def hint_row(target: NodeId, row: bytes) -> bytes:
+    """The row key of the hint that ``target`` missed a write of ``row``."""
+    return HINTS + target + row
+
+
+def split_hint_row(key: bytes) -> tuple[NodeId, bytes]:
+    """The target and the missed row of a hint's key."""
+    end = len(HINTS) + NODE_ID_BYTES
+    return NodeId(key[len(HINTS) : end]), key[end:]
+
+
+def marks_row(peer: NodeId) -> bytes:
+    """The row key of what this member and another one remember of each other."""
+    return b"\xff\xff\x00marks" + peer
+
+
+def term_row(partition: int) -> bytes:
+    """The row key of a partition's promised term."""
+    return TERMS + partition.to_bytes(2)
+
+
+def horizon_row(partition: int) -> bytes:
+    return HORIZONS + partition.to_bytes(2)
+
+
+def copy_row(partition: int) -> bytes:
+    """The row key of the move that a partition's rows belong to."""
+    return COPIES + partition.to_bytes(2)
+
+
+def is_name(name: bytes) -> bool:
+    """Whether these bytes are a valid name, with bucket and key within their limits."""
+    return len(name) in _NAME_LENGTHS[name[0]] if name else False
+
+
+def is_any_name(name: bytes) -> bool:
+    """Whether this is the name of an ordinary or of an atomic key."""
+    return is_name(name) or is_atomic_name(name)
+
+
+def is_atomic_name(name: bytes) -> bool:
+    """Whether these bytes are a valid name of an atomic key."""
+    return len(name) in _ATOMIC_NAME_LENGTHS[name[0]] if name else False
+
+
+def is_lease_name(name: bytes) -> bool:
+    """Whether this is the name of a lock or an election."""
+    return name.startswith(_LEASES)
+
+
+def is_lock_row(key: bytes) -> bool:
+    """Whether this is the key of the row of a lock or an election."""
+    return key.startswith(_LEASES, ROW_PREFIX_BYTES)
+
+
+def is_barrier_row(key: bytes) -> bool:
+    return key.startswith(_BARRIERS, ROW_PREFIX_BYTES)
+
+
+def is_atomic_row(key: bytes) -> bool:
+    """Whether these bytes are a valid key of an atomic key's row."""
+    try:
+        fits = len(key) in _ATOMIC_ROW_LENGTHS[key[ROW_PREFIX_BYTES]]
+    except IndexError:
+        return False
+    return fits and key[2] == KEYSPACE_DATA and key < END_OF_DATA
+
+
+def is_data_row(key: bytes) -> bool:
+    """Whether these bytes are a valid key of a data row."""
+    try:
+        fits = len(key) in _ROW_LENGTHS[key[ROW_PREFIX_BYTES]]
+    except IndexError:
+        return False
+    return fits and key[2] == KEYSPACE_DATA and key < END_OF_DATA
+
+
+def are_data_rows(keys: Iterable[bytes]) -> bool:
+    """Whether all of these are valid keys of data rows."""
+    return all(map(is_data_row, keys))

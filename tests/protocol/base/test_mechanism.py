@@ -1,0 +1,19 @@
+"""The node passes each event to all its mechanisms."""
+
+from collections import Counter
+
+from dynamokv.protocol.base.mechanism import Mechanism
+from tests.protocol.single_node import SingleNode
+
+
+def test_each_mechanism_of_the_node_is_in_its_tuple_once():
+    node = SingleNode().node
+    owners = (node, *node.mechanisms)
+    found = {it for owner in owners for it in vars(owner).values() if isinstance(it, Mechanism)}
+    assert Counter(node.mechanisms) == Counter(found)
+
+
+def test_no_message_or_event_has_two_handlers():
+    parts = SingleNode().node.mechanisms
+    kinds = Counter(kind for it in parts for kind in (*it.handlers, *it.gated, *it.events))
+    assert set(kinds.values()) == {1}

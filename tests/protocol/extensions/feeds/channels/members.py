@@ -1,0 +1,62 @@
+"""A member whose peers are played by hand. They name their releases at once."""
+
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.extensions.feeds.channels.publisher import owners_in_order
+from dynamokv.ring.record_codec import encode
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.channels import encode_message
+from dynamokv.wire.messages.features import ASKS_FEATURES
+from tests.protocol.single_node import NAME, SingleNode, of
+from tests.ring.records import ids, owned_by, ring_record, with_all_voters
+
+ME, A, B, C, D = ids(*range(5))
+
+
+def publish(number=0, name=NAME, value=b"value"):
+    """A request of the application, or with a number, one that a publisher has sent."""
+    return m.Publish(number, 0, 5000, [name], value, 7 if number else 0, number, 0)
+
+
+def message(number, value=b"value"):
+    return encode_message(publish(number, value=value))
+
+
+class Member(SingleNode):
+    """A member of five, in which these members own everything.
+
+    Attributes:
+        levels: what each peer answers when asked for its features; None for no answer.
+        out: the replies and messages that no test has taken, with their receivers.
+    """
+
+    def __init__(self, *owners):
+        self.levels, self.out = {}, []
+        super().__init__(topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *owners))
+        assert owners_in_order(self.state, NAME) == list(owners)
+
+    def step(self, event):
+        effects = super().step(event)
+        self.out += [(e.LOCAL, it.message) for it in of(e.Reply, effects)] + of(e.Send, effects)
+        for peer, asked in of(e.Send, effects):
+            if type(asked) is m.TopologyRequest and asked.id == ASKS_FEATURES:
+                level = self.levels.get(peer, 1)
+                old = m.TopologyReply(ASKS_FEATURES, encode(self.topology))
+                if level is not None:
+                    self.receive(peer, m.Features(level) if level else old)
+        return effects
+
+    def relink(self, peer, level):
+        """Reconnect a peer that announces this feature level; with None, it announces none."""
+        self.levels[peer] = level
+        self.step(e.PeerDown(peer))
+        self.step(e.PeerUp(peer))
+
+    def take(self, kind, peer=e.LOCAL):
+        """The messages of this kind for a peer, or for the application."""
+        found = [it for it in self.out if it[0] == peer and type(it[1]) is kind]
+        self.out = [it for it in self.out if it not in found]
+        return [message for _, message in found]
+
+    def send(self, peer, request):
+        """A request of a peer that knows the topology."""
+        self.receive(peer, request._replace(version=self.state.version))

@@ -1,0 +1,273 @@
+"""A copy is the result of a quorum read, and goes before its record changes."""
+
+import pytest
+
+from dynamokv import limits
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.process_state import ProcessState, Settings
+from dynamokv.protocol.extensions.leases.replies import reply_from
+from dynamokv.protocol.extensions.leases.state import copies
+from dynamokv.protocol.fast_path.reads import FastGet
+from dynamokv.types import Consistency
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Claim, ClaimAll, decode_outcome, encode_call
+from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, WritesSettled
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of
+from tests.protocol.extensions.leases.leasing import NEW, OLD, Leasing, digests, holding, replies
+from tests.protocol.extensions.paxos.requests import delete, read, write
+from tests.protocol.single_node import (
+    CLIENT,
+    NAME,
+    get_request,
+    only,
+    reply,
+    sent,
+)
+
+OTHER_NAME = name_of(b"", b"other")
+
+
+def test_a_copy_gives_what_the_quorum_gave_without_a_message():
+    lone = Leasing()
+    lone.hold(OLD)
+    lone.grant(lone.ask_for_leases())
+    asked = reply(lone.receive(*lone.begin_read()))
+    (effect,) = lone.get()
+    assert effect.message._replace(replicas=[]) == asked._replace(replicas=[])
+    assert set(effect.message.replicas) == {lone.me, *lone.peers}
+
+
+def test_a_read_on_the_fast_path_makes_a_copy_too():
+    lone = holding()
+    lone.state.returned.clear()
+    lone.state.slow.clear()
+    peer, same = lone.begin_read(OTHER_NAME)
+    assert type(lone.node.pending.operations[same.id]) is FastGet
+    lone.receive(peer, same)
+    assert lone.has_copy(OTHER_NAME)
+
+
+def test_a_client_is_answered_from_the_copy():
+    lone = holding()
+    (effect,) = lone.receive(CLIENT, get_request(id=9, sealed=False))
+    assert (effect.peer, effect.message.id, effect.message.records) == (CLIENT, 9, [OLD])
+    assert sent(m.Fetch, lone.receive(CLIENT, get_request(OTHER_NAME, id=10)))
+
+
+def test_an_absent_key_has_a_copy_too():
+    lone = holding()
+    assert lone.read(OTHER_NAME) == b""
+    assert reply(lone.get(NAME, OTHER_NAME)).records == [OLD, b""]
+
+
+@pytest.mark.parametrize(("level", "is_local"), [(1, True), (2, True), (3, False), (255, False)])
+def test_copies_serve_a_majority_and_less(level, is_local):
+    assert bool(replies(holding().get(level=level))) is is_local
+
+
+def test_a_read_of_less_than_a_majority_makes_no_copy():
+    lone = holding()
+    lone.get(OTHER_NAME, level=Consistency.ONE)
+    assert not lone.has_copy(OTHER_NAME)
+
+
+def test_copies_that_exceed_an_answer_are_read_as_usual(monkeypatch):
+    lone = holding()
+    monkeypatch.setattr(limits, "ANSWER_BYTES_MAX", len(OLD))
+    assert sent(m.Fetch, lone.get())
+
+
+def test_a_worker_without_a_topology_gets_no_reply():
+    lone = holding()
+    worker = ProcessState(Settings(), lone.state.clock, lone.state.rng)
+    assert reply_from(lone.table, worker, 1, get_request()) is None
+
+
+def test_a_write_drops_the_copy_before_it_is_durable():
+    lone = holding()
+    lone.replicate(NEW)
+    assert not lone.has_copy()
+
+
+def test_a_read_that_a_write_has_overtaken_makes_no_copy():
+    lone = holding()
+    confirmation = lone.begin_read(OTHER_NAME)
+    lone.replicate(NEW, lone.state.locate(OTHER_NAME)[0])
+    lone.receive(*confirmation)
+    assert not lone.has_copy(OTHER_NAME)
+
+
+def test_a_result_that_the_holder_lacks_makes_no_copy():
+    lone = holding()
+    peer, same = lone.begin_read(OTHER_NAME)
+    assert reply(lone.receive(peer, m.Fetched(same.id, [NEW]))).records == [NEW]
+    assert not lone.has_copy(OTHER_NAME)
+
+
+def test_a_record_that_has_become_unreadable_makes_no_copy():
+    lone = holding()
+    confirmation = lone.begin_read(OTHER_NAME)
+    lone.store.disk.damaged.add(lone.state.locate(OTHER_NAME)[0])
+    lone.receive(*confirmation)
+    assert not lone.has_copy(OTHER_NAME)
+
+
+def test_a_read_from_before_a_new_generation_makes_no_copy():
+    lone = holding(hedge_after=1)
+    confirmation = lone.begin_read(OTHER_NAME)
+    lone.renew(generation=2)
+    assert replies(lone.receive(*confirmation))
+    assert not lone.has_copy(OTHER_NAME)
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_holder_that_lacks_a_write_drops_its_copy_and_distrusts_its_reads(is_damaged):
+    lone = holding()
+    confirmation = lone.begin_read(OTHER_NAME)
+    if is_damaged:
+        lone.store.disk.damaged.add(lone.row)
+    effects = lone.receive(lone.peers[0], DropCopies(5, [lone.row], digests(NEW)))
+    lone.receive(*confirmation)
+    assert only(CopiesDropped, effects).id == 5
+    assert (lone.has_copy(), lone.has_copy(OTHER_NAME)) == (False, False)
+
+
+def test_a_holder_that_has_the_record_keeps_its_copy():
+    lone = holding()
+    assert only(CopiesDropped, lone.receive(lone.peers[0], DropCopies(5, [lone.row], digests(OLD))))
+    assert lone.has_copy()
+    lone.receive(lone.peers[0], DropCopies(6, [], []))
+    assert not lone.has_copy()
+
+
+def test_a_member_without_copies_confirms_at_once():
+    lone = Leasing()
+    assert only(CopiesDropped, lone.receive(lone.peers[0], DropCopies(5, [lone.row], digests(NEW))))
+
+
+def test_a_watch_that_is_ahead_of_the_holder_drops_its_copy():
+    lone = holding()
+    keys = lone.node.feeds.keys
+    watch = keys.subscribe(object(), 1, NAME)
+    watch.subscribers.clear()
+    keys._show(watch, NEW, lone.state.clock.monotonic())
+    assert not lone.has_copy()
+
+
+@pytest.mark.slow
+def test_reads_make_few_copies_until_hits_have_earned_more():
+    lone = holding()
+    names = [name_of(b"", b"%d" % number) for number in range(400)]
+
+    def copies_after_reading():
+        for name in names:
+            lone.read(name)
+        return sum(map(lone.has_copy, names))
+
+    assert 100 < copies_after_reading() < 200
+    for _ in range(300):
+        lone.read()
+    lone.renew()
+    assert copies_after_reading() == len(names)
+
+
+# --- notices
+
+
+def notice(lone, found=NEW, key=None, **changes):
+    message = WritesSettled(lone.state.load.queue_delay.life, 0, [key or lone.row], digests(found))
+    lone.receive(lone.peers[0], message._replace(**changes))
+
+
+@pytest.mark.parametrize(
+    ("change", "restores"),
+    [({}, True), ({"run": 1}, False), ({"found": OLD}, False)],
+)
+def test_a_notice_restores_the_copy_of_a_write(change, restores):
+    lone = holding()
+    lone.replicate(NEW)
+    lone.durable()
+    notice(lone, **change)
+    assert [done.records for done in replies(lone.get())] == [[NEW]] * restores
+
+
+def test_a_key_that_is_only_written_gets_no_copy():
+    lone = holding()
+    key = lone.state.locate(OTHER_NAME)[0]
+    lone.replicate(NEW, key)
+    notice(lone, key=key)
+    assert not lone.has_copy(OTHER_NAME)
+
+
+def test_the_keys_to_restore_are_bounded(monkeypatch):
+    monkeypatch.setattr(copies, "DROPPED_MAX", 0)
+    lone = holding()
+    lone.replicate(NEW)
+    notice(lone)
+    assert not lone.has_copy()
+
+
+def test_a_coordinator_restores_its_own_copy_when_it_answers():
+    lone = holding()
+    id, _ = lone.write()
+    assert not lone.has_copy()
+    lone.receive(lone.peers[0], m.Replicated(id))
+    assert reply(lone.get()).records == [lone.store.rows[lone.row]]
+
+
+# --- atomic keys
+
+
+def atomic_read(lone, name=None):
+    """The effects of a read, once a peer has confirmed it."""
+    effects = lone.step(e.Request(1, read(names=[name or lone.name_])))
+    for peer, claim in sent(ClaimAll, effects).items():
+        effects = lone.receive(peer, m.Same(claim.id))
+    return effects
+
+
+def test_an_atomic_key_is_read_from_its_copy_with_its_version():
+    lone = holding()
+    written = lone.put()
+    assert not lone.has_copy(lone.name_)
+    atomic_read(lone)
+    (effect,) = lone.step(e.Request(1, read(names=[lone.name_])))
+    assert effect.message == written
+    lone.put(delete())
+    batch = m.AtomicBatch(0, 0, 5000, [lone.name_], [encode_call(read())], [])
+    (outcome,) = reply(lone.step(e.Request(1, batch))).outcomes
+    assert decode_outcome(1, outcome) == m.AtomicDone(1, False, 0, b"", 0)
+
+
+def test_a_read_that_has_failed_at_a_holder_brings_it_the_term():
+    lone = holding()
+    lone.put()
+    atomic_read(lone)
+    lone.lease_to(lone.peers[0])
+    assert set(sent(Claim, lone.ask(read(again=True)))) == set(lone.peers)
+
+
+def test_a_write_is_never_answered_from_a_copy():
+    lone = holding()
+    lone.put()
+    atomic_read(lone)
+    batch = m.AtomicBatch(0, 0, 5000, [lone.name_], [encode_call(write())], [])
+    assert not replies(lone.step(e.Request(1, batch)))
+
+
+def test_the_expiry_of_an_atomic_key_has_to_be_decided():
+    lone = holding()
+    lone.put(write(ttl_ms=100))
+    atomic_read(lone)
+    lone.wait(0.1)
+    assert lone.has_copy(lone.name_)
+    assert sent(ClaimAll, lone.step(e.Request(1, read(names=[lone.name_]))))
+
+
+def test_a_lock_has_no_copy():
+    lone = holding()
+    name = atomic_name(LEASE_BUCKET.encode(), b"job")
+    lone.state.leases.copies.after_read(
+        lone.state.clock.monotonic(), [lone.state.locate(name)[0]], [b""], ()
+    )
+    assert not lone.has_copy(name)

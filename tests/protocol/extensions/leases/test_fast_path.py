@@ -1,0 +1,103 @@
+"""The fast and the general path do the same under partial leases and loans."""
+
+from collections import Counter
+
+import pytest
+
+from dynamokv.protocol.fast_path.write import ShortWrite
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Claim, ClaimAll, Propose, term_of
+from dynamokv.wire.messages.loans import Recall, Recalled
+from dynamokv.wire.messages.read_leases import (
+    CopiesDropped,
+    DropCopies,
+    LeaseGranted,
+    LeaseRequest,
+    PartialLeaseRequest,
+)
+from dynamokv.wire.stored.keys import is_atomic_row
+from tests.protocol.extensions.leases.leasing import RUN, digests, lending
+from tests.protocol.extensions.paxos.coordinating import elsewhere
+from tests.protocol.fast_path.test_atomic_reads import AtomicTwins
+from tests.protocol.fast_path.test_reads import Twins
+from tests.protocol.single_node import ELSE, NOW
+
+
+class LendingTwins(Twins):
+    QUESTIONS = (
+        *Twins.QUESTIONS,
+        *AtomicTwins.QUESTIONS,
+        Recall,
+        LeaseRequest,
+        PartialLeaseRequest,
+    )
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        options = {"one_round_trip": False}
+        self.short, self.long = (lending(fast_path=it, **options) for it in (True, False))
+        for lone in (self.short, self.long):
+            lone.state.slow.clear()
+            lone.state.returned.clear()
+
+    def do(self, action):
+        super().do(action)
+        assert self.short.table.copies == self.long.table.copies
+        assert vars(self.short.state.leases.copies.settled) == vars(
+            self.long.state.leases.copies.settled
+        )
+
+    def _answer_to(self, asked):
+        self.usual[kind := type(asked)] += 1
+        if kind in (LeaseRequest, PartialLeaseRequest):
+            return LeaseGranted(asked.run, asked.number, 500, RUN, 1)
+        answer = {Recall: Recalled, DropCopies: CopiesDropped}.get(kind)
+        return answer(asked.id) if answer else super()._answer_to(asked)
+
+    def wait(self):
+        self.do(lambda lone: lone.after(0.015))
+
+    def lend(self):
+        names = self.some_names()
+        self.do(lambda lone: lone.loan_to(*names))
+
+    def grant(self):
+        without = self.short.peers[: self.random.randrange(2)]
+        self.do(lambda lone: lone.lease_to(lone.peers[1], without))
+
+    def serve(self):
+        """The owner that the holder may go without coordinates."""
+        self.tickets += 1
+        key, term = self.short.state.locate(self.random.choice(self.names))[0], term_of(1, 9, ELSE)
+        head, new = (self.tickets, 1, 5000), [elsewhere(term, b"\0new", NOW + self.tickets)]
+        request, held = m.Replicate(*head, [key], new), digests(self.short.store.rows.get(key))
+        if is_atomic_row(key):
+            claims = Claim(*head, term, [key], held), ClaimAll(*head, [term], [key], held)
+            request = self.random.choice((*claims, Propose(*head, term, [key], new)))
+        self.do(lambda lone: lone.receive(lone.peers[0], request))
+
+
+class AtomicLendingTwins(LendingTwins, AtomicTwins):
+    put = get = AtomicTwins.call
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [LendingTwins, AtomicLendingTwins])
+def test_both_ways_do_the_same(kind):
+    seen = Counter()
+    for seed in range(12):
+        twins = kind(seed)
+        often = (twins.answer, twins.answer, twins.disk) * 4
+        others = (
+            twins.put,
+            twins.get,
+            twins.lend,
+            twins.lend,
+            twins.grant,
+            twins.serve,
+            twins.wait,
+        )
+        for _ in range(300):
+            twins.random.choice(often + others)()
+        seen += twins.usual
+    assert min(seen[ShortWrite], seen[Recall], seen[DropCopies]) > 10

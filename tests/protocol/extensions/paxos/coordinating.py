@@ -1,0 +1,95 @@
+"""The coordinator of an atomic key, whose peers are played by hand."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.types import Actor
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import (
+    Action,
+    AtomicDone,
+    AtomicRequest,
+    Claim,
+    Propose,
+    Register,
+)
+from dynamokv.wire.stored.keys import atomic_name, partition_of
+from dynamokv.wire.stored.registers import latest
+from tests.protocol.extensions.paxos.requests import write
+from tests.protocol.single_node import ELSE, NOW, SingleNode, record, reply, sent
+
+OTHER = Actor(b"another1")
+
+
+class Coordinator(SingleNode):
+    """The first owner of a key.
+
+    Attributes:
+        name, key: of the key.
+    """
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        names = (atomic_name(b"", b"%d" % number) for number in range(99))
+        self.name_ = next(it for it in names if self.owners_of(it)[0] == self.me)
+        self.key = self.state.locate(self.name_)[0]
+
+    def owners_of(self, name: bytes) -> tuple[bytes, ...]:
+        return self.state.owners[partition_of(self.state.locate(name)[0])]
+
+    def ask(self, request: AtomicRequest) -> list[Effect]:
+        """The application asks. This node has tried in vain to read by itself."""
+        again = request.again or request.action == Action.READ
+        return self.step(e.Request(1, request._replace(names=[self.name_], again=again)))
+
+    def claim(self) -> Claim:
+        """The claim that is under way."""
+        return next(iter(sent(Claim, self.last).values()))
+
+    def agree(self, id: int, peer: int = 0) -> list[Effect]:
+        return self.receive(self.peers[peer], m.Same(id))
+
+    def accept(self, id: int, peer: int = 0) -> list[Effect]:
+        return self.receive(self.peers[peer], m.Replicated(id))
+
+    def put(self, request: AtomicRequest | None = None) -> AtomicDone:  # type: ignore[override]
+        """A write that all accept."""
+        claims = sent(Claim, self.ask(request or write()))
+        proposed = self.last
+        if claims:
+            self.durable()
+            proposed = self.agree(next(iter(claims.values())).id)
+        proposal = sent(Propose, proposed)[self.peers[0]]
+        self.durable()
+        done = reply(self.accept(proposal.id))
+        assert isinstance(done, AtomicDone)
+        return done
+
+    def held(self) -> Register:
+        found = latest(self.store.newest(self.key) or b"")
+        assert found is not None
+        return found
+
+
+def elsewhere(
+    term: bytes, content: bytes, time: int = NOW, register: Register | None = None
+) -> bytes:
+    """A record that another coordinator has made."""
+    register = register or Register(term, time, 0, 0, b"", content)
+    return record((ELSE, time, register.encode()))
+
+
+def claim_in(effects: list[Effect]) -> Claim:
+    """The claim that the other owners get."""
+    first, *others = sent(Claim, effects).values()
+    assert all(other == first for other in others)
+    return first
+
+
+def done_in(effects: list[Effect]) -> AtomicDone:
+    done = reply(effects)
+    assert isinstance(done, AtomicDone)
+    return done

@@ -1,0 +1,286 @@
+"""An owner reads atomic keys, with peers that are played by hand."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.testing.simulation.cluster import Cluster
+from dynamokv.testing.simulation.process import Process
+from dynamokv.types import Durability
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import FailedCode, atomic
+from dynamokv.wire.messages.atomic import (
+    ALONE,
+    AtomicBatch,
+    AtomicBatchDone,
+    AtomicDone,
+    AtomicRequest,
+    Claim,
+    ClaimAll,
+    Propose,
+    decode_outcome,
+    encode_call,
+)
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import atomic_name, partition_of
+from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, claim_in, elsewhere
+from tests.protocol.extensions.paxos.requests import increment, read, write
+from tests.protocol.single_node import NOW, failed, no_reply, only, reply, sent
+from tests.ring.records import owned_by, renewed
+
+
+class Reader(Coordinator):
+    """An owner that coordinates none of its keys."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        names = (atomic_name(b"", b"%d" % number) for number in range(99))
+        self.name_ = next(it for it in names if self.owners_of(it)[0] != self.me)
+        self.key = self.state.locate(self.name_)[0]
+        self.term = atomic.term_of(self.state.version, 1, OTHER)
+        self.promise(self.term)
+        self.hold(elsewhere(self.term, b"\0value"))
+
+    def promise(self, term: bytes) -> None:
+        """The coordinator of this term has claimed the partition."""
+        self.receive(self.peers[0], Claim(7, self.state.version, 1_000, term, [self.key], [0]))
+        self.durable()
+
+    def hold(self, record: bytes) -> None:
+        self.store.disk.rows[self.key] = record
+
+    def read(self) -> list[Effect]:
+        names = [self.name_] * 2
+        return self.step(
+            e.Request(1, AtomicBatch(0, 0, 1_000, names, [encode_call(read())] * 2, []))
+        )
+
+    def read_alone(self) -> list[Effect]:
+        return self.step(e.Request(1, read(names=[self.name_])))
+
+
+def told(effects: list[Effect]) -> list[AtomicDone | None]:
+    """What the callers are told; None if the coordinator has to read."""
+    done = reply(effects)
+    assert isinstance(done, AtomicBatchDone)
+    return [None if it == ALONE else decode_outcome(0, it) for it in done.outcomes]
+
+
+def test_another_owner_confirms_what_this_one_holds() -> None:
+    one = Reader()
+    claim = only(ClaimAll, one.read())
+    assert (claim.terms, claim.keys) == ([one.term], [one.key])
+    assert claim.digests == [records.digest(one.store.newest(one.key))]
+    assert [it and it.content for it in told(one.agree(claim.id))] == [b"\0value"] * 2
+
+
+def test_a_read_alone() -> None:
+    one = Reader()
+    done = reply(one.agree(only(ClaimAll, one.read_alone()).id))
+    assert isinstance(done, AtomicDone)
+    assert (done.id, done.content) == (1, b"\0value")
+    one.state.terms.stored.clear()
+    assert failed(one.read_alone()) == FailedCode.REPEAT
+    asked = one.step(e.Request(1, read(names=[one.name_], again=True)))
+    assert set(sent(AtomicRequest, asked)) == {one.owners_of(one.name_)[0]}
+
+
+def test_a_key_without_a_record_is_absent() -> None:
+    one = Reader()
+    del one.store.disk.rows[one.key]
+    found = told(one.agree(only(ClaimAll, one.read()).id))
+    assert found == [AtomicDone(0, False, 0, b"", 0)] * 2
+
+
+def test_a_write_since_then_is_not_shown() -> None:
+    """It may not be decided yet, and had not ended when the read began."""
+    one = Reader()
+    claim = only(ClaimAll, one.read())
+    one.hold(elsewhere(one.term, b"\0next"))
+    assert [it and it.content for it in told(one.agree(claim.id))] == [b"\0value"] * 2
+
+
+@pytest.mark.parametrize("term", [atomic.term_of(1, 0, OTHER), atomic.term_of(1, 2, OTHER)])
+def test_a_value_of_another_term_is_left_to_the_coordinator(term: bytes) -> None:
+    """It has to be proposed again before it is shown."""
+    one = Reader()
+    one.hold(elsewhere(term, b"\0leftover"))
+    assert told(one.read()) == [None, None]
+
+
+def test_a_value_from_before_a_move_is_left_to_the_coordinator() -> None:
+    one = Reader()
+    one.learn(renewed(one.topology))
+    assert told(one.read()) == [None, None]
+
+
+def test_a_partition_that_was_never_claimed_is_left_to_the_coordinator() -> None:
+    one = Reader()
+    one.state.terms.stored.clear()
+    assert told(one.read()) == [None, None]
+
+
+def test_an_expired_value_is_left_to_the_coordinator() -> None:
+    one = Reader()
+    wall_ms = one.state.clock.wall_ms()
+    register = atomic.Register(one.term, 1, wall_ms + 500, 0, b"", b"\0value")
+    one.hold(elsewhere(one.term, b"", register=register))
+    assert told(one.agree(only(ClaimAll, one.read()).id)) != [None, None]
+    one.wait(0.6)
+    assert told(one.agree(only(ClaimAll, one.read()).id)) == [None, None]
+
+
+def test_without_a_majority_the_coordinator_reads() -> None:
+    one = Reader()
+    ((first, claim),) = sent(ClaimAll, one.read()).items()
+    differs = m.Refused(claim.id, m.RefusedReason.DIFFERS, "")
+    ((second, _),) = sent(ClaimAll, one.receive(first, differs)).items()
+    assert failed(one.receive(second, differs)) == FailedCode.REPEAT
+
+
+def test_a_silent_owner_is_not_waited_for() -> None:
+    """Its link may live for seconds."""
+    one = Reader()
+    ((first, claim),) = sent(ClaimAll, one.read_alone()).items()
+    one.receive(first, m.Refused(claim.id, m.RefusedReason.DIFFERS, ""))
+    assert failed(one.after(one.state.load.hedging.delay)) == FailedCode.REPEAT
+
+
+def test_owners_that_are_all_late_get_half_of_the_time() -> None:
+    """A distant ring would otherwise leave every read to the coordinator."""
+    one = Reader()
+    one.read()
+    for _ in range(3):
+        assert no_reply(one.after(one.state.load.hedging.delay))
+    assert failed(one.after(0.5)) == FailedCode.REPEAT
+
+
+def test_the_keys_move_during_a_read() -> None:
+    one = Reader()
+    claim = only(ClaimAll, one.read())
+    effects = one.refresh(one.peers[0], claim.id, renewed(one.topology))
+    assert failed(effects) == FailedCode.REPEAT
+
+
+def test_an_unreadable_key() -> None:
+    one = Reader()
+    one.store.disk.damaged.add(one.key)
+    assert failed(one.read()) == FailedCode.REPEAT
+
+
+def test_a_copy_that_is_still_to_be_deleted_is_not_read() -> None:
+    one = Reader()
+    one.state.unprepared = {partition_of(one.key)}
+    assert failed(one.read()) == FailedCode.REPEAT
+
+
+def test_a_node_that_owns_no_copy_asks_the_coordinator() -> None:
+    one = Reader()
+    one.learn(owned_by(one.topology, *one.peers))
+    assert set(sent(AtomicBatch, one.read())) == {one.peers[0]}
+
+
+# --- the coordinator ------------------------------------------------------------------------------
+
+
+def test_all_owners_promise_a_new_term() -> None:
+    """Two of them would be enough for a write, but the third one could read nothing."""
+    one = Coordinator()
+    assert set(sent(Claim, one.ask(write()))) == set(one.peers)
+    one.put()
+    assert len(sent(Claim, one.ask(read()))) == 1
+
+
+@pytest.mark.parametrize("together", [False, True])
+@pytest.mark.parametrize("how", ["waits", "is cancelled", "is late", "lost its links"])
+def test_a_proposal_that_the_own_disk_refused_ends_the_term(together: bool, how: str) -> None:
+    """The other owners may hold and show it, also if its request has ended before that. So the next
+    write has to look for it."""
+    one = Coordinator()
+    one.put(increment(1))
+    if together:
+        calls = [encode_call(increment(1))]
+        one.step(e.Request(1, AtomicBatch(0, 0, 1_000, [one.name_], calls, [])))
+    else:
+        one.ask(increment(1))
+    if how == "is cancelled":
+        one.step(e.Forget(1))
+    elif how == "is late":
+        one.after(5.1)
+    elif how == "lost its links":
+        for event in (e.PeerDown, e.PeerUp):
+            for peer in one.peers:
+                one.step(event(peer))
+    one.durable(failing="full")
+    one.state.writable = True  # there is room again
+    one.state.full.clear()
+    effects = one.ask(increment(1))
+    assert sent(Propose, effects) == {}
+    assert claim_in(effects).term > one.held().term
+
+
+# --- an owner that has lost something -------------------------------------------------------------
+
+
+def test_an_owner_that_could_not_read_a_row_confirms_nothing() -> None:
+    """Another owner, which has missed the last write, may have restored the row."""
+    one = Reader()
+    older = one.store.newest(one.key)
+    one.hold(elsewhere(one.term, b"\0next", time=NOW + 5))
+    one.store.disk.damaged.add(one.key)
+    assert failed(one.read_alone()) == FailedCode.REPEAT
+    one.receive(one.peers[1], m.Replicate(0, one.state.version, 1_000, [one.key], [older]))
+    one.durable()
+    one.state.trees.unreadable.clear()
+    one.state.doubt.partitions.clear()
+    assert sent(ClaimAll, one.read_alone()) == {}
+
+
+def test_reads_of_a_damaged_row_refuse_no_later_term() -> None:
+    """Otherwise each of them would hold up all atomic keys of the ring."""
+    one = Reader()
+    one.store.disk.damaged.add(one.key)
+    partition, version, promised = partition_of(one.key), one.state.version, []
+    for id in (8, 9):
+        one.receive(one.peers[0], m.Fetch(id, version, 1_000, [one.key], []))
+        promised.append(one.state.terms.promised_in(partition, version))
+        one.wait(1)
+        one.state.hybrid.tick(one.state.clock.wall_ms())
+    assert promised[0] == promised[1] > one.term
+
+
+def asked(cluster: Cluster, process: Process, request: AtomicRequest) -> int:
+    """The number that is told to an application, which asks again if it has to."""
+    done = cluster.ask(process, request)
+    if type(done) is m.Failed and done.code == FailedCode.REPEAT:
+        done = cluster.ask(process, request._replace(again=True))
+    assert type(done) is AtomicDone, done
+    return atomic.integer_in(done.content)
+
+
+def test_an_owner_that_lost_its_last_second_confirms_nothing() -> None:
+    """Another one has missed the last write, so both hold the value before that."""
+    cluster, seeds = Cluster(1, memory=True), ("n1:1", "n2:1", "n3:1")
+    machines = [cluster.machine(seed[:2], durability=Durability.INTERVAL) for seed in seeds]
+    options: Any = {"seeds": seeds, "expect_members": 3}
+    first, second, third = [cluster.start(machine, **options) for machine in machines]
+    cluster.run(4)
+    state = first.state
+    names = (atomic_name(b"", b"%d" % number) for number in range(99))
+    name = next(
+        it for it in names if state.owners[partition_of(state.locate(it)[0])][0] == state.node_id
+    )
+    assert asked(cluster, first, increment(1, names=[name])) == 1
+    cluster.run(2.5)
+    cluster.network.cut(first.address, second.address)
+    assert asked(cluster, first, increment(1, names=[name])) == 2
+    machine = cluster.power_cut(third)
+    cluster.network.mend(first.address, second.address)
+    third = cluster.start(machine)
+    others = {first.state.node_id, second.state.node_id}
+    cluster.run_until(lambda: third.ready and others <= third.state.up)
+    assert asked(cluster, third, read(names=[name])) == 2

@@ -1,0 +1,114 @@
+"""An owner answers the claims and proposals of another one."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from dynamokv.protocol.base.effects import Effect, Write
+from dynamokv.types import Actor
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import RefusedReason, atomic
+from dynamokv.wire.messages.atomic import Claim, Claimed, Outbid, Propose, ProposeAll
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import atomic_name, partition_of
+from tests.protocol.single_node import ELSE, NOW, SingleNode, of, only, record, sent
+from tests.ring.records import ring_record
+
+LOW, TERM, HIGH = (atomic.term_of(1, number, Actor(b"another1")) for number in (1, 2, 3))
+VALUE = record((ELSE, NOW, b"value"))
+
+
+class Owner(SingleNode):
+    """One of the owners of a key."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.key = self.state.locate(atomic_name(b"", b"key"))[0]
+
+    def claim(self, term: bytes = TERM, digest: int = 0) -> list[Effect]:
+        message = Claim(7, self.state.version, 1_000, term, [self.key], [digest])
+        return self.receive(self.peers[0], message)
+
+    def propose(self, term: bytes = TERM) -> list[Effect]:
+        message = Propose(8, self.state.version, 1_000, term, [self.key], [VALUE])
+        return self.receive(self.peers[0], message)
+
+
+def test_a_promise_is_durable_before_it_is_answered() -> None:
+    one = Owner()
+    assert sent(m.Same, one.claim()) == {}
+    assert only(m.Same, one.durable()) == m.Same(7)
+    assert only(m.Same, one.claim()) == m.Same(7), "it need not be written again"
+
+
+def test_lower_terms_are_refused_after_a_promise() -> None:
+    one = Owner()
+    one.claim()
+    assert only(Outbid, one.claim(LOW)) == Outbid(7, TERM)
+    assert only(Outbid, one.propose(LOW)) == Outbid(8, TERM)
+    assert of(Write, one.last) == []
+    one.propose()
+    assert only(m.Replicated, one.durable()) == m.Replicated(8)
+    one.claim(HIGH)
+    assert only(Outbid, one.propose()).term == HIGH
+
+
+def test_what_a_claim_shows_is_durable() -> None:
+    one = Owner()
+    one.claim()
+    one.durable()
+    one.propose()
+    assert sent(Claimed, one.claim()) == {}
+    assert only(Claimed, one.durable()) == Claimed(7, [VALUE])
+    assert only(m.Same, one.claim(digest=records.digest(VALUE))) == m.Same(7)
+
+
+def test_an_owner_that_cannot_write_promises_nothing() -> None:
+    one = Owner()
+    one.claim()
+    assert only(m.Refused, one.durable(failing="full")).reason == RefusedReason.STORAGE
+
+
+def test_an_owner_that_cannot_read_shows_nothing() -> None:
+    one = Owner()
+    one.store.disk.quarantines = False
+    one.store.disk.damaged.add(one.key)
+    assert only(m.Refused, one.claim()).reason == RefusedReason.STORAGE
+
+
+def compares_soon(one: Owner) -> bool:
+    """Whether the partition of the key is scheduled for anti-entropy."""
+    return one.state.hints.unhinted == {partition_of(one.key)}
+
+
+@pytest.mark.parametrize("batched", [False, True])
+def test_an_owner_that_refuses_a_proposal_catches_up_soon(batched: bool) -> None:
+    """The others may decide it. This owner then stayed behind until the slow round came by."""
+    one = Owner()
+    one.claim(HIGH)
+    one.claim(LOW)
+    assert not compares_soon(one)
+    if batched:
+        one.receive(one.peers[0], ProposeAll(8, 1, 1_000, [TERM], [one.key], [VALUE]))
+    else:
+        one.propose()
+    assert compares_soon(one)
+
+
+def test_a_proposal_from_before_a_move_is_caught_up_with_too() -> None:
+    ring = ring_record(3, partitions=8)
+    one = Owner(topology=replace(ring, epoch=2, versions=(2,) * 8))
+    assert only(m.Refresh, one.receive(one.peers[0], Claim(7, 1, 1_000, TERM, [one.key], [0])))
+    assert not compares_soon(one)
+    assert only(m.Refresh, one.receive(one.peers[0], Propose(8, 1, 9, TERM, [one.key], [VALUE])))
+    assert compares_soon(one)
+
+
+def test_so_is_one_that_the_store_does_not_take() -> None:
+    one = Owner()
+    one.state.horizons.fence(partition_of(one.key), NOW + 1, one.peers[0])
+    assert only(m.Refused, one.propose())
+    assert compares_soon(one)

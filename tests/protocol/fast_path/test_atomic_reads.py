@@ -1,0 +1,139 @@
+"""The fast and the general path give the same messages, records and answers for atomic keys."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.fast_path.atomic_reads import FastRead
+from dynamokv.protocol.fast_path.write import ShortWrite
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import atomic
+from dynamokv.wire.messages.features import FEATURE_LEVEL
+from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, LeaseRequest
+from dynamokv.wire.messages.submissions import Submit
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, partition_of, partition_range
+from dynamokv.wire.stored.registers import latest
+from tests.protocol.extensions.paxos import requests
+from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, elsewhere
+from tests.protocol.fast_path.test_reads import CLIENT, Twins
+from tests.protocol.single_node import of, sent
+
+
+class AtomicTwins(Twins):
+    QUESTIONS = (atomic.Claim, atomic.ClaimAll, atomic.Propose, m.AtomicRequest, m.Scan, DropCopies)
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        buckets = (b"", b"", b"", LEASE_BUCKET.encode())
+        names = [atomic_name(buckets[number % 4], b"%d" % number) for number in range(99)]
+        state = self.short.state
+        first = {name: state.owners[partition_of(state.locate(name)[0])][0] for name in names}
+        own = [name for name in names if first[name] == state.node_id]
+        self.names = [*self.random.sample(own, 2), self.random.choice(names)]
+        self.tokens = []
+
+    def call(self):
+        random, name = self.random, self.random.choice(self.names)
+        held = latest(self.short.store.rows.get(self.short.state.locate(name)[0], b""))
+        request = random.choice(
+            (
+                *(requests.read(), requests.read(), requests.read(), requests.touch()),
+                *(requests.write(), requests.write(atomic.integer(5)), requests.write(expected=0)),
+                requests.write(expected=held.version if held else 1),
+                *(requests.delete(), requests.increment(1)),
+            )
+        )
+        self.tickets += 1
+        self.tokens.append(request.token)
+        self.ask(
+            request._replace(
+                names=[name],
+                token=random.choice(self.tokens) if random.random() < 0.05 else request.token,
+                again=random.random() < 0.05,
+                ttl_ms=random.choice((0, 0, 10, 700)),
+                budget_ms=random.choice((0, 50, *[5000] * 18)),
+            )
+        )
+
+    def _answer_to(self, asked):
+        kind, chance, id = type(asked), self.random.random(), asked.id
+        if chance < 0.03:
+            return m.Refused(id, m.RefusedReason.STORAGE, "no")
+        if chance < 0.05 and kind in (atomic.Claim, atomic.Propose):
+            return atomic.Outbid(id, atomic.next_term(asked.version, asked.term, OTHER))
+        if chance < 0.1 and kind is atomic.Claim:
+            return atomic.Claimed(id, [elsewhere(atomic.term_of(0, 1, OTHER), b"\0other")])
+        if kind is m.AtomicRequest:
+            failed = m.Failed.because(id, m.FailedCode.UNAVAILABLE, "no")
+            return failed if chance < 0.2 else m.AtomicDone(id, True, 7, asked.content, 0)
+        if kind is m.Scan:
+            return m.Scanned(id, partition_range(asked.until)[0], [], [])
+        return {atomic.Propose: m.Replicated, DropCopies: CopiesDropped}.get(kind, m.Same)(id)
+
+    def grant(self):
+        self.tickets += 1
+        request = LeaseRequest(7, self.tickets, self.short.state.epoch, 1, 500)
+        for peer in self.short.peers:
+            self.do(lambda lone, peer=peer: lone.receive(peer, request))
+
+
+@pytest.mark.parametrize("first", [0, 15, pytest.param(30, marks=pytest.mark.slow)])
+@pytest.mark.slow
+def test_both_ways_do_the_same(first):
+    usual, held = Counter(), 0
+    for seed in range(first, first + 15):
+        twins = AtomicTwins(seed)
+        often = (twins.call, *[twins.answer] * 3, twins.disk)
+        seldom = (twins.wait, twins.link, twins.forget, twins.grant, twins.grant, twins.horizon)
+        faults = (twins.damage, twins.full_disk)
+        for _ in range(300):
+            twins.random.choice(twins.random.choices((often, seldom, faults), (200, 10, 1))[0])()
+        usual += twins.usual
+        held += twins.short.state.counters["held_answers"]
+    assert min(held, usual[ForwardOp], usual[ShortWrite], usual[FastRead]) > 10
+
+
+@pytest.mark.parametrize("quarantines", [False, True])
+def test_a_row_that_breaks_during_a_clients_read_is_not_shown(quarantines):
+    one = Coordinator()
+    one.put()
+    request = requests.read(id=9, version=one.state.version, names=[one.name_])
+    [(peer, claim)] = sent(atomic.Claim, one.receive(CLIENT, request)).items()
+    assert type(one.node.pending.operations[claim.id]) is FastRead
+    one.store.disk.quarantines = quarantines
+    one.store.disk.damaged.add(one.key)
+    [answer] = of(e.Send, one.receive(peer, m.Same(claim.id)))
+    assert answer.message.code == m.FailedCode.READ_FAILED
+
+
+def test_nothing_is_proposed_over_a_row_whose_read_finds_the_damage():
+    one = Coordinator()
+    one.put()
+    one.store.disk.quarantines = False
+    one.store.disk.damaged.add(one.key)
+    assert not sent(atomic.Propose, one.ask(requests.write()))
+    assert one.state.counters["damaged_reads"] == 1
+
+
+@pytest.mark.parametrize("writable", [False, True])
+def test_a_member_whose_disk_refuses_forwards_on_the_general_path(writable):
+    one = Coordinator()
+    names = (atomic_name(b"", b"%d" % number) for number in range(99))
+    one.name_ = next(name for name in names if one.owners_of(name)[0] != one.me)
+    one.state.slow.clear()
+    one.state.writable = writable
+    one.state.features.levels.update(dict.fromkeys(one.peers, FEATURE_LEVEL))
+    [question] = of(e.Send, one.ask(requests.write()))
+    assert type(question.message) is (Submit if writable else m.AtomicRequest)
+
+
+@pytest.mark.parametrize("fast_path", [False, True])
+def test_a_request_that_arrives_twice_begins_once(fast_path):
+    one = Coordinator(fast_path=fast_path)
+    request = requests.write()._replace(id=9, version=one.state.version, names=[one.name_])
+    assert sent(atomic.Claim, one.receive(CLIENT, request))
+    assert one.receive(CLIENT, request) == []

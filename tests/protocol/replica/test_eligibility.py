@@ -1,0 +1,58 @@
+"""Every cell of the table that says whether a copy counts."""
+
+import pytest
+
+from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.wire.stored.keys import partition_of
+from tests.protocol.single_node import SingleNode
+
+EVENTS = {
+    "healthy": lambda *_: None,
+    "started": lambda lone, _: setattr(lone.state, "in_grace", True),
+    "read-only": lambda lone, _: setattr(lone.state, "writable", False),
+    "doubt": lambda lone, at: lone.state.doubt.begin([at], Cause.DAMAGE),
+    "unprepared": lambda lone, at: lone.state.unprepared.add(at),
+    "moving": lambda lone, at: setattr(lone.state, "is_moving", at.__eq__),
+    "quarantine": lambda lone, _: lone.store.disk.damaged.add(lone.row),
+    "failed-read": lambda lone, at: lone.state.damaged_read([at]),
+}
+
+TABLE = """
+use         healthy  started  read-only  doubt  unprepared  moving  quarantine  failed-read
+read_alone  -        all      -          all    -           -       -           -
+count       -        -        -          one    one         -       -           -
+list        -        -        -          one    one         -       -           one
+coordinate  -        -        all        one    -           -       -           -
+promise     -        -        -          one    one         -       one         one
+propose     -        -        all        one    one         -       one         one
+hold_lease  -        -        all        all    -           one     -           -
+stream      -        -        -          -      -           -       -           one
+compare     -        -        -          one    -           -       -           -
+source      -        -        -          -      -           -       one         one
+"""
+"""Which partitions an event makes unfit for a use: all, the one that it concerns, or none."""
+
+HEAD, *ROWS = map(str.split, TABLE.strip().splitlines())
+
+
+@pytest.mark.parametrize("event", EVENTS)
+def test_each_cell(event):
+    lone = SingleNode()
+    partition = partition_of(lone.row)
+    EVENTS[event](lone, partition)
+    meaning = {"-": [], "one": [partition], "all": list(range(8))}
+    unfit = {
+        name: [it for it in range(8) if eligibility.why_not(lone.state, use, iter([it]))]
+        for name, use in eligibility.USES.items()
+    }
+    assert unfit == {row[0]: meaning[row[HEAD.index(event)]] for row in ROWS}
+    assert list(eligibility.standing_status(lone.state)) == [name for name in unfit if unfit[name]]
+    lone.node._after_event([])
+    assert not (unfit["count"] and lone.node._steady), "the fast path does not ask"
+
+
+def test_an_only_owner_waits_for_no_repair():
+    lone = SingleNode(1)
+    lone.store.disk.damaged.add(lone.row)
+    assert eligibility.standing_status(lone.state) == {}
