@@ -172,6 +172,17 @@ def impure(source: Source) -> Iterator[Finding]:
             yield node.lineno, f"{source.package} opens no file and imports nothing at run time"
 
 
+def foreign_assignment(source: Source) -> Iterator[Finding]:
+    """The parts of a member's state stay in place, and its health changes by named events."""
+    if source.package not in ("protocol", "runtime", "testing"):
+        return
+    for node in source.nodes:
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
+            owner = ast.unparse(node.value)
+            if owner.endswith(("state", "health")):
+                yield node.lineno, f"only {owner} itself assigns its {node.attr}: call a method"
+
+
 def sleeping(source: Source) -> Iterator[Finding]:
     """A sleep is either too short on a busy machine or too long on every other."""
     if source.name == POLLING_HOME:
@@ -222,6 +233,7 @@ SIGNS: Final[dict[Rule, str]] = {
     fsync_outside_files: "|".join(SYNC_CALLS),
     pickling: "|".join(PICKLERS),
     impure: "",
+    foreign_assignment: r"(state|health)\.",
     sleeping: "sleep",
 }
 """What stands in the text of every file that breaks a rule: all others need not be parsed."""
@@ -236,6 +248,7 @@ RULES: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (fsync_outside_files, ("dynamokv",)),
     (pickling, ("dynamokv",)),
     (impure, ("dynamokv",)),
+    (foreign_assignment, ("dynamokv",)),
     (sleeping, ("tests",)),
 )
 
@@ -303,6 +316,7 @@ BAD_FILES: Final[tuple[tuple[Rule, str, str], ...]] = (
     (impure, "dynamokv/ring/x.py", "from dynamokv import config\n"),
     (impure, "dynamokv/ring/x.py", "from dynamokv.config import NodeConfig\n"),
     (impure, "dynamokv/ring/x.py", "rows = open(name).read()\n"),
+    (foreign_assignment, "dynamokv/protocol/x.py", "self._state.health.writable = False\n"),
     (sleeping, "tests/x.py", "import time\ntime.sleep(0.1)\n"),
     (sleeping, "tests/x.py", "import asyncio\nasync def f():\n    await asyncio.sleep(delay)\n"),
     (sleeping, "tests/x.py", "from time import sleep\nsleep(1)\n"),

@@ -160,8 +160,8 @@ def node(
         if peer != NODES[number]:
             core.step(e.PeerUp(peer))
     assert core.ready
-    key, owners = state.locate(NAME)
-    assert set(owners) == set(NODES) == state.up
+    key, owners = state.ring.locate(NAME)
+    assert set(owners) == set(NODES) == state.peers.up
     rows.rows[key] = PLAIN
     return core, key
 

@@ -29,7 +29,7 @@ def test_plan_a_join(benchmark: Benchmark, members: int) -> None:
 
 def test_locate(benchmark: Benchmark) -> None:
     core, key = node(0)
-    assert benchmark(core.state.locate, NAME)[0] == key
+    assert benchmark(core.state.ring.locate, NAME)[0] == key
 
 
 def test_group_1000_names(benchmark: Benchmark) -> None:

@@ -213,14 +213,14 @@ async def check_store(store: stores.Store, keys: int) -> tuple[int, int]:
     """How many values of its partitions the member's own engine has, and how many it lacks."""
     runtime = store.handle._session.running()
     state, engine = runtime.state, runtime.committer.engine
-    seed, partitions = state.topology.seed, state.topology.partitions
+    seed, partitions = state.ring.topology.seed, state.ring.topology.partitions
     written, found, owned = Counter[int](), 0, 0
     for number in range(keys):
         written[partition_of(row_keys.name_of(b"", b"key-%d" % number), seed, partitions)] += 1
         if number % 10_000 == 0:
             await asyncio.sleep(0)  # The member shares this event loop.
     key_at = len(row_keys.row_key(0, row_keys.name_of(b"", b"")))
-    for partition, owners in enumerate(state.owners):
+    for partition, owners in enumerate(state.ring.owners):
         if state.node_id in owners:
             rows = engine.scan(*row_keys.partition_range(partition))
             found += sum(value_of(row[key_at:]) in record for row, record in rows)

@@ -87,11 +87,11 @@ class Pages:
     def names(self, session: Access, skipped: int = 0) -> Call[list[bytes]]:
         """The storage names of the next page, without their first ``skipped`` bytes."""
         state = session.running().state
-        self.partitions = len(state.owners)
+        self.partitions = len(state.ring.owners)
         if self._ahead is None:
             self.start = row_keys.partition_range(0)[0]
             if self._after is not None:
-                self.start = state.locate(self._after)[0] + b"\0"
+                self.start = state.ring.locate(self._after)[0] + b"\0"
             self._ahead = ReadAhead([(self.start, self.partitions)], self._request)
         _, page = yield from self._ahead.next_page()
         self.start, self.over = page.following, self._ahead.over

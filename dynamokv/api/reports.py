@@ -46,14 +46,21 @@ def ask_own_region(session: Access, scope: Scope) -> Call[dict[str, Any]]:
     found = yield from ask_status(scope)
     state = session.running().state
     # Other calls may take turns in between.
-    for _ in range(2 * len(state.member_ids)):
-        if bytes.fromhex(found["node_id"]) not in state.abroad or state.up <= state.abroad:
+    for _ in range(2 * len(state.ring.member_ids)):
+        if (
+            bytes.fromhex(found["node_id"]) not in state.ring.abroad
+            or state.peers.up <= state.ring.abroad
+        ):
             break
         found = yield from ask_status(scope)
-    if scope.level == Consistency.LOCAL_QUORUM and state.regional and state.up <= state.abroad:
+    if (
+        scope.level == Consistency.LOCAL_QUORUM
+        and state.ring.regional
+        and state.peers.up <= state.ring.abroad
+    ):
         reason = (
-            f"LOCAL_QUORUM needs members in this client's region, {state.region!r}, and it reaches "
-            "none: start them, or correct the setting region"
+            f"LOCAL_QUORUM needs members in this client's region, {state.ring.region!r}, and it "
+            "reaches none: start them, or correct the setting region"
         )
         found |= {"healthy": False, "ready": False, "not_ready_because": reason}
     return found

@@ -80,14 +80,14 @@ class RingRows:
     @property
     def ring(self) -> tuple[ClusterId, str]:
         """The id of the ring, and its name."""
-        topology = self._session.running().state.topology
+        topology = self._session.running().state.ring.topology
         assert topology is not None, "a client is open once it knows the topology"
         return topology.cluster_id, topology.cluster
 
     @property
     def partitions(self) -> int:
         """The number of the ring's partitions."""
-        return len(self._session.running().state.owners)
+        return len(self._session.running().state.ring.owners)
 
     def confirmed(self) -> list[bytes]:
         """For each partition, the fingerprint on which a quorum of its owners agrees, if any."""

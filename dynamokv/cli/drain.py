@@ -75,8 +75,8 @@ async def _drain(config: dynamokv.NodeConfig, timeout: float) -> str:
         if await worker.drain(for_good=for_good):
             return "left" if for_good else "stepped_aside"
         await worker.catch_up()
-        if not worker.state.is_member(worker.node_id):
+        if not worker.state.ring.is_member(worker.node_id):
             return "left"  # a worker that was replaced took the answer with it
-        return "not_needed" if len(worker.state.member_ids) == 1 else "failed"
+        return "not_needed" if len(worker.state.ring.member_ids) == 1 else "failed"
     finally:
         await worker.close()

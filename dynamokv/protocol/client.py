@@ -83,11 +83,11 @@ class Attempt:
     def __init__(self, id: int, request: Any, state: ProcessState) -> None:
         self.id = id
         self.request = request
-        self.epoch = state.epoch
-        self.message = _new(type(request), (id, state.version, *request[2:]))
+        self.epoch = state.ring.epoch
+        self.message = _new(type(request), (id, state.ring.version, *request[2:]))
         self.began = now = state.clock.monotonic()
         self.deadline = now + request.budget_ms / 1000
-        self.owners, late = route(state, request, state.locate(request.names[0])[1], id, now)
+        self.owners, late = route(state, request, state.ring.locate(request.names[0])[1], id, now)
         self.turn = now + late if late else self.deadline
         self.patience = min(late or state.round_trips.forward_late, request.budget_ms / 1000)
 
@@ -108,7 +108,7 @@ class Attempt:
         operation.epoch, operation.version = self.epoch, self.message.version
         operation.starts, operation.turn = 1, self.turn
         operation.asked, operation.untried = self.owners[:1], self.owners[1:]
-        down = [owner for owner in operation.untried if owner not in state.up]
+        down = [owner for owner in operation.untried if owner not in state.peers.up]
         operation.failures = [f"{owner.hex()[:8]} (down)" for owner in down]
         return operation
 
@@ -141,7 +141,7 @@ class ClientNode:
         self._moved: set[NodeId] = set()
         # The state with a topology that never changes, for other threads.
         self._snapshot = copy(state)
-        self._attempt_ids = count(state.last_id + _ATTEMPT_IDS)
+        self._attempt_ids = count(state.requests.last_id + _ATTEMPT_IDS)
         self._handlers: dict[type[Any], Callable[[Any], list[Effect]]] = {
             e.Manage: lambda event: self.request(*event),
             e.Forget: lambda event: (
@@ -216,8 +216,8 @@ class ClientNode:
         if not attempt.owners or (state.features.earlier and is_regional(request)):
             return None
         owner = attempt.owners[0]
-        is_stopping = state.stopping.get(owner, 0) > attempt.began
-        if owner not in state.up or is_stopping or state.load.credit.outstanding(owner)[0]:
+        is_stopping = state.peers.stopping.get(owner, 0) > attempt.began
+        if owner not in state.peers.up or is_stopping or state.load.credit.outstanding(owner)[0]:
             return None
         if self.borrower and type(request) in READS and may_be_local(state, request):
             self.borrower.demand.note(request.names)
@@ -246,7 +246,7 @@ class ClientNode:
             return self.pending.fail(message.id, peer, message.detail, untouched=True)
         if type(message) is m.Refresh:
             effects = self.pending.refresh(message.id, peer, message.epoch)
-            if message.epoch > max(self.state.epoch, self._asked_epoch):
+            if message.epoch > max(self.state.ring.epoch, self._asked_epoch):
                 self._asked_epoch = message.epoch
                 effects.append(Send(peer, self.state.features.topology_request))
             return effects
@@ -277,19 +277,21 @@ class ClientNode:
 
     def _on_moved(self, member: NodeId, address: str | None) -> list[Effect]:
         """Connect to a member at a seed's address, unless the topology has that address already."""
-        known = addresses_of(self.state.topology)
+        known = addresses_of(self.state.ring.topology)
         if address is None or address in known.values() or member not in known:
             return []
         self._moved.add(member)
-        self.state.connecting[member] = self.state.clock.monotonic() + LINK_SECONDS
+        self.state.peers.connecting[member] = self.state.clock.monotonic() + LINK_SECONDS
         return [e.Connect(member, address)]
 
     def _forget_moves(self) -> list[Effect]:
         """A member that is no longer at the seed may be back at its address in the topology."""
         state = self.state
-        gone = self._moved.difference(state.up, state.connecting)
+        gone = self._moved.difference(state.peers.up, state.peers.connecting)
         self._moved -= gone
-        return [e.Connect(it, state.address_of(it)) for it in state.member_ids if it in gone]
+        return [
+            e.Connect(it, state.ring.address_of(it)) for it in state.ring.member_ids if it in gone
+        ]
 
     def _on_topology(self, peer: bytes, fields: list[Any]) -> list[Effect]:
         state = self.state
@@ -303,13 +305,16 @@ class ClientNode:
             topology = decode(fields)
         except ValueError as error:
             return [e.Report("ring", "ERROR", state.damaged_topology("a member", error))]
-        if state.topology is not None and topology.cluster_id != state.topology.cluster_id:
+        if (
+            state.ring.topology is not None
+            and topology.cluster_id != state.ring.topology.cluster_id
+        ):
             return self._on_stranger(peer) + self._follow(topology, fields)
         self._end_doubt()
         # A member may confirm an address without a new epoch.
-        is_better = topology.epoch > state.epoch or (
-            topology.epoch == state.epoch
-            and _callable(topology).keys() > _callable(state.topology).keys()
+        is_better = topology.epoch > state.ring.epoch or (
+            topology.epoch == state.ring.epoch
+            and _callable(topology).keys() > _callable(state.ring.topology).keys()
         )
         return self._adopt(topology, fields) if is_better else []
 
@@ -329,9 +334,11 @@ class ClientNode:
     def _follow(self, other: RingRecord, fields: list[Any]) -> list[Effect]:
         """Change to another ring, if the old one is gone."""
         state = self.state
-        is_displaced = {*addresses_of(state.topology).values()} <= {*addresses_of(other).values()}
+        is_displaced = {*addresses_of(state.ring.topology).values()} <= {
+            *addresses_of(other).values()
+        }
         has_waited = state.clock.monotonic() >= self._doubts_since + FOLLOW_SECONDS
-        if state.up or not (is_displaced or has_waited):
+        if state.peers.up or not (is_displaced or has_waited):
             return []
         self._end_doubt()
         text = (
@@ -342,7 +349,7 @@ class ClientNode:
 
     def _adopt(self, topology: RingRecord, fields: list[Any]) -> list[Effect]:
         state = self.state
-        old, new = addresses_of(state.topology), addresses_of(topology)
+        old, new = addresses_of(state.ring.topology), addresses_of(topology)
         state.set_topology(topology)
         self._snapshot = copy(state)
         self._adopted = fields
@@ -351,7 +358,7 @@ class ClientNode:
         self._former.add(peer for peer in old if peer not in new)
         changed = {peer: at for peer, at in _callable(topology).items() if old.get(peer) != at}
         until = state.clock.monotonic() + LINK_SECONDS
-        state.connecting.update(dict.fromkeys(changed, until))
+        state.peers.connecting.update(dict.fromkeys(changed, until))
         effects: list[Effect] = [e.Connect(peer, address) for peer, address in changed.items()]
         if not self.ready:
             self.ready = True
@@ -359,9 +366,9 @@ class ClientNode:
         return effects + self._follow_level() + self.pending.restart_outdated()
 
     def _on_peer_up(self, event: e.PeerUp) -> list[Effect]:
-        if self.state.topology is None:
+        if self.state.ring.topology is None:
             return [Send(event.peer, self.state.features.topology_request)]
-        is_member = self.state.is_member(event.peer)
+        is_member = self.state.ring.is_member(event.peer)
         return self._pings.time(self.state.features.on_peer_up(event.peer)) if is_member else []
 
     def _on_features(self, peer: NodeId, message: m.Features | m.TopologyReply) -> list[Effect]:
@@ -369,12 +376,12 @@ class ClientNode:
         state, ping = self.state, self._pings.on_answer(peer)
         if not state.features.receive(peer, message):
             return ping
-        if why_too_old(state.topology, state.features.levels[peer]):
+        if why_too_old(state.ring.topology, state.features.levels[peer]):
             return self._pass_over(peer)
-        state.linked.add(peer)
-        state.up.add(peer)
-        state.changed_at[peer] = state.clock.monotonic()
-        if state.connecting.pop(peer, None):
+        state.peers.linked.add(peer)
+        state.peers.up.add(peer)
+        state.peers.changed_at[peer] = state.clock.monotonic()
+        if state.peers.connecting.pop(peer, None):
             for id, request in self.pending.operations.items():
                 if isinstance(request, ForwardOp) and request.waits_for_link:
                     self.pending.outdated[id] = 0
@@ -383,15 +390,15 @@ class ClientNode:
     def _pass_over(self, member: bytes) -> list[Effect]:
         """Treat a member as down, because the ring refuses its release."""
         state = self.state
-        text = why_too_old(state.topology, state.features.levels[member])
-        state.connecting.pop(NodeId(member), None)
+        text = why_too_old(state.ring.topology, state.features.levels[member])
+        state.peers.connecting.pop(NodeId(member), None)
         effects = self._on_peer_down(e.PeerDown(member))
         state.features.refused[member] = text
         return effects
 
     def _follow_level(self) -> list[Effect]:
         """A new record may need another feature level."""
-        features, record, effects = self.state.features, self.state.topology, list[Effect]()
+        features, record, effects = self.state.features, self.state.ring.topology, list[Effect]()
         for member in sorted(features.refused):
             if not why_too_old(record, features.last_levels[member]):
                 del features.refused[member]
@@ -402,15 +409,15 @@ class ClientNode:
         return effects
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
-        if event.peer in self.state.up:
-            self.state.changed_at[NodeId(event.peer)] = self.state.clock.monotonic()
+        if event.peer in self.state.peers.up:
+            self.state.peers.changed_at[NodeId(event.peer)] = self.state.clock.monotonic()
         self.state.features.on_peer_down(event.peer)
         self._pings.on_peer_down(event.peer)
-        self.state.linked.discard(NodeId(event.peer))
-        self.state.up.discard(NodeId(event.peer))
-        if self.state.is_member(event.peer):
+        self.state.peers.linked.discard(NodeId(event.peer))
+        self.state.peers.up.discard(NodeId(event.peer))
+        if self.state.ring.is_member(event.peer):
             self._broken.add(event.peer)
-        if self.state.up <= self._broken:
+        if self.state.peers.up <= self._broken:
             self._doubt()
         return self.pending.on_peer_down(event.peer) + self.feeds.on_peer_down(event.peer)
 
@@ -418,8 +425,8 @@ class ClientNode:
         """The members that can serve polls: the nearest first, and among them this name's
         owners."""
         state = self.state
-        members = dict.fromkeys((*state.locate(name)[1], *state.member_ids))
-        return state.nearest_first([member for member in members if member in state.up])
+        members = dict.fromkeys((*state.ring.locate(name)[1], *state.ring.member_ids))
+        return state.nearest_first([member for member in members if member in state.peers.up])
 
     def _on_seed_resolved(self, event: e.SeedResolved) -> list[Effect]:
         """A seed stands for other addresses than before."""
@@ -448,21 +455,27 @@ class ClientNode:
             return effects
         effects += self._former.tick(now)
         state = self.state
-        up = [member for member in state.member_ids if member in state.up]
+        up = [member for member in state.ring.member_ids if member in state.peers.up]
         self._asked_epoch = 0
-        state.connecting = {peer: end for peer, end in state.connecting.items() if end > now}
-        effects += self._forget_moves() + self._pings.time(state.features.repeat(state.member_ids))
+        state.peers.connecting = {
+            peer: end for peer, end in state.peers.connecting.items() if end > now
+        }
+        effects += self._forget_moves() + self._pings.time(
+            state.features.repeat(state.ring.member_ids)
+        )
         is_seeking = not up or self._doubts_since < inf
         pause = limits.SEEK_SECONDS if is_seeking else limits.UPKEEP_SECONDS
         self._next_topology_request = now + pause
         if not is_seeking:
-            effects += self._pings.upkeep(state.last_id + self._attempts)
+            effects += self._pings.upkeep(state.requests.last_id + self._attempts)
         request = state.features.topology_request
         if self._has_met_other_ring:
-            effects += [e.AskAnyRing(peer, request) for peer in (*self._seeds, *state.member_ids)]
+            effects += [
+                e.AskAnyRing(peer, request) for peer in (*self._seeds, *state.ring.member_ids)
+            ]
         elif is_seeking:
             effects += [Send(peer, request) for peer in (*self._seeds, *up)]
-        elif len(up) < len(state.member_ids):
+        elif len(up) < len(state.ring.member_ids):
             # A member that cannot be reached may have moved. One that can be reached knows the new
             # address.
             effects.append(Send(up[int(state.rng.random() * len(up))], request))

@@ -178,7 +178,7 @@ class MemberNode:
         )
         self.mechanisms = self._in_order()
         state.topology_listeners.append(pending.on_topology_changed)
-        state.topology_listeners += [part.on_topology_changed for part in self.mechanisms]
+        state.topology_listeners.extend(part.on_topology_changed for part in self.mechanisms)
         self._steady, self._next_upkeep = False, 0.0
         self.forwards = False
         self._background_due: float | None = None
@@ -258,10 +258,10 @@ class MemberNode:
         state = self.state
         stored = self.life.stored_topology
         partitions = stored.partitions if stored is not None else limits.PARTITIONS_MAX
-        state.horizons.load(forgot=state.store_forgot, partitions=partitions)
+        state.horizons.load(forgot=state.health.store_forgot, partitions=partitions)
         state.hybrid.pass_by(state.horizons.watermark)
-        state.terms.load(state.next_ceiling(), sure=state.was_clean)
-        state.doubt.load(partitions, damaged=state.store_damaged)
+        state.terms.load(state.dots.next_ceiling(), sure=state.health.was_clean)
+        state.health.on_start(partitions)
         effects = state.horizons.before(self.life.start())
         self.witnesses.start()
         self.read_leases.start()
@@ -284,7 +284,7 @@ class MemberNode:
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
         state, kind, origin = self.state, type(message), _new(Origin, (e.LOCAL, ticket))
-        if state.note_reads is not None:
+        if state.store.note_reads is not None:
             effects = self.eviction.see(e.LOCAL, ticket, message)
             if effects is not None:
                 return effects
@@ -295,17 +295,21 @@ class MemberNode:
             if kind is m.AtomicRequest:
                 begin = self.atomic.read
         if self._steady and begin and (effects := begin(origin, message)):
-            is_plain = not (state.amnesia or state.hybrid.needs_ceiling)
+            is_plain = not (state.dots.has_new_actor or state.hybrid.needs_ceiling)
             return effects if is_plain else self._after_event(effects)
         effects = self._coordinate(origin, message)
-        if self._steady and kind in REQUESTS and not (state.amnesia or state.hybrid.needs_ceiling):
+        if (
+            self._steady
+            and kind in REQUESTS
+            and not (state.dots.has_new_actor or state.hybrid.needs_ceiling)
+        ):
             return effects
         return self._after_feed_event(effects) if kind in _OF_FEEDS else self._after_event(effects)
 
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """``step`` for ``Received``, without the event object."""
         state, kind = self.state, type(message)
-        if state.note_reads is not None:
+        if state.store.note_reads is not None:
             effects = self.eviction.see(peer, None, message)
             if effects is not None:
                 return effects
@@ -314,7 +318,7 @@ class MemberNode:
             if effects:
                 return effects
         if kind in self._served and (effects := self._served[kind](peer, message)) is not None:
-            if state.amnesia or state.horizons.doubtful or state.hybrid.needs_ceiling:
+            if state.dots.has_new_actor or state.horizons.doubtful or state.hybrid.needs_ceiling:
                 return self._after_event(effects)
             return effects
         if kind is Proposal:
@@ -327,7 +331,7 @@ class MemberNode:
     def _on_proposal(self, peer: bytes, proposal: Proposal) -> list[Effect]:
         """Serve it as if the caller's member had sent it, which may be this one."""
         state, propose = self.state, propose_of(proposal)
-        if state.unheard and self.witnesses.holds_back(peer, proposal):
+        if state.peers.unheard and self.witnesses.holds_back(peer, proposal):
             return self._after_event([])
         if proposal.caller != state.node_id:
             state.load.queue_delay.passed_on(peer, proposal.caller)
@@ -338,7 +342,7 @@ class MemberNode:
     def _on_relay(self, peer: bytes, relay: AnyRelay) -> list[Effect]:
         """Pass a write on, and serve it as if its coordinator had sent it."""
         state = self.state
-        if state.unheard and self.witnesses.holds_back(peer, relay):
+        if state.peers.unheard and self.witnesses.holds_back(peer, relay):
             return self._after_event([])
         state.load.queue_delay.passed_on(peer, relay.coordinator)
         return pass_on(state, relay) + self.receive(relay.coordinator, write_of(relay))
@@ -350,11 +354,11 @@ class MemberNode:
         if not self._steady or self.gate.parked:
             return self._after_event(effects)
         effects = self.feeds.flush(effects)
-        if state.amnesia or state.horizons.doubtful:
+        if state.dots.has_new_actor or state.horizons.doubtful:
             return self._after_event(effects)
         if self._background_due is not None:
             self._background_due = min(self._background_due, self.feeds.due)
-            state.idle_until = -inf
+            state.deadlines.idle_until = -inf
         return effects
 
     def _after_event(self, effects: list[Effect]) -> list[Effect]:
@@ -362,7 +366,7 @@ class MemberNode:
         used."""
         state, life = self.state, self.life
         effects = state.horizons.before(effects)
-        if state.amnesia:
+        if state.dots.has_new_actor:
             effects += life.identity.on_amnesia()
         if state.hybrid.needs_ceiling:
             state.hybrid.needs_ceiling = False
@@ -371,19 +375,18 @@ class MemberNode:
             effects += self.pending.restart_outdated()
         if self.gate.parked:
             effects += take_due(state, self.gate.parked)
-        if state.refusal and life.phase in ENDED and self.pending.operations:
+        if state.health.refusal and life.phase in ENDED and self.pending.operations:
             effects += self.pending.give_up_reads()
         if self.feeds.active:
             effects = self.feeds.flush(effects)
-        if state.closing or not life.identity.is_durable:
-            effects += state.trees.while_clean(effects, stopping=state.closing)
+        if state.health.closing or not life.identity.is_durable:
+            effects += state.trees.while_clean(effects, stopping=state.health.closing)
         self.fast_path.healthy_others.clear()
         # Requests on the fast path leave the background deadlines as they are.
-        self._background_due, state.idle_until = None, -inf
-        doubts = state.amnesia or state.unprepared or state.horizons.doubtful or self.gate.parked
-        abstains = state.doubt.partitions or self.witnesses.is_waiting
-        settled = life.phase is SERVING and not (doubts or state.closing or state.refusal)
-        self._steady = settled and not abstains and state.settings.fast_path
+        self._background_due, state.deadlines.idle_until = None, -inf
+        doubts = state.dots.has_new_actor or state.horizons.doubtful or self.gate.parked
+        settled = life.phase is SERVING and not (doubts or self.witnesses.awaited)
+        self._steady = settled and state.health.is_fully_eligible and state.settings.fast_path
         served = self._guarded if confirmations.is_needed(state) else self.fast_path.messages
         self._served = served if self._steady else {}
         return effects
@@ -392,23 +395,23 @@ class MemberNode:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
         state = self.state
         if self._background_due is None or state.trees.unknown:
-            if state.closing:
+            if state.health.closing:
                 return inf
             self._background_due = min(
                 self._next_upkeep, state.load.background_rate.due, *map(_DUE, self.mechanisms)
             )
         due = min(self._background_due, self.pending.next_deadline(), state.leases.due)
-        state.idle_until = -inf if state.trees.unknown else due
+        state.deadlines.idle_until = -inf if state.trees.unknown else due
         return due
 
     def _is_streamed(self, partition: int) -> bool:
         return self.streams.holds_back(partition)
 
     def _reschedule(self) -> None:
-        self._background_due, self.state.idle_until = None, -inf
+        self._background_due, self.state.deadlines.idle_until = None, -inf
 
     def _on_tick(self, tick: e.Tick) -> list[Effect]:
-        if self.state.closing:
+        if self.state.health.closing:
             return []
         now = self.state.clock.monotonic()
         effects = adapt_rate(self.state, now, tick.lag) + self.pending.tick(now)
@@ -417,9 +420,11 @@ class MemberNode:
         if now < self._next_upkeep:
             return effects
         ready = self.ready
-        self._next_upkeep = self.state.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
-        if not self.state.refusal:
-            effects += self._pings.time(self.state.features.repeat(self.state.member_ids))
+        self._next_upkeep = (
+            self.state.deadlines.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
+        )
+        if not self.state.health.refusal:
+            effects += self._pings.time(self.state.features.repeat(self.state.ring.member_ids))
         if ready:
             effects += self.reach.set_passed_over(self.eviction.is_passed_over)
         for part in self.mechanisms:
@@ -430,21 +435,21 @@ class MemberNode:
     # --- requests of the application and of clients -----------------------------------------------
 
     def _coordinate_for(self, state: NodeState, peer: bytes, message: Any) -> list[Effect]:
-        can_write = type(message) is m.GetRequest or state.writable
+        can_write = type(message) is m.GetRequest or state.health.writable
         if not (self.ready or self.life.could_serve) or not can_write:
             return [Send(peer, m.Refused(message.id, m.RefusedReason.NOT_READY, "not ready yet"))]
         return self._coordinate(Origin(peer, message.id), message)
 
     def _coordinate(self, origin: Origin, request: Any) -> list[Effect]:
         state = self.state
-        if state.refusal or state.closing:
+        if state.health.refusal or state.health.closing:
             phase = self.life.phase
             if phase is Phase.LEFT and self.forwards and origin.peer == e.LOCAL:
                 return [e.Forward(origin.id, request)]
-            text = state.refusal or m.CLOSING
+            text = state.health.refusal or m.CLOSING
             failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
             is_rejoining = phase is Phase.OUT and self.life.rejoins
-            serves_soon = (is_rejoining or phase not in ENDED) and not state.closing
+            serves_soon = (is_rejoining or phase not in ENDED) and not state.health.closing
             if serves_soon and origin.peer == e.LOCAL and type(request) not in _OF_FEEDS:
                 deadline = state.clock.monotonic() + request.budget_ms / 1000
                 call = FailedCall(state.new_id(), request, deadline, failed)
@@ -462,9 +467,9 @@ class MemberNode:
             return self.feeds.on_poll(origin, request)
         if type(request) is m.Publish:
             return self.feeds.on_publish(origin, request)
-        assert state.topology is not None
-        if state.topology.n < request.level < min(REGIONAL) and (
-            (copies := state.topology.copies) < request.level
+        assert state.ring.topology is not None
+        if state.ring.topology.n < request.level < min(REGIONAL) and (
+            (copies := state.ring.topology.copies) < request.level
         ):
             text = (
                 f"consistency {request.level} cannot be met, because the ring keeps only "
@@ -473,7 +478,7 @@ class MemberNode:
             return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.USAGE, text))]
         now = state.clock.monotonic()
         kind: Any = _OPERATIONS[type(request)]
-        if kind is TouchOp and not state.owns(request.name):
+        if kind is TouchOp and not state.ring.owns(request.name):
             # Only an owner knows who holds read leases.
             return self.pending.forward(origin, request)
         if state.round_trips.distances and origin.peer == e.LOCAL and is_nearer(state, request):
@@ -496,8 +501,8 @@ class MemberNode:
         counted += self.reach.set_passed_over(self.eviction.is_passed_over)
         if not self.life.identity.has_failed_write:
             self.life.identity.has_failed_write = True
-            self.state.writable = False
-            self.state.take_new_actor()
+            self.state.health.on_disk(takes_writes=False)
+            self.state.dots.take_new_actor()
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
         return counted + self.pending.fail(
@@ -507,9 +512,9 @@ class MemberNode:
     def _on_loss(self, cause: Cause) -> list[Effect]:
         """A witness remembers more of this member than its store does."""
         state = self.state
-        state.doubt.begin(range(len(state.owners)), cause)
-        state.take_new_actor(regained=True)
-        state.terms.doubt(state.next_ceiling())
+        state.health.on_lost_writes(range(len(state.ring.owners)), cause)
+        state.dots.take_new_actor(regained=True)
+        state.terms.doubt(state.dots.next_ceiling())
         state.leases.on_loss()
         self.anti_entropy.schedule_doubted()
         return self.pending.restart_coordinated()
@@ -517,9 +522,9 @@ class MemberNode:
     # --- watches and channels ---------------------------------------------------------------------
 
     def _why_no_feeds(self) -> str:
-        if self.state.closing:
+        if self.state.health.closing:
             return m.CLOSING
-        return self.state.refusal or ("" if self.state.topology else "no ring here yet")
+        return self.state.health.refusal or ("" if self.state.ring.topology else "no ring here yet")
 
     def _on_changed(self, event: e.Changed) -> list[Effect]:
         self.feeds.replicas.on_changed(event.keys)
@@ -558,13 +563,13 @@ class MemberNode:
     # --- messages ---------------------------------------------------------------------------------
 
     def _on_received(self, peer: bytes, message: Any) -> list[Effect]:
-        if self.state.closing:
+        if self.state.health.closing:
             return shutdown.refuse(peer, message) if type(message) in ANSWERED else []
         handler: MessageHandler | None = self._messages.get(type(message))
         if handler is None:
             self.state.counters["unexpected_messages"] += 1
             return []
-        if self.state.unheard and self.witnesses.holds_back(peer, message):
+        if self.state.peers.unheard and self.witnesses.holds_back(peer, message):
             return []
         return handler(peer, message)
 
@@ -593,10 +598,10 @@ class MemberNode:
 
     def _on_peer_up(self, event: e.PeerUp) -> list[Effect]:
         state, peer = self.state, NodeId(event.peer)
-        if not state.is_member(peer):
+        if not state.ring.is_member(peer):
             return self.life.on_link_up(peer)
         # Addresses are reused: the executor drops the link if another process answers.
-        greeting = [Send(peer, m.Identify(0)), Send(peer, m.KnownEpoch(state.epoch))]
+        greeting = [Send(peer, m.Identify(0)), Send(peer, m.KnownEpoch(state.ring.epoch))]
         question = self._pings.time(state.features.on_peer_up(peer))
         effects = [*greeting, *question, *self.collector.gossip.greet(peer)]
         return effects + self.reach.on_link(peer, up=True) + self.witnesses.on_peer_up(peer)

@@ -170,7 +170,7 @@ class WorkerNode:
         if type(event) is e.Undelivered:
             return self._on_undelivered(event.message)
         if type(event) is e.Forget:
-            self._unread_id = self.state.last_id
+            self._unread_id = self.state.requests.last_id
             self._calls = {id: it for id, it in self._calls.items() if it.ticket != event.ticket}
             return self._feeds.forget(event.ticket)
         return self._expire() + self._feeds.flush() if kind is e.Tick else []
@@ -194,7 +194,7 @@ class WorkerNode:
         is_lost, now = type(message) is LostRequest, self._now()
         request, began, at_ms = message if is_lost else (message, now, self.state.clock.wall_ms())
         deadline = now + request.budget_ms / 1000
-        self.state.last_id = id = self.state.last_id + 1
+        self.state.requests.last_id = id = self.state.requests.last_id + 1
         self._calls[id] = call = _Call(ticket, request, began, at_ms, deadline)
         self._next_deadline = min(self._next_deadline, deadline)
         if is_lost:
@@ -239,7 +239,7 @@ class WorkerNode:
             call.lookup = call.lookup or self._look_up(call, request)
             request = call.lookup.question(left_ms)
             left_ms = request.budget_ms
-        request = type(request)(id, self.state.version, left_ms, *request[3:])
+        request = type(request)(id, self.state.ring.version, left_ms, *request[3:])
         if self.state.features.earlier:
             request = self.state.for_any_release(request)
         needed = _OF_LATER_RELEASES.get(type(request))
@@ -277,7 +277,7 @@ class WorkerNode:
             call.regroup = message
             return [self.ask_topology()]
         answered = self._reply(message.id, call, message)
-        is_behind = getattr(message, "epoch", 0) > self.state.epoch
+        is_behind = getattr(message, "epoch", 0) > self.state.ring.epoch
         return [*answered, self.ask_topology()] if is_behind else answered
 
     def _on_looked_up(self, call: _Call, lookup: LostPutLookup, answer: Any) -> list[Effect]:
@@ -306,15 +306,18 @@ class WorkerNode:
     def _on_topology(self, message: m.TopologyReply) -> list[Effect]:
         state = self.state
         topology = decode(message.topology)
-        is_new = state.topology is not None and topology.cluster_id != state.topology.cluster_id
+        is_new = (
+            state.ring.topology is not None
+            and topology.cluster_id != state.ring.topology.cluster_id
+        )
         # A member that has given way may join a history of the same ring with a lower epoch.
-        if self._topology_from != self.member and topology.epoch <= state.epoch:
-            is_new = topology != state.topology
+        if self._topology_from != self.member and topology.epoch <= state.ring.epoch:
+            is_new = topology != state.ring.topology
         self._topology_from = self.member
-        if is_new or topology.epoch > state.epoch:
+        if is_new or topology.epoch > state.ring.epoch:
             state.set_topology(topology)
             # The member reaches the others for this worker.
-            state.linked = set(state.member_ids)
+            state.peers.linked = set(state.ring.member_ids)
         effects: list[Effect] = [e.NewRing()] if is_new else []
         for id, call in [*self._calls.items()]:
             if call.regroup is not None:
@@ -363,7 +366,7 @@ class WorkerNode:
             if call.deadline <= now:
                 code = code_without_answer(call.request)
                 if call.sent:
-                    self._unread_id = self.state.last_id
+                    self._unread_id = self.state.requests.last_id
                 if not call.sent and not call.lost:
                     code = m.FailedCode.UNAVAILABLE
                 text = _LATE if self.linked else self._why_absent()

@@ -371,7 +371,7 @@ class Ring(Closing):
         """
         name = (self[0] if bucket is None else self[0].bucket(bucket))._scope.name(key)
         by_id = {node.session.process.state.node_id: node for node in self._participants.started}
-        newest = max((node.session.process.state for node in self.nodes), key=attrgetter("epoch"))
+        newest = max((it.session.process.state.ring for it in self.nodes), key=attrgetter("epoch"))
         row, _ = newest.locate(name)
         return [by_id[owner] for owner in newest.owners[partition_of(row)]]
 
@@ -428,7 +428,7 @@ class Ring(Closing):
         """Wait until each region that has enough members serves, as far as faults allow."""
 
         def have_copied() -> bool:
-            records = [node.session.process.state.topology for node in self.nodes]
+            records = [node.session.process.state.ring.topology for node in self.nodes]
             return not any(
                 due_regions(record, record.region_of.keys())
                 or any(stage_of(record, name) is Stage.COPYING for name in record.regions)
@@ -476,7 +476,7 @@ class Participants:
     def nodes(self) -> tuple[SimulatedNode, ...]:
         """The members, including those that are down or still joining."""
         states = [node.session.process.state for node in self.started]
-        topologies = [state.topology for state in states if state.topology is not None]
+        topologies = [state.ring.topology for state in states if state.ring.topology is not None]
         if not topologies:
             return tuple(self.started)
         newest = max(topologies, key=lambda topology: topology.epoch)
@@ -484,7 +484,7 @@ class Participants:
         return tuple(
             node
             for node, state in zip(self.started, states, strict=True)
-            if state.topology is None or state.node_id in ids
+            if state.ring.topology is None or state.node_id in ids
         )
 
     @property
@@ -560,7 +560,7 @@ class Participants:
         """The state of a member or client, as plain data."""
         session = participant.session
         state = session.process.state
-        up = state.up - {state.node_id} if session.state == "up" else ()
+        up = state.peers.up - {state.node_id} if session.state == "up" else ()
         reached = [node.name for node in self.nodes if node.session.process.state.node_id in up]
         return {"state": session.state, "address": participant.address, "reaches": reached}
 

@@ -502,7 +502,7 @@ class SimulatedCaller:
         self, action: m.Management, names: Sequence[str], timeout: float | None, **options: Any
     ) -> Generator[None, None, dict[str, Any]]:
         """Run a management call. Yields after each event, so that other tasks can run."""
-        topology = self.state.topology
+        topology = self.state.ring.topology
         shown = [getattr(topology and named(topology, name), "address", name) for name in names]
         text = f"{action.name.lower()} {', '.join(shown)}".rstrip()
         seconds = CHANGE_SECONDS if timeout is None else timeout

@@ -27,7 +27,7 @@ def ring(monkeypatch):
 
 
 def marks(ring):
-    return len(runtime_of(ring[0]).state.clears)
+    return len(runtime_of(ring[0]).state.ring.clears)
 
 
 def filled(ring, count, name="cache"):
@@ -106,10 +106,10 @@ def test_a_call_does_not_rely_on_the_mark_of_another(ring):
     """That one may still wait for a coordinator, which would then increment the old value."""
     cache, state = filled(ring, 3), runtime_of(ring[0]).state
     cache._run(clearing.mark_cleared(scope_of(cache)))
-    rows = [state.locate(scope_of(cache).name(f"key {number}"))[0] for number in range(3)]
-    assert all(latest(state.readable(row)).content for row in rows)
+    rows = [state.ring.locate(scope_of(cache).name(f"key {number}"))[0] for number in range(3)]
+    assert all(latest(state.store.peek(row)).content for row in rows)
     cache.clear_cache()
-    assert not any(latest(state.readable(row)).content for row in rows)
+    assert not any(latest(state.store.peek(row)).content for row in rows)
 
 
 def test_a_call_that_has_asked_for_a_mark_does_not_fall_back():

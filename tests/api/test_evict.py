@@ -216,11 +216,11 @@ def evict(ring, key, value):
         it._replace(value=b"", tombstone=True) if value.encode() in it.value else it
         for it in versions
     ]
-    raised = {**context, states[0].actor: max(context.values()) + 1}
+    raised = {**context, states[0].dots.actor: max(context.values()) + 1}
     record = records.encode(KeyState(tuple(left), raised))
-    row = states[0].locate(name)[0]
+    row = states[0].ring.locate(name)[0]
     for at, node in enumerate(ring):
-        message = m.Replicate(0, states[at].epoch, 1000, [row], [record])
+        message = m.Replicate(0, states[at].ring.epoch, 1000, [row], [record])
         session_of(node).process.feed(Received(states[at - 1].node_id, message))
     ring.advance(0.1)
     assert session_of(ring[1]).read_here(name) == record

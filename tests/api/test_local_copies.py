@@ -61,7 +61,7 @@ def figures(kv):
 
 
 def watched_rows(ring):
-    return [len(session_of(node).process.state.watched) for node in ring]
+    return [len(session_of(node).process.state.store.watched) for node in ring]
 
 
 @pytest.mark.sampled

@@ -34,7 +34,7 @@ KINDS = pytest.mark.parametrize("kind", ["ordinary", "atomic"])
 
 
 def watched_rows(ring):
-    return sum(len(session_of(node).process.state.watched) for node in ring)
+    return sum(len(session_of(node).process.state.store.watched) for node in ring)
 
 
 @pytest.mark.sampled

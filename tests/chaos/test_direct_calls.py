@@ -29,7 +29,7 @@ def key_of(client, member):
 def is_avoided(runtime, member):
     """Whether the client has given up on this member. An early hedge comes before that."""
     state, peer = runtime.state, bytes.fromhex(member.node_id)
-    return peer not in state.up or state.load.credit.is_silent(peer, state.clock.monotonic())
+    return peer not in state.peers.up or state.load.credit.is_silent(peer, state.clock.monotonic())
 
 
 @pytest.mark.slow
@@ -52,7 +52,7 @@ def test_calls_leave_a_coordinator_that_freezes_dies_or_stops(tmp_path, monkeypa
         client.put(key, "around")  # it avoids the silent member
         victim.thaw()
         until(lambda: not runtime.transport.watches, "the late answer arrives")
-        until(lambda: len(runtime.state.up) == 3, "the client reaches all members")
+        until(lambda: len(runtime.state.peers.up) == 3, "the client reaches all members")
         until(ring.linked, "the members reach each other")
 
         open_lines(client, KEYS)
@@ -65,7 +65,7 @@ def test_calls_leave_a_coordinator_that_freezes_dies_or_stops(tmp_path, monkeypa
         assert adding.result() == [1] * 30
 
         victim.restart()
-        until(lambda: len(runtime.state.up) == 3, "the client reaches all members")
+        until(lambda: len(runtime.state.peers.up) == 3, "the client reaches all members")
         until(ring.linked, "the members reach each other")
         open_lines(client, KEYS)
         stopping = thread.submit(victim.close)

@@ -91,8 +91,8 @@ class Member(AsyncStore):
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         committer: Any = Writes(MemoryEngine(), Durability.OS)
         core, _ = samples.node(0, committer, clock := Still())
-        core.state.returned.clear()
-        core.state.slow.clear()
+        core.state.peers.returned.clear()
+        core.state.peers.slow.clear()
         # As in a ring that has been quiet for a while: no partition waits for its tree.
         core.state.trees.unknown.clear()
         transport: Any = Peers(loop)

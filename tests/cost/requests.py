@@ -45,8 +45,8 @@ OPERATIONS: Final = 64
 
 def _core(number: int) -> tuple[MemberNode, bytes]:
     core, key = samples.node(number, clock=Still())
-    core.state.returned.clear()
-    core.state.slow.clear()
+    core.state.peers.returned.clear()
+    core.state.peers.slow.clear()
     return core, key
 
 
@@ -85,7 +85,9 @@ def _through_client(client: ClientNode, request: Any) -> Any:
 
 def _for_client(core: MemberNode, request: Any) -> Any:
     """What a coordinator does for a client."""
-    effects: list[Any] = core.receive(CLIENT, request._replace(id=7, version=core.state.version))
+    effects: list[Any] = core.receive(
+        CLIENT, request._replace(id=7, version=core.state.ring.version)
+    )
     asked: list[Any] = [one for one in effects if type(one) is e.Send]
     id = asked[0].message.id
     if type(request) is m.GetRequest:
@@ -113,7 +115,7 @@ def _atomic(action: Action, owner: bytes, step: Callable[[Any, Any], Any]) -> Co
     core: Any = _core(0)[0]
     state, names = core.state, (atomic_name(b"", b"%d" % number) for number in range(100))
     name = next(name for name in names if first_owner(state, name) == owner)
-    key = state.locate(name)[0]
+    key = state.ring.locate(name)[0]
     term = own_term(state, key)
     state.terms.promised[partition_of(key)] = state.terms.stored[partition_of(key)] = term
     value = atomic.Register(term, samples.EARLIER, 0, 0, b"", atomic.integer(1)).encode()

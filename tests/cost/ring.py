@@ -80,8 +80,8 @@ class Ring:
     def _member(self, number, leases):
         disk, options = Disk(self), {"table": DictTable(self.clock), "read_lease": TERM * leases}
         core, _ = samples.node(number, disk, self.clock, **options)
-        core.state.returned.clear()
-        core.state.slow.clear()
+        core.state.peers.returned.clear()
+        core.state.peers.slow.clear()
         core.state.features.levels.update(dict.fromkeys(samples.NODES, FEATURE_LEVEL))
         core.state.trees.unknown.clear()
         member = Runtime(self.loop, core, Wires(self, core.state.node_id), disk, lambda _: b"")

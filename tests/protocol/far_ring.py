@@ -63,7 +63,7 @@ class FarRing:
         """The running owners of a key at a site, the first one first."""
         by_id = {member.state.node_id: member for member in self.at(site)}
         state = self.members[0].state
-        owners = state.owners[partition_of(state.locate(name)[0])]
+        owners = state.ring.owners[partition_of(state.ring.locate(name)[0])]
         return [by_id[it] for it in owners if it in by_id]
 
     def settle(self, seconds=120.0):
@@ -71,7 +71,7 @@ class FarRing:
 
         def is_settled():
             return all(
-                it.ready and it.state.owns_data and not any(it.state.topology.moves)
+                it.ready and it.state.ring.owns_data and not any(it.state.ring.topology.moves)
                 for it in self.members
             )
 
@@ -80,7 +80,7 @@ class FarRing:
     def put(self, process, keys, value=VALUE, level=Consistency.LOCAL_QUORUM, **options):
         groups = {}
         for name in keys:
-            groups.setdefault(process.state.locate(name)[1], []).append(name)
+            groups.setdefault(process.state.ring.locate(name)[1], []).append(name)
         for group in groups.values():
             request = put_request(names=group, values=[value] * len(group), level=level, **options)
             assert type(self.cluster.ask(process, request)) is m.PutDone

@@ -116,7 +116,7 @@ class _Processes:
 
     def do_members(self) -> None:
         for name, process in sorted(self.cluster.running.items()):
-            topology = process.state.topology
+            topology = process.state.ring.topology
             ring = self.trace.topology(topology) if topology is not None else "no ring"
             ready = "ready" if process.ready else "not ready"
             self.trace.lines.append(f"{name}: {ring}, {ready}")
@@ -197,17 +197,17 @@ class Scenario(_Processes):
         """A record that only this member holds, of an actor of its own."""
         ((key, value),) = pair.items()
         member = self.processes[name]
-        dot = Dot(Actor(value.encode().ljust(8)[:8]), member.state.mint())
+        dot = Dot(Actor(value.encode().ljust(8)[:8]), member.state.dots.mint())
         self.trace.actor(dot.actor, f"<{value}>")
         key_state = KeyState((Version(dot, value.encode()),), {dot.actor: dot.time})
-        row = member.state.locate(name_of(b"", key.encode()))[0]
+        row = member.state.ring.locate(name_of(b"", key.encode()))[0]
         disk_of(member).rows[row] = records.encode(key_state)
 
     # --- looking ----------------------------------------------------------------------------------
 
     def do_show(self, key: str) -> None:
         for name, process in sorted(self.cluster.running.items()):
-            if process.state.node_id and process.state.topology is not None:
-                row = process.state.locate(name_of(b"", key.encode()))[0]
+            if process.state.node_id and process.state.ring.topology is not None:
+                row = process.state.ring.locate(name_of(b"", key.encode()))[0]
                 held = self.trace.record(process.state.reader.newest(row))
                 self.trace.lines.append(f"{name} holds {held}")

@@ -71,4 +71,4 @@ class Asking:
         return self.step(e.Tick())
 
     def epoch(self) -> int:
-        return self.client.state.epoch
+        return self.client.state.ring.epoch

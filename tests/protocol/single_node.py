@@ -91,7 +91,7 @@ class Bench:
             table=DictTable(clock),
         )
         self.store.change_listener = self.state.trees
-        self.store.watched = self.state.watched
+        self.store.watched = self.state.store.watched
         self.node = MemberNode(self.state, topology)
         self.last: list[Effect] = []
         self.probes: list[e.Send] = []
@@ -177,7 +177,7 @@ class SingleNode(Bench):
         for peer in range(len(self.peers)) if up is None else up:
             self.step(e.PeerUp(self.peers[peer]))
         self.step(e.Tick())
-        self.row = self.state.locate(NAME)[0]
+        self.row = self.state.ring.locate(NAME)[0]
 
     # --- what goes in -----------------------------------------------------------------------------
 
@@ -208,22 +208,22 @@ class SingleNode(Bench):
 
     def hold(self, held: bytes, name: bytes = NAME) -> None:
         """The store has this record."""
-        self.store.rows[self.state.locate(name)[0]] = held
+        self.store.rows[self.state.ring.locate(name)[0]] = held
 
     def held(self, name: bytes = NAME) -> KeyState:
         """What the store has, durable or not."""
-        found = self.store.newest(self.state.locate(name)[0])
+        found = self.store.newest(self.state.ring.locate(name)[0])
         assert found is not None
         return records.decode(found)
 
     def name(self, *, mine: bool) -> bytes:
         """A name that this member owns a copy of, or does not."""
         names = (name_of(b"", b"%d" % number) for number in range(99))
-        return next(name for name in names if (self.me in self.state.locate(name)[1]) is mine)
+        return next(name for name in names if (self.me in self.state.ring.locate(name)[1]) is mine)
 
     def token(self, seen: bytes, name: bytes = NAME) -> bytes:
         """The context of this record, as a client holds it."""
-        key = self.state.locate(name)[0]
+        key = self.state.ring.locate(name)[0]
         return token_of(seen, seal_of(records.context_bytes(seen), key, rings.CONTEXT_KEY))
 
 

@@ -151,7 +151,7 @@ def test_it_follows_another_ring_once_its_own_has_been_silent_for_a_while() -> N
     assert asking.learn(other) == [], "it has answered a moment ago"
     asking.after(FOLLOW_SECONDS)
     assert asking.learn(other)[0] == e.NewRing()
-    assert asking.client.state.topology.cluster_id == other.cluster_id
+    assert asking.client.state.ring.topology.cluster_id == other.cluster_id
 
 
 def test_it_asks_who_is_there_when_its_links_return() -> None:
@@ -168,7 +168,7 @@ def test_it_asks_who_is_there_when_its_links_return() -> None:
 def test_a_ring_of_another_name_at_a_members_address_is_only_avoided() -> None:
     asking = Asking()
     assert asking.receive(MEMBERS[0], m.JoinAnswer(0, m.JoinReason.MISMATCH, "other")) == []
-    assert asking.client.state.up == set(MEMBERS[1:])
+    assert asking.client.state.peers.up == set(MEMBERS[1:])
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -180,7 +180,7 @@ def test_it_follows_a_ring_at_the_same_addresses_at_once(count: int) -> None:
     assert type(cluster.ask(follower, put_request())) is m.PutDone
     members = [*map(cluster.start, [kill_and_wipe(cluster, member) for member in members])]
     cluster.run(FOLLOW_SECONDS - 1)
-    assert follower.state.topology.cluster_id == members[0].state.topology.cluster_id
+    assert follower.state.ring.topology.cluster_id == members[0].state.ring.topology.cluster_id
     assert cluster.ask(follower, get_request()).records == [b""]
 
 
@@ -316,7 +316,7 @@ def test_only_a_member_is_believed_to_stop() -> None:
     """Otherwise each stranger could leave an entry that stays."""
     asking = Asking()
     asking.receive(b"stranger", m.Refused(0, 3, "closing"))
-    assert asking.client.state.stopping == {}
+    assert asking.client.state.peers.stopping == {}
 
 
 def test_members_that_all_stop_are_not_asked() -> None:
@@ -405,7 +405,7 @@ def test_a_client_asks_a_member_that_kept_its_address() -> None:
     members = cluster.ring(4)
     client = cluster.client("c", *(f"{member.name}:1" for member in members))
     cluster.run(1.0)
-    owners = members[0].state.locate(NAME)[1]
+    owners = members[0].state.ring.locate(NAME)[1]
     for number, member in enumerate(members):
         if member.state.node_id in owners:
             machine = cluster.power_cut(member)

@@ -40,7 +40,7 @@ class Borrowing(Asking):
         self.after(age)
 
     def owners(self, name):
-        return self.state.owners[partition_of(self.state.locate(name)[0])]
+        return self.state.ring.owners[partition_of(self.state.ring.locate(name)[0])]
 
     def ask(self, *names):
         """The next requests, after three misses of these keys."""

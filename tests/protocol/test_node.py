@@ -194,7 +194,7 @@ def test_an_address_that_belongs_to_another_ring_now_is_as_good_as_down() -> Non
     assert (report.level, "'other'" in report.text) == ("ERROR", True)
     assert of(e.Reply, effects), "what waited for it is told"
     assert lone.state.counters["wrong_cluster"] == 1
-    assert lone.peers[0] not in lone.state.up
+    assert lone.peers[0] not in lone.state.peers.up
 
 
 @pytest.mark.parametrize(
@@ -243,9 +243,9 @@ def test_what_waited_and_proves_amnesia_renews_the_actor_before_the_next() -> No
 def test_a_new_address_moves_no_data() -> None:
     lone = SingleNode(5)
     moved = replace(lone.topology.members[1], address="moved:1")
-    before = lone.state.owners
+    before = lone.state.ring.owners
     lone.learn(lone.topology.with_member(moved))
-    assert lone.state.owners == before, "an address moves no data"
+    assert lone.state.ring.owners == before, "an address moves no data"
 
 
 # --- A request with the longest time budget leads to messages that peers accept. A request with a

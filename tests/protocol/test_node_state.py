@@ -32,13 +32,14 @@ def test_neither_a_former_owner_nor_a_client_reads_by_itself() -> None:
     lone.hold(HELD)
     lone.learn(owned_by(lone.topology, *ids(1, 2, 3)))
     assert lone.state.read_here(NAME) is None
-    assert ProcessState(Settings(), lone.state.clock, Random(0)).read_here(NAME) is None
+    client = ProcessState(Settings(), lone.state.clock, Random(0))
+    assert (client.read_here(NAME), client.can_store()) == (None, False)
 
 
 def test_a_process_that_has_lost_its_ring_forgets_former_members_too() -> None:
     state = seeking().state
-    state.seen_up.add(node_id(1))
-    state.returned[node_id(1)] = 0.0
+    state.peers.seen_up.add(node_id(1))
+    state.peers.returned[node_id(1)] = 0.0
     state.forget_member(node_id(1))
-    assert not state.seen_up
-    assert not state.returned
+    assert not state.peers.seen_up
+    assert not state.peers.returned

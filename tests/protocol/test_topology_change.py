@@ -71,8 +71,8 @@ def counted_across(lone: SingleNode, request: Any, answer: m.Message) -> Any:
     first, second = lone.peers
     lone.receive(first, answer)
     lone.learn(owned_by(lone.topology, lone.me, second))
-    assert lone.state.epoch > 1
-    assert first not in lone.state.locate(NAME)[1]
+    assert lone.state.ring.epoch > 1
+    assert first not in lone.state.ring.locate(NAME)[1]
     done = reply(lone.receive(second, answer))
     assert set(done.replicas) == {lone.me, first, second}
     return done

@@ -109,9 +109,9 @@ def test_it_greets_the_member_and_serves_once_it_knows_the_ring() -> None:
     assert worker.receive(m.Identified(0, b"i" * 16, 1)) == []
     assert worker.receive(m.TopologyReply(0, shown(RING))) == [e.Ready()]
     assert worker.node.member == b"i" * 16
-    assert worker.node.state.linked == {member.node_id for member in RING.members}
+    assert worker.node.state.peers.linked == {member.node_id for member in RING.members}
     assert worker.link(renewed(RING)) == []
-    assert worker.node.state.epoch == renewed(RING).epoch
+    assert worker.node.state.ring.epoch == renewed(RING).epoch
     assert worker.receive(m.Announce(shown(RING))) == [], "what it does not expect"
 
 
@@ -122,13 +122,17 @@ def test_it_follows_a_new_member_into_a_history_with_a_lower_epoch() -> None:
     assert worker.link(RING) == [], "the same member may not have stored the newest record"
     worker.receive(m.Identified(0, b"n" * 16, 1))
     assert worker.link(RING) == [e.NewRing()]
-    assert worker.node.state.epoch == RING.epoch
+    assert worker.node.state.ring.epoch == RING.epoch
 
 
 def test_a_request_goes_to_the_member_and_its_answer_to_the_caller() -> None:
     worker = Worker()
     asked = sent(worker.ask(get_request(A)))
-    assert (asked.names, asked.version, asked.budget_ms) == ([A], worker.node.state.version, 5000)
+    assert (asked.names, asked.version, asked.budget_ms) == (
+        [A],
+        worker.node.state.ring.version,
+        5000,
+    )
     assert reply(worker.receive(found(asked.id, b""))) == found(7, b"")
     assert worker.receive(found(asked.id, b"")) == []
     assert worker.node.state.counters["late_replies"] == 1

@@ -46,11 +46,9 @@ class Core:
     def __init__(self, topology: RingRecord | None = TOPOLOGY) -> None:
         self.state: Any = SimpleNamespace(
             node_id=ME,
-            topology=topology,
-            idle_until=0.0,
-            linked={ME, PEER},
-            seen_up={PEER},
-            is_member=lambda peer: peer in (ME, PEER),
+            ring=SimpleNamespace(topology=topology, is_member=lambda peer: peer in (ME, PEER)),
+            peers=SimpleNamespace(linked={ME, PEER}, seen_up={PEER}),
+            deadlines=SimpleNamespace(idle_until=0.0),
             clock=SimpleNamespace(monotonic=lambda: 100.0),
             load=SimpleNamespace(queue_delay=QueueDelay()),
         )

@@ -176,7 +176,7 @@ def test_another_process_at_the_address_of_a_member_does_not_answer_for_it() -> 
     assert fake.core.events == [e.PeerDown(PEER)]
     assert not fake.wire.links
     fake.core.events.clear()
-    fake.core.state.linked.discard(PEER)
+    fake.core.state.peers.linked.discard(PEER)
     found = m.Identified(2, other, 1)
     fake.receive(found, source=PEER, sender=other)
     assert fake.core.events == [e.Received(PEER, found)], "the search for members goes on"
@@ -185,7 +185,7 @@ def test_another_process_at_the_address_of_a_member_does_not_answer_for_it() -> 
 def test_a_successor_does_not_answer_for_the_lost_member_at_its_address() -> None:
     """Its store is empty, and the lost one is an owner until its partitions have moved."""
     fake = FakeExecutor()
-    fake.core.state.is_member = lambda peer: peer == ME
+    fake.core.state.ring.is_member = lambda peer: peer == ME
     fake.receive(m.Fetched(1, [b""]), source=PEER, sender=b"its successor...")
     assert fake.core.events == [e.PeerDown(PEER)]
 
@@ -273,7 +273,7 @@ def test_the_ring_is_known_from_the_first_frame_on() -> None:
     """A member that restarts knows its ring; what greets it at once must not be dropped."""
     core = Core(topology=None)
     fake = FakeExecutor(core)
-    core.state.topology = TOPOLOGY
+    core.state.ring.topology = TOPOLOGY
     fake.executor.perform([])
     fake.receive(m.Announce([]))
     assert len(fake.core.events) == 1

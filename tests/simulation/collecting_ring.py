@@ -149,9 +149,9 @@ class Ring:
         """The owners of a key that run; the first is the one that drives rounds, if it does."""
         members = {one.state.node_id: one for one in self.members()}
         for member in members.values():
-            if member.state.owners:
-                partition = partition_of(member.state.locate(name)[0])
-                owners = member.state.owners[partition]
+            if member.state.ring.owners:
+                partition = partition_of(member.state.ring.locate(name)[0])
+                owners = member.state.ring.owners[partition]
                 return [members[owner] for owner in owners if owner in members]
         return []
 
@@ -199,9 +199,9 @@ class Ring:
         members = self.members()
         return (
             len(members) == len(self.machines)
-            and all(one.ready and is_at_rest(one.state.topology) for one in members)
-            and all(len(one.state.up) == len(members) for one in members)
-            and not any(hints_of(one) or one.state.doubt.partitions for one in members)
+            and all(one.ready and is_at_rest(one.state.ring.topology) for one in members)
+            and all(len(one.state.peers.up) == len(members) for one in members)
+            and not any(hints_of(one) or one.state.health.doubt.partitions for one in members)
             and not any(differing_owners(members))
         )
 

@@ -99,7 +99,7 @@ class DirectCalls:
 
     def _send(self, ticket: int, peer: bytes, messages: list[Any]) -> SimulatedLine | None:
         """Borrow a line, and send a frame on it. None if nothing was sent."""
-        endpoint, topology = self.process.endpoint, self.process.state.topology
+        endpoint, topology = self.process.endpoint, self.process.state.ring.topology
         assert topology is not None, "a process that is ready has one"
         address = endpoint.links[peer].address
         for line in [*self._lines.values()]:
@@ -119,8 +119,8 @@ class DirectCalls:
         return None
 
     def _head(self, sender: bytes) -> bytes:
-        assert self.process.state.topology is not None
-        return frames.head(frames.tag_of(self.process.state.topology.cluster_id), sender)
+        assert self.process.state.ring.topology is not None
+        return frames.head(frames.tag_of(self.process.state.ring.topology.cluster_id), sender)
 
     def _wait(self, line: SimulatedLine, seconds: float, user: Callable[[], None]) -> None:
         """Call ``user`` at each frame, when the line breaks, and after this time."""
@@ -184,7 +184,7 @@ class ClientCalls(DirectCalls):
         self._core.take_over(line.ticket, attempt)
         seconds = attempt.request.budget_ms / 1000 + limits.ANSWER_LOST_SECONDS
         self._wait(line, seconds, partial(self._on_late, attempt, line))
-        if attempt.owners[0] not in self.process.state.up:
+        if attempt.owners[0] not in self.process.state.peers.up:
             self.process.executor.perform(self._core.lose(attempt))
 
     def _on_late(self, attempt: Attempt, line: SimulatedLine) -> None:
@@ -236,6 +236,6 @@ class WorkerCalls(DirectCalls):
             return
         if type(reply) is m.PutDone:
             self._core.note_receipt(reply)
-        if getattr(reply, "epoch", 0) > self.process.state.epoch:
+        if getattr(reply, "epoch", 0) > self.process.state.ring.epoch:
             executor.perform([self._core.ask_topology()])
         executor.listener.on_reply(ticket, reply)

@@ -128,7 +128,7 @@ class FloorTrial(Trial):
                 return False
             for member in ready:
                 if self.random.random() < 0.7:
-                    member.state.take_new_actor(regained=True)
+                    member.state.dots.take_new_actor(regained=True)
             call = self.random.choices((self.overwrite, self.update, self.increment), (1, 4, 1))[0]
             call(self.random.choice(ready), self.random.choice(NAMES[:2]))
         return True

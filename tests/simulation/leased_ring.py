@@ -100,7 +100,7 @@ class LeasedRing:
         for member in self.cluster.ring(members, **self._settings):
             self._add(member)
         by_id = {member.state.node_id: member for member in self._processes}
-        self.owners = [by_id.pop(it) for it in self._processes[0].state.locate(self.name)[1]]
+        self.owners = [by_id.pop(it) for it in self._processes[0].state.ring.locate(self.name)[1]]
         self.others = [*by_id.values()]
         self.first_write = self.write(self.owners[0])
         self.run(MOMENT)
@@ -208,7 +208,7 @@ class LeasedRing:
 
     def ask_for_leases(self, holder: Process) -> bool:
         """Read another key until the member has its leases. Returns whether it has got them."""
-        name = next(filter(holder.state.owns, OTHER_NAMES))
+        name = next(filter(holder.state.ring.owns, OTHER_NAMES))
         for _ in range(8):
             holder.request(m.GetRequest(0, 0, 5_000, Consistency.QUORUM, False, [name]))
             if self.run(self._term / 8, lambda: holder.state.leases.copies.partitions):

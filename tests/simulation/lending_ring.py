@@ -25,7 +25,7 @@ class LendingRing(LeasedRing):
     def __init__(self, members: int = 3, **options: Any) -> None:
         super().__init__(members, read_loans=True, **options)
         state = self.owners[0].state
-        order = state.owners[partition_of(state.locate(self.name)[0])]
+        order = state.ring.owners[partition_of(state.ring.locate(self.name)[0])]
         self.owners.sort(key=lambda owner: order.index(owner.state.node_id))
 
     def keep_leases(self, holder: Process) -> None:

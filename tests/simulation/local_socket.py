@@ -20,8 +20,8 @@ class LocalSocket:
     """Listens in a network of local sockets, under the name of the member's machine."""
 
     def __init__(self, network: Network, member: Process) -> None:
-        assert member.state.topology is not None, "a member that serves has one"
-        tag = frames.tag_of(member.state.topology.cluster_id)
+        assert member.state.ring.topology is not None, "a member that serves has one"
+        tag = frames.tag_of(member.state.ring.topology.cluster_id)
         self._head = frames.head(tag, member.state.node_id)
         self._read = frames.FrameReader().messages
         self._member = member
@@ -50,7 +50,7 @@ class LocalSocket:
         member, send = self._member, partial(self._send, route)
         if type(message) is m.Identify:
             self._greeted.append(route)
-            send(m.Identified(message.id, member.state.node_id, member.state.epoch))
+            send(m.Identified(message.id, member.state.node_id, member.state.ring.epoch))
         elif type(message) is m.TopologyRequest and message.id == ASKS_FEATURES:
             send(m.Features(FEATURE_LEVEL))
         elif type(message) is m.TopologyRequest:

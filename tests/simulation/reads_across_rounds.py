@@ -38,7 +38,7 @@ class Race:
         self.members = self.cluster.ring(5, partitions=1, tombstone_grace=GRACE)
         self.client = self.cluster.client("client", *(one.address for one in self.members))
         by_id = {one.state.node_id: one for one in self.members}
-        self.owners = [by_id[owner] for owner in self.members[0].state.owners_of(0)]
+        self.owners = [by_id[owner] for owner in self.members[0].state.ring.owners_of(0)]
         self.reads = 0
 
     def play(self) -> list[str]:
@@ -61,7 +61,7 @@ class Race:
         reader = random.choice([one for one in self.members if one not in self.owners])
         far = [one.address for one in self.members if one not in (behind, reader)]
         cluster.network.partition([behind.address], far)
-        cluster.wait(lambda: behind.state.node_id not in others[0].state.up, 5.0)
+        cluster.wait(lambda: behind.state.node_id not in others[0].state.peers.up, 5.0)
         self._put(b"", Consistency.QUORUM)
         cluster.run(2 * GRACE)
         self._slow_down()

@@ -20,7 +20,7 @@ def a_read_repairs(seed: int) -> tuple[str, list[str]]:
     date by a read at ALL."""
     cluster = Cluster(seed, memory=True)
     members = cluster.ring(3)
-    row = members[0].state.locate(NAME)[0]
+    row = members[0].state.ring.locate(NAME)[0]
     wrong = []
     for reader, stale in ((members[0], members[2]), (members[1], members[1])):
         old = stale.engine.get(row)

@@ -35,7 +35,7 @@ def read_of_an_older_copy(*, is_restored=True, seconds=0.5, event=None, replicas
     old = story.put(A, 1, b"old")
     story.told(b"new", token_of_read(story.put(A, 2, b"new", old)), Consistency.ALL, NODES)
     copies = UnnoticedCopies(story.history)
-    process = Mock(state=SimpleNamespace(node_id=NODES[0], unheard={NODES[2]}))
+    process = Mock(state=SimpleNamespace(node_id=NODES[0], peers=Mock(unheard={NODES[2]})))
     process.clock.monotonic.side_effect = [10.0, 10.0 + seconds]
     if is_restored:
         copies.restored.add(process.machine)

@@ -38,7 +38,7 @@ def shown(cluster: Cluster, at: Process, level: int = Consistency.QUORUM) -> lis
 
 
 def stored(process: Process) -> bytes | None:
-    return process.engine.get(process.state.locate(KEY)[0])
+    return process.engine.get(process.state.ring.locate(KEY)[0])
 
 
 @pytest.mark.slow
@@ -127,10 +127,10 @@ def test_a_key_that_is_made_anew_stays() -> None:
     assert tombstone is not None
     cluster.run(30.0)
     put(cluster, n3, b"new", level=Consistency.ALL)
-    key = n1.state.locate(KEY)[0]
+    key = n1.state.ring.locate(KEY)[0]
     for process in members:
         for late in (old, tombstone):
-            message = m.Replicate(0, process.state.epoch, 0, [key], [late], m.REPAIR)
+            message = m.Replicate(0, process.state.ring.epoch, 0, [key], [late], m.REPAIR)
             process.feed(e.Received(n1.state.node_id, message))
     cluster.run(5.0)
     for process in members:

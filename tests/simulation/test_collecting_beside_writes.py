@@ -63,8 +63,8 @@ def test_an_expired_value_goes_beside(kind: str) -> None:
     cluster.network.latency.set(SECOND // 30, SECOND // 20)
     for member in members:
         member.machine.commit_latency.set(SECOND // 30, SECOND // 20)
-    key = members[0].state.locate(PAGE)[0]
-    first = next(it for it in members if it.state.node_id == it.state.owners[0][0])
+    key = members[0].state.ring.locate(PAGE)[0]
+    first = next(it for it in members if it.state.node_id == it.state.ring.owners[0][0])
     for number in range(len(OLD_KEYS)):
         (first if kind == "a counter" else members[number % 3]).request(WRITES[kind](number))
         cluster.run(PAUSE_SECONDS)
@@ -79,7 +79,7 @@ def test_an_expired_value_goes_beside(kind: str) -> None:
 def unknown_below_horizons(members: list[Process]) -> Iterator[str]:
     """Versions that one owner holds, and that another would take for deleted although they are
     not."""
-    owners = [it for it in members if it.state.node_id in it.state.owners[0]]
+    owners = [it for it in members if it.state.node_id in it.state.ring.owners[0]]
     for one, other in permutations(owners, 2):
         horizon = one.state.horizons.adopted.get(0, 0)
         for key, theirs in other.engine.scan(*partition_range(0)):

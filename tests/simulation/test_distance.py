@@ -105,7 +105,7 @@ def test_a_repeated_read_of_an_atomic_key_takes_no_round_trip(layout: Any, round
 
 def test_a_client_without_a_zone_puts_beside_itself_and_makes_no_siblings():
     with FarRing(0.06, LAYOUTS["zones 3,3"], read_lease=0) as far:
-        far.client.session.process.state.far = frozenset()
+        far.client.session.process.state.ring.far = frozenset()
         for value in range(3):
             assert max(far.trips(far.client.put, value, consistency="ONE")) == 0
         assert max(far.trips(far.client.get, consistency="ONE")) == 0
@@ -129,7 +129,7 @@ def test_nobody_is_slow_or_hedged_against_for_being_far():
         client = far.client.session.process.state
         since = far.counters() - before + client.counters
         assert not since.keys() & {"peers_slow", "suspicions", "hedged_reads", "hedged_forwards"}
-        assert not any(node.session.process.state.slow for node in far.ring)
+        assert not any(node.session.process.state.peers.slow for node in far.ring)
         assert client.round_trip(far.ring[0].session.process.state.node_id) == pytest.approx(
             0.4, rel=0.02
         )

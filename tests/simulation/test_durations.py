@@ -175,7 +175,7 @@ def noticed(fault):
     ring, victim, *others = ring_of()
     fault(ring.cluster, victim)
     lost = victim.state.node_id
-    return until(ring.cluster, lambda: all(lost not in it.state.up for it in others))
+    return until(ring.cluster, lambda: all(lost not in it.state.peers.up for it in others))
 
 
 @within("operations: a process is killed | noticed [at once]")
@@ -208,7 +208,7 @@ def an_unanswered_probe():
 def failover_of_an_atomic_key(fault):
     ring, first, _, third = ring_of(is_atomic=True)
     FAULTS[fault](ring.cluster, first)
-    until(ring.cluster, lambda: first.state.node_id not in third.state.up)
+    until(ring.cluster, lambda: first.state.node_id not in third.state.peers.up)
     return call(third, ring.put_request())
 
 
@@ -262,7 +262,7 @@ def until_calls_fail_at_once():
 
 def until_repaired(ring, owner):
     source = ring.owners[0].state
-    key, _ = source.locate(ring.name)
+    key, _ = source.ring.locate(ring.name)
     return until(ring.cluster, lambda: owner.state.reader.newest(key) == source.reader.newest(key))
 
 
@@ -301,9 +301,9 @@ def a_wait_for_room():
 @about("protocol: as soon as it stops, or after [10 seconds] of silence")
 def removal_of_a_member_in_memory():
     ring, first, _, third = ring_of(4, durable=False)
-    version = first.state.version
+    version = first.state.ring.version
     ring.cluster.kill(third)
-    return until(ring.cluster, lambda: first.state.version != version)
+    return until(ring.cluster, lambda: first.state.ring.version != version)
 
 
 @about("operations: A member logs one warning when a fault has lasted for [10 seconds]")

@@ -76,7 +76,7 @@ def test_a_client_that_slept_while_all_its_members_left_gets_new_seeds() -> None
     assert world.settle()
     client.resume()
     world.cluster.run(3.0)
-    assert client.state.up == {member.state.node_id for member in world.members()}
+    assert client.state.peers.up == {member.state.node_id for member in world.members()}
     assert first not in world.members()
 
 

@@ -39,7 +39,7 @@ def test_a_difference_is_found_and_shown(monkeypatch: pytest.MonkeyPatch, fast_p
     get = FastPath.get
 
     def asks_another_peer(self: FastPath, *arguments):
-        self.state.read_turn += 1
+        self.state.requests.read_turn += 1
         return get(self, *arguments)
 
     monkeypatch.setattr(FastPath, "get", asks_another_peer)

@@ -113,7 +113,7 @@ def test_an_idle_ring_finds_a_difference_within_a_round() -> None:
     first, _, last = cluster.ring(3)
     put(cluster, first, "k", "v")
     cluster.run(5.0)
-    key = last.state.locate(name_of(b"", b"k"))[0]
+    key = last.state.ring.locate(name_of(b"", b"k"))[0]
     last.do(lambda: last.executor.perform([e.Write(last.state.reader.stage([(key, None)]))]))
     cluster.run(0.1)
     assert key not in disk_of(last).rows

@@ -36,7 +36,9 @@ class Site:
         self.readers = [*self.members]
         by_id = {it.state.node_id: it for it in self.members}
         state = self.members[0].state
-        self.owners = [by_id[it] for it in state.owners[partition_of(state.locate(names[0])[0])]]
+        self.owners = [
+            by_id[it] for it in state.ring.owners[partition_of(state.ring.locate(names[0])[0])]
+        ]
         for name in names:
             self.write(self.members[0], name)
         self.start_client()

@@ -110,8 +110,8 @@ def test_writes_wait_once_for_a_killed_borrower_and_never_for_one_that_closed(en
 def test_a_reader_that_has_missed_the_end_of_a_move_uses_no_copy():
     ring = LeasedRing()
     ring.make_copy(reader := ring.owners[0])
-    owners = reader.state.shared_owners
-    reader.state.shared_owners = JointOwners(owners, owners)
+    owners = reader.state.ring.shared_owners
+    reader.state.ring.shared_owners = JointOwners(owners, owners)
     assert ring.read_table(reader) is None
 
 

@@ -102,7 +102,7 @@ def test_a_member_with_peers_replaces_itself_and_no_write_is_lost(seed):
     keys += write_for(cluster, members, 0.5)
     ids = {it.state.node_id for it in (new, *members)}
     cluster.run_until(
-        lambda: new.ready and {it.node_id for it in new.state.topology.members} == ids
+        lambda: new.ready and {it.node_id for it in new.state.ring.topology.members} == ids
     )
     cluster.run_until(lambda: all(held(new, key) == [key] for key in keys), every=0.5)
     assert len(keys) > 5

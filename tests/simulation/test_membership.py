@@ -43,8 +43,8 @@ class Ring:
     @property
     def record(self) -> RingRecord:
         """What the first member knows."""
-        assert self.first.state.topology is not None
-        return self.first.state.topology
+        assert self.first.state.ring.topology is not None
+        return self.first.state.ring.topology
 
     @property
     def broken(self) -> list[Rule]:

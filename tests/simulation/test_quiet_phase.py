@@ -35,7 +35,7 @@ def test_a_ring_that_needs_all_to_write_cannot_do_without_one(
 def test_a_member_that_takes_no_writes_any_more() -> None:
     def spoil(process: Process, event: Event | None, effects: list[Effect]) -> None:
         if process.name == "n2":
-            process.state.writable = False
+            process.state.health.on_disk(takes_writes=False)
 
     assert "n2 still takes no writes" in texts(PLAN, spoil)
 

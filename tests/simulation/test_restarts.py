@@ -96,7 +96,7 @@ def test_ten_thousand_missed_writes(members: int, holder_restarts: bool) -> None
     coordinator, away = ring[0], ring[1]
     homes = coordinator.state
     names = (name_of(b"", b"%d" % number) for number in count())
-    owned = (name for name in names if away.state.node_id in homes.locate(name)[1])
+    owned = (name for name in names if away.state.node_id in homes.ring.locate(name)[1])
     missed = list(islice(owned, COUNT))
     cluster.kill(away)
     cluster.run(2.0)
@@ -119,7 +119,7 @@ def test_ten_thousand_missed_writes(members: int, holder_restarts: bool) -> None
     members_now = list(cluster.running.values())
     cluster.run_until(lambda: not any(one.state.hints.size for one in members_now), SECONDS)
     held = disk_of(back).rows
-    assert all(homes.locate(name)[0] in held for name in missed)
+    assert all(homes.ring.locate(name)[0] in held for name in missed)
     assert all(one.state.hints.by_target == {} for one in members_now)
     assert pages.pages >= len(missed) // limits.HINT_PAGE_ITEMS
     assert pages.most_pages <= members - 1

@@ -134,7 +134,7 @@ def test_calls_for_other_owners_pass_those_that_wait_for_a_lost_majority(shape: 
     cluster, state = caller.cluster, caller.members[0].state
     lost = {member.state.node_id for member in caller.members[3:]}
     keys = [b"%d" % number for number in range(200)]
-    without = [key for key in keys if lost.issubset(state.locate(name_of(b"", key))[1])]
+    without = [key for key in keys if lost.issubset(state.ring.locate(name_of(b"", key))[1])]
     for member in caller.members[3:]:
         cluster.kill(member)
     cluster.run(0.1)

@@ -27,7 +27,7 @@ def join_half_way(monkeypatch: Any) -> None:
 
 def owners(kv: Any) -> set[bytes]:
     """The members that own a partition, as this one knows. It must not be shared."""
-    return set().union(*runtime_of(kv).state.topology.owners)
+    return set().union(*runtime_of(kv).state.ring.topology.owners)
 
 
 def await_owners(kv: Any, count: int) -> None:

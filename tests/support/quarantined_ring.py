@@ -60,7 +60,7 @@ class QuarantinedRing:
         ]
         self.cluster.run(3.0)
         assert all(member.ready for member in self.members)
-        locate = self.members[0].state.locate
+        locate = self.members[0].state.ring.locate
         all_names = [name_of(b"", b"%d" % number) for number in range(999)]
         self.partition = partition_of(locate(all_names[0])[0])
         self.names = [n for n in all_names if partition_of(locate(n)[0]) == self.partition]

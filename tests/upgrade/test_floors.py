@@ -23,7 +23,7 @@ def test_an_old_client_uses_a_key_with_a_floor_and_a_sibling_below_it(old_releas
         receipts = [member.put("key", next(numbers), context=nothing)]
 
         def has_floor():
-            state.take_new_actor(regained=True)
+            state.dots.take_new_actor(regained=True)
             receipts.append(member.put("key", next(numbers), context=receipts[-1].context))
             return FLOOR in member.read("key").context
 

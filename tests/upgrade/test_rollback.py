@@ -35,7 +35,7 @@ def with_a_late_refusal(monkeypatch):
 def lengthen_a_context(member):
     """Write a key as if its coordinator had crashed after each write."""
     for number in range(SHORT_ENTRIES + 2):
-        runtime_of(member).state.take_new_actor(regained=True)
+        runtime_of(member).state.dots.take_new_actor(regained=True)
         member.put("long", number, timeout=SECONDS)
 
 

@@ -93,7 +93,7 @@ def _is_equal(members: list[Process]) -> bool:
     if not all(isinstance(node, MemberNode) and node.ready for node in nodes):
         return False
     states = [member.member_state for member in members]
-    if any(state.topology is None or any(state.topology.moves) for state in states):
+    if any(state.ring.topology is None or any(state.ring.topology.moves) for state in states):
         return False
     if any(not state.hints.counted or state.hints.by_target for state in states):
         return False

@@ -170,7 +170,7 @@ class GrowingRing:
     @property
     def record(self) -> RingRecord:
         """The topology, as the first member knows it."""
-        record = self.members[0].state.topology
+        record = self.members[0].state.ring.topology
         assert record is not None
         return record
 
@@ -201,7 +201,7 @@ class GrowingRing:
     def _is_settled(self) -> bool:
         if not all(member.ready for member in self.members):
             return False
-        epochs = {member.state.epoch for member in self.members}
+        epochs = {member.state.ring.epoch for member in self.members}
         record = self.record
         return (
             len(epochs) == 1
@@ -211,7 +211,7 @@ class GrowingRing:
         )
 
     def _on_step(self, process: Process, _: Event | None, effects: list[Effect]) -> None:
-        known, epoch = self._epochs[process.number], process.state.epoch
+        known, epoch = self._epochs[process.number], process.state.ring.epoch
         self._known_ns |= dict.fromkeys(range(known + 1, epoch + 1), self.cluster.now_ns)
         self._epochs[process.number] = epoch
         for effect in effects:

@@ -156,7 +156,7 @@ def _spread_seconds(record: RingRecord, newer: RingRecord, random: Random) -> fl
                 adopt(target.state)
 
     def adopt(state: NodeState) -> None:
-        state.topology, state.epoch = newer, newer.epoch
+        state.ring.topology, state.ring.epoch = newer, newer.epoch
         behind.discard(state.node_id)
 
     def tick(gossip: TopologyGossip) -> None:
@@ -166,8 +166,12 @@ def _spread_seconds(record: RingRecord, newer: RingRecord, random: Random) -> fl
     for node_id in ids:
         state = state_of(node_id, schedule)
         state.rng = random
-        state.topology, state.epoch, state.member_ids = record, record.epoch, tuple(ids)
-        state.linked = state.greeted_by = everyone
+        state.ring.topology, state.ring.epoch, state.ring.member_ids = (
+            record,
+            record.epoch,
+            tuple(ids),
+        )
+        state.peers.linked = state.peers.greeted_by = everyone
         members[node_id] = gossip = TopologyGossip(state, lambda _: [], lambda it: it)
         # The first call only sets the time of the second one.
         schedule.after(nanoseconds(GOSSIP_SECONDS * random.random()), partial(tick, gossip))
@@ -198,9 +202,9 @@ class LoneMember:
         self._state.set_topology(decode(codec.decode(stored)))
         self._reach = Reachability(self._state)
         self._reach.speaks = True
-        self._reach.adopt(self._state.member_ids)
+        self._reach.adopt(self._state.ring.member_ids)
         self._perform(self._reach.begin())
-        for peer in self._state.member_ids[1:]:
+        for peer in self._state.ring.member_ids[1:]:
             self._perform(self._reach.on_link(peer, up=True))
         gc.collect()
         self.memory, _ = tracemalloc.get_traced_memory()
@@ -211,7 +215,7 @@ class LoneMember:
         self._run(NEWS_SECONDS)
         self._sizes.clear()
         self._run(REST_SECONDS)
-        epochs, epoch = 1 / GOSSIP_SECONDS, _bytes_of(KnownEpoch(self._state.epoch))
+        epochs, epoch = 1 / GOSSIP_SECONDS, _bytes_of(KnownEpoch(self._state.ring.epoch))
         return (
             len(self._sizes) / REST_SECONDS + epochs,
             sum(self._sizes) / REST_SECONDS + epochs * epoch,
@@ -239,7 +243,7 @@ class LoneMember:
         """The updates in a peer's reply: its own, and in a full exchange those of all others."""
         yield Update(peer, START_MS, 0, ProbedState.ALIVE, 0, peer)
         if probe.full:
-            for other in self._state.member_ids[1:]:
+            for other in self._state.ring.member_ids[1:]:
                 if other != peer:
                     yield Update(other, START_MS, 0, ProbedState.ALIVE, 0, other)
 

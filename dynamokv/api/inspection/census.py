@@ -115,7 +115,7 @@ def census(
     """The buckets, largest first. It ends with the partition in which it reaches ``sample_rows``.
     ``on_progress`` gets the share that is done, and the rows so far."""
     state = store._session.running().state
-    inquiry, partitions = Inquiry(state, patience=RATE_LIMIT_SECONDS), len(state.owners)
+    inquiry, partitions = Inquiry(state, patience=RATE_LIMIT_SECONDS), len(state.ring.owners)
     tallies = defaultdict[tuple[bytes, bool], _BucketTally](lambda: _BucketTally(limit))
     # Any question finds the absent members, with one wait for all of them.
     answers = yield from inquiry.ask_all(InspectTopic.KEY, row_keys.name_of(b"", b"-"))
@@ -125,7 +125,7 @@ def census(
     for partition in range(partitions):
         if rows >= sample_rows:
             break
-        owners = [it for it in state.owners[partition] if it not in absent]
+        owners = [it for it in state.ring.owners[partition] if it not in absent]
         owners.sort(key=behind.__contains__)
         if (found := (yield from _rows_of(inquiry, partition, owners, state.clock))) is None:
             continue

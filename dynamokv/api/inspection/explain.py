@@ -56,7 +56,7 @@ def _read_here(
     """Whether a ``get`` of this store would send no message to another host, and why."""
     scope, process = store._scope, store._session.running()
     level = Consistency.QUORUM if is_atomic_name(name) else scope.level
-    is_regional = level in process.state.regional
+    is_regional = level in process.state.ring.regional
     if max_stale := getattr(store, "_max_stale", None):
         copies = store._session.parts().get(Copies)
         if copies is not None and copies.has(name, max_stale):
@@ -71,7 +71,7 @@ def _read_here(
         return {"local": True, "why": "this member owns the key, and one copy is enough"}
     if level == Consistency.ALL or needed > len(owners) // 2 + 1:
         return {"local": False, "why": "the consistency level needs more than a majority"}
-    if overlaps_local_quorum(process.state, level, process.state.locate(name)[1]):
+    if overlaps_local_quorum(process.state, level, process.state.ring.locate(name)[1]):
         return {"local": False, "why": "the consistency level has to see writes at LOCAL_QUORUM"}
     if isinstance(process.core, ClientNode):
         return borrowed_read_of(process.core.borrower, name, "this client")

@@ -32,10 +32,10 @@ class Inquiry:
     def __init__(
         self, state: ProcessState, budget_ms: int = ANSWER_MS, patience: float = 0
     ) -> None:
-        members = state.topology.members if state.topology else ()
+        members = state.ring.topology.members if state.ring.topology else ()
         self.addresses: dict[bytes, str] = {it.node_id: it.address for it in members}
         self.failures: dict[bytes, m.Failed] = {}
-        self._epoch, self._budget_ms = state.epoch, budget_ms
+        self._epoch, self._budget_ms = state.ring.epoch, budget_ms
         self._patience, self._now = patience, state.clock.monotonic
 
     def ask(

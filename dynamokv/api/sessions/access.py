@@ -71,7 +71,7 @@ class Access(abc.ABC):
 
     def has_one_region(self) -> bool:
         """Whether ``LOCAL_QUORUM`` and ``EACH_QUORUM`` are known to mean ``QUORUM``."""
-        return self.opened and not self.running().state.regional
+        return self.opened and not self.running().state.ring.regional
 
     def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
         """The positions of the names, grouped by the members that can serve them together. Any

@@ -44,7 +44,7 @@ class Mechanism:
         return []
 
     def on_peer_down(self, peer: NodeId) -> None:
-        """The connection to a peer broke. ``state.up`` shows that already."""
+        """The connection to a peer broke. ``state.peers.up`` shows that already."""
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """The topology is new. These partitions have other owners or moves."""

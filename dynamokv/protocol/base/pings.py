@@ -23,7 +23,7 @@ class Pings:
     def __init__(self, state: ProcessState) -> None:
         self._state = state
         self._asked: dict[bytes, list[float]] = {}
-        self._turn, self._calls = 0, state.last_id
+        self._turn, self._calls = 0, state.requests.last_id
 
     def time(self, questions: list[Effect]) -> list[Effect]:
         """Note that these questions are sent now, and return them."""
@@ -52,7 +52,7 @@ class Pings:
         state, before, self._calls = self._state, self._calls, calls
         if calls == before:
             return []
-        up = [member for member in state.member_ids if member in state.up]
+        up = [member for member in state.ring.member_ids if member in state.peers.up]
         self._turn += 1
         due = [
             member

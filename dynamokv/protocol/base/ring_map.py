@@ -1,4 +1,9 @@
-"""Ownership: which members own a key, and which take its writes, by this node's topology alone."""
+"""The ring as one process sees it: which members own a key, and which take its writes.
+
+A key hashes to one of a fixed number of *partitions*. The *topology* is the record that names the
+owners of each, and its *epoch* rises with every change. While a partition moves, its *next owners*
+copy it. The last stage of a move is *joint*: a request needs a quorum of both groups.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +11,15 @@ from collections.abc import Iterable
 
 from dynamokv.ring.consistent_hashing import partition_shift, position_of
 from dynamokv.ring.record import ClearMark, JointOwners, MemberState, RingRecord, replicas_of
-from dynamokv.types import NodeId
+from dynamokv.types import REGIONAL, NodeId
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import keys as row_keys
 
 NO_OWNERS: tuple[NodeId, ...] = ()
 
 
-class Ownership:
-    """The topology as one node knows it.
+class RingMap:
+    """The newest topology that a process has, with tables for quick lookups.
 
     Attributes:
         epoch: of the topology; 0 before there is one.
@@ -30,24 +36,35 @@ class Ownership:
         unprepared: partitions for which this node counts, but still has to delete the rows of an
             earlier copy. It serves nothing of them.
         shared_owners: the owners of all partitions, if they are the same everywhere.
+        seed, shift, prefixes, requested: the tables of ``locate``, for hot paths that inline it.
+        stored_epoch: the latest epoch whose topology is durable here, and with it all writes that
+            were accepted before.
+        far: members outside this process's zone, if another member is inside it.
+        region: the one in which this process makes its calls.
+        abroad: the members of other regions.
+        is_idle: that region owns no data, so calls at ``LOCAL_QUORUM`` fail.
+        regional: the consistency levels that differ from ``QUORUM`` because the ring has regions.
+        wants_level: ``may_use`` has said no, so this member asks for a higher feature level.
     """
 
     def __init__(self, node_id: NodeId) -> None:
         self.node_id = node_id
         self.topology: RingRecord | None = None
-        self.epoch = self.version = self.members_epoch = 0
+        self.epoch = self.version = self.members_epoch = self.stored_epoch = 0
         self.owners: tuple[tuple[NodeId, ...], ...] = ()
         self.member_ids: tuple[NodeId, ...] = ()
         self.clears: tuple[ClearMark, ...] = ()
         self.copying: dict[int, int] = {}
-        self.owns_data = self.owns_all = False
+        self.owns_data = self.owns_all = self.wants_level = False
+        self.far = self.abroad = frozenset[NodeId]()
+        self.region, self.is_idle, self.regional = "", False, frozenset[int]()
         self.unprepared: set[int] = set()
         self.shared_owners: tuple[NodeId, ...] | None = None
-        self._owners: tuple[tuple[NodeId, ...], ...] = ()
+        self.requested: tuple[tuple[NodeId, ...], ...] = ()
         self._stages: list[tuple[int, int, int]] = []
-        self._seed = 0
-        self._shift = 64
-        self._prefixes: tuple[bytes, ...] = ()
+        self.seed = 0
+        self.shift = 64
+        self.prefixes: tuple[bytes, ...] = ()
 
     def set_topology(self, topology: RingRecord) -> frozenset[int]:
         """Make this topology the current one. Returns the partitions whose owners or moves have
@@ -58,13 +75,14 @@ class Ownership:
         self.epoch, self.owners = topology.epoch, topology.owners
         self.version = max(topology.versions)
         self.clears = topology.clears
+        self.wants_level &= topology.level < Feature.RING_LEVELS
         member_ids = tuple([m.node_id for m in topology.members if m.state is not MemberState.LOST])
         if set(member_ids) != set(self.member_ids):
             self.members_epoch = topology.epoch
         self.member_ids = member_ids
         self.owns_data = any(self.node_id in owners for owners in set(topology.owners))
-        self._owners = _requested_owners(topology)
-        self.shared_owners = self._owners[0] if len(set(self._owners)) == 1 else None
+        self.requested = _requested_owners(topology)
+        self.shared_owners = self.requested[0] if len(set(self.requested)) == 1 else None
         self.owns_all = self.node_id in (self.shared_owners or NO_OWNERS)
         self._stages = _stages(topology)
         changed = frozenset(range(topology.partitions))
@@ -73,21 +91,46 @@ class Ownership:
             changed = frozenset([p for p, (old, new) in pairs if old != new])
         self.unprepared = {
             partition
-            for partition, owners in enumerate(self._owners)
+            for partition, owners in enumerate(self.requested)
             if type(owners) is JointOwners and self.counts_without_copy(partition)
         }
-        self._seed = topology.seed
-        self._shift = partition_shift(topology.partitions)
-        if len(self._prefixes) != topology.partitions:
-            self._prefixes = tuple(
+        self.seed = topology.seed
+        self.shift = partition_shift(topology.partitions)
+        if len(self.prefixes) != topology.partitions:
+            self.prefixes = tuple(
                 row_keys.row_key(partition, b"") for partition in range(topology.partitions)
             )
         return changed
 
+    def set_place(self, topology: RingRecord, zone: str, named: str) -> None:
+        """Find out which members are near a process in this zone and in the ``named`` region."""
+        zones = {one.node_id: one.zone for one in topology.members if one.node_id != self.node_id}
+        has_neighbour = zone and zone in zones.values()
+        self.far = frozenset([peer for peer in zones if has_neighbour and zones[peer] != zone])
+        # A client that names no region is in the first. While that has no name, it may be meant
+        # by any name that no member has.
+        first = (*topology.regions, "")[0]
+        is_other = named in topology.region_of.values() or (named and first)
+        self.region = region = topology.region_of.get(self.node_id, named if is_other else first)
+        self.abroad = frozenset([it for it, its in topology.region_of.items() if its != region])
+        self.is_idle = region not in (topology.regions or ("",))
+        self.regional = REGIONAL if self.is_idle or len(topology.regions) > 1 else frozenset()
+
+    def forget_topology(self) -> None:
+        self.topology, self.epoch, self.version = None, 0, 0
+        self.member_ids = self.clears = self.owners = ()
+
+    def may_use(self, feature: Feature) -> bool:
+        """Whether the ring permanently keeps out all releases without this feature. If not, this
+        member asks for that (``membership/agreeing/ring_level.py``)."""
+        is_safe = self.topology is not None and self.topology.level >= feature
+        self.wants_level |= not is_safe
+        return is_safe
+
     def locate(self, name: bytes) -> tuple[bytes, tuple[NodeId, ...]]:
         """The row key of a name, and its owners."""
-        partition = position_of(name, self._seed) >> self._shift
-        return self._prefixes[partition] + name, self._owners[partition]
+        partition = position_of(name, self.seed) >> self.shift
+        return self.prefixes[partition] + name, self.requested[partition]
 
     def owns(self, name: bytes) -> bool:
         """Whether this node is an owner of the key."""
@@ -97,10 +140,10 @@ class Ownership:
         """The row keys of names, and their common owners; ``None`` if the owners differ."""
         if len(names) == 1:
             # ``locate``, inlined: nearly every request comes here.
-            partition = position_of(names[0], self._seed) >> self._shift
-            return [self._prefixes[partition] + names[0]], self._owners[partition]
+            partition = position_of(names[0], self.seed) >> self.shift
+            return [self.prefixes[partition] + names[0]], self.requested[partition]
         if self.shared_owners is not None:
-            seed, shift, prefixes = self._seed, self._shift, self._prefixes
+            seed, shift, prefixes = self.seed, self.shift, self.prefixes
             return [
                 prefixes[position_of(name, seed) >> shift] + name for name in names
             ], self.shared_owners
@@ -109,7 +152,7 @@ class Ownership:
         return [key for key, _ in found], shared.pop() if len(shared) == 1 else None
 
     def owner_sets(self, keys: Iterable[bytes]) -> tuple[tuple[NodeId, ...], ...]:
-        return tuple(dict.fromkeys([self._owners[row_keys.partition_of(key)] for key in keys]))
+        return tuple(dict.fromkeys([self.requested[row_keys.partition_of(key)] for key in keys]))
 
     def owners_of(self, partition: int) -> tuple[NodeId, ...]:
         """The owners of a partition, the first owner first; empty if there is no such partition."""
@@ -123,16 +166,16 @@ class Ownership:
 
     def requested_owners(self, partition: int) -> tuple[NodeId, ...]:
         """The owners of a partition as ``locate`` returns them."""
-        return self._owners[partition]
+        return self.requested[partition]
 
     def replicas(self, partition: int) -> tuple[NodeId, ...]:
         """The members that take the writes of a partition: its owners, and in a joint move the next
         owners."""
-        return replicas_of(self._owners[partition])
+        return replicas_of(self.requested[partition])
 
     def groups(self, partition: int) -> tuple[tuple[NodeId, ...], ...]:
         """The groups of members in each of which a request has to reach its level."""
-        owners = self._owners[partition]
+        owners = self.requested[partition]
         return (owners,) if type(owners) is not JointOwners else (tuple(owners), owners.next_owners)
 
     def holds(self, partition: int) -> bool:

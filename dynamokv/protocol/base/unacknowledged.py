@@ -17,7 +17,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final, TypeAlias
 
-from dynamokv.protocol.base.ring_map import Ownership
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.types import NodeId
 from dynamokv.wire.stored.keys import partition_of
 
@@ -32,8 +32,8 @@ Replica: TypeAlias = tuple[NodeId, int]
 class UnacknowledgedWrites:
     """Those of one coordinator. All times are in its clock's monotonic seconds."""
 
-    def __init__(self, ownership: Ownership) -> None:
-        self._ownership = ownership
+    def __init__(self, ring: RingMap) -> None:
+        self._ring = ring
         # By owner and request id: when a write was sent, and its keys.
         self._sent: dict[tuple[bytes, int], tuple[float, Sequence[bytes]]] = {}
         # When the oldest lost write was sent: before its comparison is scheduled, and afterwards.
@@ -76,7 +76,7 @@ class UnacknowledgedWrites:
         due: list[Replica] = []
         for replica in [*self._lost]:
             owner, partition = replica
-            if owner not in self._ownership.other_owners(partition):
+            if owner not in self._ring.other_owners(partition):
                 del self._lost[replica]  # The partition moves, and the move compares the copies.
             elif owner in ready and replica not in running:
                 _keep_oldest(self._repairing, replica, self._lost.pop(replica))

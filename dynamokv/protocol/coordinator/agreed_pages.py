@@ -39,7 +39,7 @@ def roots_of(state: NodeState, partitions: Iterable[int]) -> dict[int, bytes]:
     roots = {}
     for partition in partitions:
         root = state.trees.root(partition)
-        if root is None or state.node_id not in state.replicas(partition):
+        if root is None or state.node_id not in state.ring.replicas(partition):
             break
         roots[partition] = root
     return roots
@@ -57,8 +57,8 @@ class Comparison:
     def question(self, peer: NodeId, id: int) -> CompareRoots:
         """The question for an owner of some of the partitions."""
         state = self._state
-        asked = self._asked[peer] = [it for it in self._roots if peer in state.replicas(it)]
-        return CompareRoots(id, state.version, asked, [self._roots[it] for it in asked])
+        asked = self._asked[peer] = [it for it in self._roots if peer in state.ring.replicas(it)]
+        return CompareRoots(id, state.ring.version, asked, [self._roots[it] for it in asked])
 
     def on_answer(self, peer: NodeId, answer: SameRoots) -> None:
         self._differing |= {*self._asked[peer]}.difference(answer.partitions)
@@ -97,5 +97,5 @@ def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:
 
 
 def _fingerprint(state: NodeState, root: bytes) -> bytes:
-    assert state.topology is not None
-    return UNKNOWN if state.clears else fingerprint_of(root, state.topology.context_key)
+    assert state.ring.topology is not None
+    return UNKNOWN if state.ring.clears else fingerprint_of(root, state.ring.topology.context_key)

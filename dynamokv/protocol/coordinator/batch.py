@@ -20,15 +20,15 @@ from dynamokv.wire.stored import keys as row_keys
 
 def first_owner(state: ProcessState, name: bytes) -> NodeId:
     """The owner that coordinates forwarded puts of this name."""
-    return state.owners[row_keys.partition_of(state.locate(name)[0])][0]
+    return state.ring.owners[row_keys.partition_of(state.ring.locate(name)[0])][0]
 
 
 def common_owners(state: ProcessState, name: bytes, *, writes: bool) -> object:
     """The grouping key that ``group`` uses: two names can share a request if it is equal for
     both. It is ``None`` if all names can."""
-    if state.owns_all or (state.shared_owners is not None and not writes):
+    if state.ring.owns_all or (state.ring.shared_owners is not None and not writes):
         return None
-    owners = state.locate(name)[1]
+    owners = state.ring.locate(name)[1]
     if not writes or state.node_id in owners:
         return owners
     return first_owner(state, name), owners

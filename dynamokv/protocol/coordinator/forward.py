@@ -150,10 +150,10 @@ class ForwardOp:
 
     def start(self, state: ProcessState) -> list[Effect]:
         """Send the request to an owner that is up."""
-        self.epoch = state.epoch
-        self.version = state.version
+        self.epoch = state.ring.epoch
+        self.version = state.ring.version
         owners = self._candidates(state)
-        if state.connecting and (until := _first_link(state, owners, self.deadline)):
+        if state.peers.connecting and (until := _first_link(state, owners, self.deadline)):
             # It has started under no topology yet, so it can restart under this one.
             self.waits_for_link, self.turn, self.epoch = True, until, 0
             return []
@@ -162,13 +162,13 @@ class ForwardOp:
         if (
             state.load.answer_times.lags
             or state.round_trips.distances
-            or now < state.rerouted_until
+            or now < state.requests.rerouted_until
         ) and type(self.request) is PutRequest:
             ahead = self._coordinators_ahead(state, self.request, now)
             usual = first_owner(state, self.request.names[0])
             if (len(ahead) > 1 or None in ahead) and now + MILLISECOND < self.deadline:
                 self.waits_for_link, self.turn, self.epoch = True, now + MILLISECOND, 0
-                state.rerouted_until = max(state.rerouted_until, self.deadline)
+                state.requests.rerouted_until = max(state.requests.rerouted_until, self.deadline)
                 return []
         self.waits_for_link = False
         self.starts += 1
@@ -183,19 +183,23 @@ class ForwardOp:
             )
         self.untried, late = route(state, self.request, owners, self.id, now)
         if not self.untried:
-            return self._end(FailedCode.UNAVAILABLE, no_copies_in(state.topology, state.region))
+            return self._end(
+                FailedCode.UNAVAILABLE, no_copies_in(state.ring.topology, state.ring.region)
+            )
         if ahead is not None:
             self.untried.sort(key=ahead.__contains__, reverse=True)
             if self.untried[0] != usual:
-                state.rerouted_until = max(state.rerouted_until, self.deadline)
+                state.requests.rerouted_until = max(state.requests.rerouted_until, self.deadline)
         self.asked = []
         if late:
             self.turn = now + late
             state.load.hedging.budget.earn()
         self.failures = []
-        if not state.up.issuperset(owners):
-            self.failures = [f"{one.hex()[:8]} (down)" for one in owners if one not in state.up]
-        if not state.writable and state.node_id in owners:
+        if not state.peers.up.issuperset(owners):
+            self.failures = [
+                f"{one.hex()[:8]} (down)" for one in owners if one not in state.peers.up
+            ]
+        if state.node_id in owners and not state.can_store():
             self.failures.append(f"{state.node_id.hex()[:8]} (its disk refuses writes)")
         return self._next(state, now)
 
@@ -274,7 +278,7 @@ class ForwardOp:
         names = set(put.names)
         found = {
             other.asked[0] if other.asked else None
-            for id, other in state.operations.items()
+            for id, other in state.requests.operations.items()
             if id < self.id
             and type(other) is ForwardOp
             and type(other.request) is PutRequest
@@ -285,10 +289,10 @@ class ForwardOp:
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         """The owners of the keys, or all members if any of them can coordinate the request."""
         if type(self.request) is Touch:
-            return state.locate(self.request.name)[1]
+            return state.ring.locate(self.request.name)[1]
         if type(self.request) in _FOR_ANY_MEMBER:
-            return state.member_ids
-        return state.locate_all(self.request.names)[1] or ()  # type: ignore[union-attr, arg-type]
+            return state.ring.member_ids
+        return state.ring.locate_all(self.request.names)[1] or ()  # type: ignore[union-attr, arg-type]
 
     def _try_another(self, state: ProcessState, peer: bytes, reason: str) -> list[Effect]:
         self.asked.remove(NodeId(peer))
@@ -297,16 +301,19 @@ class ForwardOp:
 
     def _next(self, state: ProcessState, now: float) -> list[Effect]:
         credit, left = state.load.credit, self.deadline - now
-        if self.untried and (state.slow or credit.is_silent(self.untried[0], now)):
+        if self.untried and (state.peers.slow or credit.is_silent(self.untried[0], now)):
             at_one = getattr(self.request, "level", None) == Consistency.ONE
             self.untried.sort(
-                key=lambda owner: (credit.is_silent(owner, now, at_one=at_one), owner in state.slow)
+                key=lambda owner: (
+                    credit.is_silent(owner, now, at_one=at_one),
+                    owner in state.peers.slow,
+                )
             )
         while self.untried and left > 0:
             owner = self.untried.pop(0)
-            if owner == state.node_id or owner not in state.up:
+            if owner == state.node_id or owner not in state.peers.up:
                 continue
-            if state.stopping and state.stopping.get(owner, 0) > now:
+            if state.peers.stopping and state.peers.stopping.get(owner, 0) > now:
                 self.failures.append(f"{owner.hex()[:8]} ({CLOSING})")
             elif credit.short and (why_not := state.why_not(owner)):
                 self.failures.append(f"{owner.hex()[:8]} ({why_not.value})")
@@ -348,9 +355,9 @@ def route(
     """The order in which a request tries the owners, and the seconds after which it is hedged; 0
     for never. It changes nothing, and the calling threads of a client use it too."""
     kind, answer_times = type(request), state.load.answer_times
-    if state.regional and getattr(request, "level", None) == Consistency.LOCAL_QUORUM:
+    if state.ring.regional and getattr(request, "level", None) == Consistency.LOCAL_QUORUM:
         # The coordinator counts the owners of its own region, so it has to be in the caller's.
-        owners = tuple([owner for owner in owners if owner not in state.abroad])
+        owners = tuple([owner for owner in owners if owner not in state.ring.abroad])
         if not owners:
             return [], 0
     if kind not in _TO_FIRST_OWNER:
@@ -370,15 +377,15 @@ def route(
     # A write without a context replaces what its coordinator holds. If the writes of a key rotated
     # over the owners, a later write could reach an owner that lacks the earlier one.
     first = first_owner(state, request.names[0])
-    if state.regional and first not in owners:
-        ranked = state.owners[partition_of(state.locate(request.names[0])[0])]
+    if state.ring.regional and first not in owners:
+        ranked = state.ring.owners[partition_of(state.ring.locate(request.names[0])[0])]
         first = next(filter(owners.__contains__, ranked))
     turn = owners.index(first)
     order = [*owners[turn:], *owners[:turn]]
     lags = None
     if answer_times.lags and kind is PutRequest and request.level in _OVERLAPPING:
         # The others keep their order, so that all senders choose the same coordinator.
-        up = state.up.intersection(order) - {state.node_id}
+        up = state.peers.up.intersection(order) - {state.node_id}
         lags = answer_times.laggards(up, now, PUT_LAG_SECONDS)
         order.sort(key=lags.__contains__)
     if type(owners) is JointOwners and kind is PutRequest and request.level in _OVERLAPPING:
@@ -391,7 +398,9 @@ def route(
 def _first_link(state: ProcessState, owners: tuple[NodeId, ...], deadline: float) -> float:
     """Until when to wait for a link to one of these owners; 0 if there is one, or none will come in
     time."""
-    if not state.up.isdisjoint(owners):
+    if not state.peers.up.isdisjoint(owners):
         return 0
-    until = min(max((state.connecting.get(owner, 0) for owner in owners), default=0), deadline)
+    until = min(
+        max((state.peers.connecting.get(owner, 0) for owner in owners), default=0), deadline
+    )
     return until if until > state.clock.monotonic() else 0

@@ -63,9 +63,9 @@ RETRY_SECONDS: Final = 0.01
 
 def seals_of(state: NodeState, keys: list[bytes], found: list[bytes]) -> list[bytes]:
     """The checksums of the contexts of these records, which may be fewer than the keys."""
-    assert state.topology is not None
+    assert state.ring.topology is not None
     contexts = map(records.context_bytes, found)
-    return [*map(seal_of, contexts, keys, repeat(state.topology.context_key))]
+    return [*map(seal_of, contexts, keys, repeat(state.ring.topology.context_key))]
 
 
 class GetOp(QuorumOperation):
@@ -109,19 +109,19 @@ class GetOp(QuorumOperation):
         if self.epoch:
             # A restart under other owners. Earlier answers must not count for it.
             self.id = state.new_id()
-        self.epoch, self.version = state.epoch, state.version
-        self.keys, owners = state.locate_all(self.request.names)
-        owner_sets = state.owner_sets(self.keys) if owners is None else (owners,)
+        self.epoch, self.version = state.ring.epoch, state.ring.version
+        self.keys, owners = state.ring.locate_all(self.request.names)
+        owner_sets = state.ring.owner_sets(self.keys) if owners is None else (owners,)
         self.mixed = len(owner_sets) > 1
         self.quorum = quorum = quorum_of(state, self.request.level, *owner_sets, is_read=True)
         self.answers, self.waiting, self.local = {}, [], None
         self.is_early = (
             quorum.needed == 1
             and state.node_id in quorum.owners
-            and eligibility.why_not(state, eligibility.READ_ALONE) is eligibility.JUST_STARTED
+            and state.health.why_not(eligibility.READ_ALONE) is eligibility.JUST_STARTED
         )
         if self.is_early:
-            quorum.fail(state.node_id, eligibility.JUST_STARTED.text)
+            quorum.fail(state.node_id, eligibility.JUST_STARTED)
             self.turn = state.clock.monotonic() + RETRY_SECONDS
             return []
         spare: list[NodeId] = []
@@ -138,25 +138,29 @@ class GetOp(QuorumOperation):
         if quorum.verdict is Verdict.LOST:
             return self._end(*quorum.why_not(state))
         hedging, now = state.load.hedging, state.clock.monotonic()
-        self.spare = state.read_order(spare, state.read_turn, now)
+        self.spare = state.read_order(spare, state.requests.read_turn, now)
         quorum.prefer(self.spare)
         missing, late = quorum.missing((), self.spare), now - hedging.delay
         credit = state.load.credit
-        if state.slow or missing > 1 or (missing and credit.is_behind(self.spare[0], late, now)):
+        if (
+            state.peers.slow
+            or missing > 1
+            or (missing and credit.is_behind(self.spare[0], late, now))
+        ):
             self.spare.sort(
-                key=lambda owner: (credit.is_behind(owner, late, now), owner in state.slow)
+                key=lambda owner: (credit.is_behind(owner, late, now), owner in state.peers.slow)
             )
             # In a joint move, owners that count for only one group may have come first now.
             missing = quorum.missing((), self.spare)
         effects = self._ask(state, missing)
         self.backoff = state.load.hedge_delay(self.waiting)
         self.turn = now + self.backoff
-        if state.returned:
-            returned = state.recently_returned(now)
+        if state.peers.returned:
+            returned = state.peers.recently_returned(now)
             self.spare.sort(key=lambda owner: owner not in returned)
             effects += self._ask(state, sum(owner in returned for owner in self.spare))
         if self.waiting:
-            state.read_turn += 1
+            state.requests.read_turn += 1
             hedging.budget.earn()
         return effects + self._settle(state)
 
@@ -167,7 +171,7 @@ class GetOp(QuorumOperation):
             local = [visible(key) or records.ABSENT for key in self.keys]
         except StorageError as error:
             # This counts like an owner that is down: the other owners still have the records.
-            state.damaged_read(map(partition_of, self.keys))
+            state.health.on_failed_read(map(partition_of, self.keys))
             self.quorum.fail(state.node_id, str(error)[: limits.TEXT_BYTES_MAX])
             return False
         if self.mixed:
@@ -197,7 +201,7 @@ class GetOp(QuorumOperation):
         """An owner's records, without those of keys that only others own. It may have left their
         partitions, and still hold values that were deleted since."""
         return [
-            record if owner in state.replicas(partition_of(key)) else records.ABSENT
+            record if owner in state.ring.replicas(partition_of(key)) else records.ABSENT
             for key, record in zip(self.keys, found, strict=False)
         ]
 
@@ -214,7 +218,7 @@ class GetOp(QuorumOperation):
             return []
         self.waiting.remove(owner)
         risen = self.local is not None and self.raised != state.horizons.raised
-        if risen and self.version != state.version:
+        if risen and self.version != state.ring.version:
             # The partition may have moved, and this node may have deleted its copy.
             return self.start(state)
         if risen and not self._reread_local(state):
@@ -261,7 +265,7 @@ class GetOp(QuorumOperation):
                 return self.start(state)
             self.backoff *= 2
             self.turn = now + self.backoff * (1 + state.rng.random())
-            state.late_peers.update(dict.fromkeys(self.waiting))
+            state.peers.late.update(dict.fromkeys(self.waiting))
             missing = 0 if self.replied else self.quorum.missing((), self.spare)
             hedges = state.load.hedging.budget.spend(min(missing, len(self.spare)))
             self.hedged = self.hedged or hedges > 0
@@ -303,7 +307,7 @@ class GetOp(QuorumOperation):
         effects = [] if self.replied else self._reply(state)
         # The repair does not wait for the late answer of a hedged read. It does wait for a peer
         # that just returned, which may have missed writes.
-        if not self.waiting or (self.hedged and not state.returned):
+        if not self.waiting or (self.hedged and not state.peers.returned):
             effects += self._repair(state)
         return effects
 
@@ -328,7 +332,7 @@ class GetOp(QuorumOperation):
         if self.origin.peer != LOCAL:
             joined = records.fitting(joined)
         self.replied = True
-        is_regional = self.request.level in state.regional
+        is_regional = self.request.level in state.ring.regional
         if state.leases.leased and self.quorum.is_majority and not is_regional:
             state.leases.after_read(self.began, self.keys, joined, self.quorum.yes)
         seals = seals_of(state, self.keys, joined) if self.request.sealed else []

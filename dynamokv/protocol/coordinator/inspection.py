@@ -41,15 +41,15 @@ class InspectForward(ForwardOp):
     def start(self, state: ProcessState) -> list[Effect]:
         member, now = NodeId(self.request.member), state.clock.monotonic()
         self.turn = now + CHECK_SECONDS
-        if not state.is_member(member) and self.request.known_epoch > state.epoch:
+        if not state.ring.is_member(member) and self.request.known_epoch > state.ring.epoch:
             # An idle client has not heard that it has joined.
             self.turn = now + TOPOLOGY_SECONDS
             question = state.features.topology_request
-            return [Send(peer, question) for peer in sorted(state.up - {state.node_id})[:2]]
+            return [Send(peer, question) for peer in sorted(state.peers.up - {state.node_id})[:2]]
         if state.features.lacks(member, Feature.INSPECTION):
             return self._fail("runs an earlier release", FailedCode.UNSUPPORTED)
-        if member not in state.up or not state.features.supports(member, Feature.INSPECTION):
-            return [] if state.connecting.get(member, now) > now else self._fail("down")
+        if member not in state.peers.up or not state.features.supports(member, Feature.INSPECTION):
+            return [] if state.peers.connecting.get(member, now) > now else self._fail("down")
         self.asked, self.turn = [member], self.deadline
         return [Send(member, self.request._replace(id=self.id))]
 

@@ -89,7 +89,7 @@ class LostPutLookup:
         self._put = put
         self._began, self._began_ms = began, began_ms
         # A member forwards the puts of keys that it does not own, to one with another clock.
-        is_owner = member in state.locate(put.names[0])[1]
+        is_owner = member in state.ring.locate(put.names[0])[1]
         self._since_ms = began_ms - (0 if is_owner else limits.CLOCK_DRIFT_MAX_MS)
         self._earlier = _covered_by(earlier)
         self._begin(Consistency.ALL)
@@ -188,7 +188,7 @@ class LostPutLookup:
 
     def _barrier(self) -> bytes:
         """An unused name in the partition of the put."""
-        locate = self._state.locate
+        locate = self._state.ring.locate
         partition = partition_of(locate(self._put.names[0])[0])
         names = (name_of(BARRIER_BUCKET, b"%d" % number) for number in count())
         return next(filter(lambda name: partition_of(locate(name)[0]) == partition, names))

@@ -34,12 +34,12 @@ from dynamokv.wire.stored.keys import partition_of
 
 def atomic_route(state: ProcessState, name: bytes) -> list[NodeId]:
     """The order in which a request for an atomic key tries the owners. Any thread may call."""
-    key, owners = state.locate(name)
-    order = [*state.owners[partition_of(key)]]
+    key, owners = state.ring.locate(name)
+    order = [*state.ring.owners[partition_of(key)]]
     if state.node_id in replicas_of(owners):
         return order
     seconds, supports = state.round_trips.seconds, state.features.supports
-    up = [owner for owner in order if owner in state.up]
+    up = [owner for owner in order if owner in state.peers.up]
     near = seconds.get(up[0], 0.0) / 2 - NEAR_SECONDS if up else 0.0
     able = [it for it in up if seconds.get(it, inf) < near and supports(it, Feature.REGIONS)]
     if able:

@@ -66,7 +66,7 @@ def make(
     state: NodeState, request: PutRequest, key: bytes, value: bytes, token: bytes
 ) -> NewVersion | PutError:
     """The record of a write with a context, or the reason why it is refused."""
-    held = state.held(key)
+    held = state.store.read_for_write(key)
     context_key = _context_key(state)
     if not held and token == READ_TOKEN + seal_of(b"", key, context_key):
         return _make_first(state, request, key, value, token)
@@ -94,7 +94,7 @@ def _make_first(
 ) -> NewVersion:
     """``make`` for a key that neither its writer nor this node knows, as in a restore."""
     wall_ms, tombstone = state.clock.wall_ms(), request.delete
-    dot = _new(Dot, (state.actor, state.hybrid.tick(wall_ms, 0)))
+    dot = _new(Dot, (state.dots.actor, state.hybrid.tick(wall_ms, 0)))
     kept, expires_ms = b"" if tombstone else value, _expires_ms(request, wall_ms)
     record = records.encode_over(
         None, dot[0], dot[1], kept, tombstone=tombstone, expires_ms=expires_ms
@@ -108,10 +108,10 @@ def make_plain(
     """The records of writes without a context: each replaces all versions that this node holds."""
     wall_ms, context_key = state.clock.wall_ms(), _context_key(state)
     expires_ms, tombstone = _expires_ms(request, wall_ms), request.delete
-    held_of, tick = state.held, state.hybrid.tick
+    held_of, tick = state.store.read_for_write, state.hybrid.tick
     made = []
     for key, value in zip(keys, values, strict=True):
-        held, actor = held_of(key), state.actor
+        held, actor = held_of(key), state.dots.actor
         time = tick(wall_ms, records.time_of(held, actor) if held else 0)
         kept = b"" if tombstone else value
         record = records.encode_over(
@@ -139,7 +139,7 @@ def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
     # An atomic key was read before its claim, during which writes may arrive and horizons rise.
     is_current = not held or dominates(made.context, records.context_of(held))
     # A member of an earlier release would keep the versions that only a floor covers.
-    if not (state.may_use(Feature.FLOORS) and horizon and is_current):
+    if not (state.ring.may_use(Feature.FLOORS) and horizon and is_current):
         return record
     return min(record, records.encode(raise_floor(made, horizon - 1)), key=len)
 
@@ -155,7 +155,7 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     - If it does not, it stays, and the reissued version becomes its sibling.
     """
     version = records.decode(made.record).versions[0]
-    held = state.held(key) or made.record
+    held = state.store.read_for_write(key) or made.record
     known, dots = records.context_of(held), records.dots_of(held)
     replaced = version.dot not in dots
     if replaced and dominates(known, shown) and not any(covers(shown, dot) for dot in dots):
@@ -164,7 +164,7 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     context = join_contexts(known, shown)
     # The new dot must be later than all versions that it replaces, whichever clocks made them.
     state.hybrid.observe(max(context.values()), state.clock.wall_ms())
-    version = version._replace(dot=Dot(state.actor, state.mint(context)))
+    version = version._replace(dot=Dot(state.dots.actor, state.dots.mint(context)))
     if not replaced:
         return _replace_all(state, key, version, context)
     # No owner that showed this context had the concurrent write, because that write had replaced
@@ -182,7 +182,7 @@ def _replace_all(state: NodeState, key: bytes, version: Version, context: Contex
 
 def _version(state: NodeState, request: PutRequest, value: bytes, *contexts: Context) -> Version:
     """The version of this write, with a dot later than all of this actor's in ``contexts``."""
-    dot = Dot(state.actor, state.mint(*contexts))
+    dot = Dot(state.dots.actor, state.dots.mint(*contexts))
     expires_ms = _expires_ms(request, state.clock.wall_ms())
     return Version(dot, b"" if request.delete else value, request.delete, expires_ms)
 
@@ -195,8 +195,10 @@ def _expires_ms(request: PutRequest, wall_ms: int) -> int:
 
 def _check_amnesia(state: NodeState, key: bytes, claimed: Context, known: Context) -> None:
     """Take a new actor id if other replicas know writes of this one that the local store lacks."""
-    if state.horizons.forgets(key, claimed.get(state.actor, 0), known_until(known, state.actor)):
-        state.take_new_actor()
+    if state.horizons.forgets(
+        key, claimed.get(state.dots.actor, 0), known_until(known, state.dots.actor)
+    ):
+        state.dots.take_new_actor()
 
 
 def _has_too_many_siblings(state: NodeState, before: KeyState, record: bytes) -> bool:
@@ -209,5 +211,5 @@ def _has_too_many_siblings(state: NodeState, before: KeyState, record: bytes) ->
 
 
 def _context_key(state: NodeState) -> bytes:
-    assert state.topology is not None
-    return state.topology.context_key
+    assert state.ring.topology is not None
+    return state.ring.topology.context_key

@@ -123,7 +123,7 @@ class FastOperation(Coordinated):
     ) -> None:
         self.origin, self.request = origin, request
         self.keys, self.owners = keys, owners
-        self.size, self.epoch = size, state.epoch
+        self.size, self.epoch = size, state.ring.epoch
         self.began = now = state.clock.monotonic()
         self.turn = self.deadline = now + request.budget_ms / 1000
 
@@ -151,7 +151,9 @@ class PendingRequests(Generic[State]):
 
     def __init__(self, state: State) -> None:
         self.state = state
-        self.operations: dict[int, PendingOperation[State] | FastOperation] = state.operations
+        self.operations: dict[int, PendingOperation[State] | FastOperation] = (
+            state.requests.operations
+        )
         self.by_ticket: dict[int, int] = {}
         self.retries = Retries(state)
         self.timers = [_NEVER]
@@ -160,9 +162,11 @@ class PendingRequests(Generic[State]):
         self._members: frozenset[NodeId] = frozenset()
         # Ids start at a random number, so that late replies to an earlier run of this process match
         # no request.
-        state.last_id = state.load.queue_delay.life = int.from_bytes(state.rng.randbytes(6)) + 1
+        state.requests.last_id = state.load.queue_delay.life = (
+            int.from_bytes(state.rng.randbytes(6)) + 1
+        )
         # So do the turns of reads, so that members do not rotate in step.
-        state.read_turn = state.last_id
+        state.requests.read_turn = state.requests.last_id
 
     def pass_on(self, origin: Origin, request: Any, why: Refusal) -> list[Effect]:
         """Refuse a write for lack of room. The application's own goes to the other owners."""
@@ -179,7 +183,7 @@ class PendingRequests(Generic[State]):
         """Let an owner coordinate a request. ``refusal``: the answer if none does."""
         state = self.state
         now = state.clock.monotonic()
-        state.last_id = id = state.last_id + 1
+        state.requests.last_id = id = state.requests.last_id + 1
         operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
         operation.refusal, operation.began = refusal, now
         return self.start(operation, now)
@@ -218,13 +222,13 @@ class PendingRequests(Generic[State]):
             self.by_ticket[operation.origin.id] = id
         # ``_set_timer``, inlined: every request of a client comes here.
         heapq.heappush(self.timers, (at := min(operation.turn, operation.deadline), id))
-        if at < self.state.idle_until:
-            self.state.idle_until = at
+        if at < self.state.deadlines.idle_until:
+            self.state.deadlines.idle_until = at
 
     def _set_timer(self, at: float, id: int) -> None:
         heapq.heappush(self.timers, (at, id))
-        if at < self.state.idle_until:
-            self.state.idle_until = at
+        if at < self.state.deadlines.idle_until:
+            self.state.deadlines.idle_until = at
 
     def admits(self, size: int, *, reads: bool = False) -> bool:
         """Whether the load allows a fast operation."""
@@ -235,7 +239,7 @@ class PendingRequests(Generic[State]):
         """Register a fast operation that sends these peers a message of this size. Returns its
         id."""
         state = self.state
-        state.last_id = operation.id = id = state.last_id + 1
+        state.requests.last_id = operation.id = id = state.requests.last_id + 1
         self.operations[id] = operation
         operation.asked = asked
         if not operation.origin.peer:
@@ -245,13 +249,13 @@ class PendingRequests(Generic[State]):
         load.credit.take_from(asked, id, (size, now, operation.deadline), fetches=reads)
         if (turn := operation.turn) <= self._swept_until:
             heapq.heappush(self.timers, (turn, id))
-            if turn < state.idle_until:
-                state.idle_until = turn
+            if turn < state.deadlines.idle_until:
+                state.deadlines.idle_until = turn
         return id
 
     def reply(self, id: int, peer: bytes, message: Message) -> list[Effect]:
         load, now = self.state.load, self.state.clock.monotonic()
-        if self.state.abroad and type(message) is not m.Failed:
+        if self.state.ring.abroad and type(message) is not m.Failed:
             self.state.unacknowledged.on_acknowledged(peer, id)
         asked = load.credit.give_back(peer, id, now)
         if asked is not None:
@@ -275,9 +279,9 @@ class PendingRequests(Generic[State]):
         now = self.state.clock.monotonic()
         self.state.load.credit.give_back(peer, id, now)
         self.state.unacknowledged.on_refused(peer, id)
-        if reason == m.CLOSING and self.state.is_member(peer):
-            self.state.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
-            self.state.changed_at[NodeId(peer)] = now
+        if reason == m.CLOSING and self.state.ring.is_member(peer):
+            self.state.peers.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
+            self.state.peers.changed_at[NodeId(peer)] = now
         operation = self.full_operation(id)
         if operation is None:
             return []
@@ -315,12 +319,12 @@ class PendingRequests(Generic[State]):
         due = [
             id
             for id, epoch in self.outdated.items()
-            if epoch <= state.epoch or id not in self.operations
+            if epoch <= state.ring.epoch or id not in self.operations
         ]
         for id in due:
             del self.outdated[id]
             operation = self.full_operation(id)
-            if operation is not None and operation.epoch != state.epoch:
+            if operation is not None and operation.epoch != state.ring.epoch:
                 now = state.clock.monotonic()
                 effects += self._account(id, operation, operation.start(state), now)
                 if isinstance(operation, ForwardOp) and operation.waits_for_link:
@@ -339,19 +343,19 @@ class PendingRequests(Generic[State]):
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """Restart the reads and writes that wait for members that have left."""
         state = self.state
-        gone = self._members.difference(state.member_ids)
-        self._members = frozenset(state.member_ids)
+        gone = self._members.difference(state.ring.member_ids)
+        self._members = frozenset(state.ring.member_ids)
         for operation in self._all() if gone else ():
             waits = not isinstance(operation, ForwardOp) and not operation.replied
             if waits and any(map(operation.waits_for, gone)):
-                self.outdated[operation.id] = state.epoch
+                self.outdated[operation.id] = state.ring.epoch
 
     def on_peer_down(self, peer: bytes) -> list[Effect]:
         """Fail everything that this peer was asked."""
         self.state.load.credit.forget(peer)
         self.state.load.answer_times.forget(peer)
         self.state.unacknowledged.on_peer_down(peer)
-        why = STOPPED if self.state.stopping.pop(NodeId(peer), None) else "connection lost"
+        why = STOPPED if self.state.peers.stopping.pop(NodeId(peer), None) else "connection lost"
         effects: list[Effect] = []
         for operation in self._all():
             if operation.waits_for(peer):
@@ -386,7 +390,7 @@ class PendingRequests(Generic[State]):
                 break
             if type(operation.request) is not m.GetRequest:
                 continue
-            keys, _ = self.state.locate_all(operation.request.names)
+            keys, _ = self.state.ring.locate_all(operation.request.names)
             read = {partition_of(key) for key in keys}.intersection(partitions)
             if read and operation.replied:
                 self.state.counters["repairs_shed"] += 1
@@ -443,14 +447,14 @@ class PendingRequests(Generic[State]):
         """Account for one step of a request: take credit for what it sent, and free its slot once
         it is answered."""
         if not isinstance(operation, ForwardOp):
-            self.state.idle_until = -inf
+            self.state.deadlines.idle_until = -inf
         if Send in map(type, effects):
-            if self.state.abroad:
+            if self.state.ring.abroad:
                 # Before the charge, because an owner without credit lacks the write too.
                 note_writes(self.state, effects, now)
             effects = _charge(self.state, operation, effects, now)
             operation.sent = [*operation.sent, *effects] if operation.id == id else effects
-            if self.state.abroad:
+            if self.state.ring.abroad:
                 effects = through_relays(self.state, effects, now)
         if operation.id != id:
             # Answers to the old id now count as late.
@@ -554,5 +558,5 @@ def _charge(
 
 def _sheds_load(state: ProcessState) -> bool:
     """Whether a member with a long queue refuses the next request."""
-    is_changing = any(is_recent(state, at) for at in state.changed_at.values())
+    is_changing = any(is_recent(state, at) for at in state.peers.changed_at.values())
     return not is_changing or state.load.admission.requests >= LIGHT_LOAD_REQUESTS

@@ -143,7 +143,7 @@ class PutOp(QuorumOperation):
         since, do the latter two again."""
         self.starts += 1
         if self.starts == 1:
-            keys, owners = state.locate_all(self.request.names)
+            keys, owners = state.ring.locate_all(self.request.names)
             if owners is None:
                 # The sender groups the names again: nothing has been done yet.
                 return self._end(FailedCode.REGROUP, "the keys have different owners now")
@@ -160,12 +160,14 @@ class PutOp(QuorumOperation):
                 continue  # Without a copy, this node would take its own earlier writes for lost.
             # It is not checked as a peer's is. This node's clock may have been set back since the
             # store took what the record covers.
-            joined = state.join(key, record, records.context_of(record))
-            merged = joined if isinstance(joined, bytes) else state.under_way(key)
+            joined = state.store.merge_valid(key, record, records.context_of(record))
+            merged = joined if isinstance(joined, bytes) else state.store.unsynced(key)
             rows += [(key, merged)] if merged is not None else []
             if self.abstains:
                 # It may count again now, so it shows what repair has brought, as any owner does.
-                self._note([at], [records.beside(record, merged or state.readable(key) or record)])
+                self._note(
+                    [at], [records.beside(record, merged or state.store.peek(key) or record)]
+                )
         return self._begin_again(state, rows)
 
     def _begin_again(self, state: NodeState, rows: list[Row]) -> list[Effect]:
@@ -173,7 +175,7 @@ class PutOp(QuorumOperation):
         self.id, self.stored = state.new_id(), False
         self.is_paused = self.must_invalidate = False
         self.hinted.clear()
-        effects = self._replicate(state, self.keys, state.owner_sets(self.keys), rows)
+        effects = self._replicate(state, self.keys, state.ring.owner_sets(self.keys), rows)
         return effects + self._settle(state)
 
     def _replicate(
@@ -185,7 +187,7 @@ class PutOp(QuorumOperation):
     ) -> list[Effect]:
         """Write ``rows`` locally, and send the records to the other owners. Without ``rows``,
         create the records first."""
-        self.epoch, self.owner_sets = state.epoch, owner_sets
+        self.epoch, self.owner_sets = state.ring.epoch, owner_sets
         level = self._level(state, owner_sets)
         self.quorum = quorum = quorum_of(state, level, *owner_sets)
         others: list[NodeId] = []
@@ -206,7 +208,7 @@ class PutOp(QuorumOperation):
             quorum.unreachable = covered
             if covered:
                 is_local = level == Consistency.LOCAL_QUORUM
-                counting = [it for it in others if not (is_local and it in state.abroad)]
+                counting = [it for it in others if not (is_local and it in state.ring.abroad)]
                 patience = state.patience(state.settings.hedge_after, counting)
                 self.turn = min(self.deadline, state.clock.monotonic() + patience)
             for owner, why_not in unreachable.items():
@@ -224,7 +226,7 @@ class PutOp(QuorumOperation):
                 owner: [at for at, key in enumerate(self.keys) if is_for(state, owner, key)]
                 for owner in quorum.owners
             }
-        unfit = eligibility.why_not(state, eligibility.COUNT, map(partition_of, self.keys))
+        unfit = state.health.why_not(eligibility.COUNT, map(partition_of, self.keys))
         self.abstains = unfit is eligibility.IN_DOUBT
         if unfit is eligibility.UNPREPARED:
             quorum.leave_out(state.node_id, NotAsked.DOWN)
@@ -233,7 +235,7 @@ class PutOp(QuorumOperation):
         self.stored = unfit is eligibility.UNPREPARED or state.node_id not in quorum.owners
         own = None if self.stored else [*rows, *self._add_hints(state, unreachable)]
         message = Replicate(*self._head(state), self.keys, self.records)
-        if state.abroad and level == Consistency.LOCAL_QUORUM:
+        if state.ring.abroad and level == Consistency.LOCAL_QUORUM:
             message = message._replace(purpose=self._regional_purpose(state))
         effects = replicate(state, self.id, own, message, () if self.parts else others)
         if self.parts:
@@ -241,7 +243,7 @@ class PutOp(QuorumOperation):
             effects += [Send(it, Replicate(*head, *self._part(it), purpose)) for it in others]
         for peer, owner in self.fallback_replicas.items():
             hint = Send(peer, Hint(*message[:3], owner, self.keys, self.records))
-            can_wait = not state.is_member(owner) and quorum.can_spare(unreachable)
+            can_wait = not state.ring.is_member(owner) and quorum.can_spare(unreachable)
             (self.spare if can_wait else effects).append(hint)
         return effects
 
@@ -260,7 +262,7 @@ class PutOp(QuorumOperation):
         has_left = not all(state.node_id in owners for owners in owner_sets)
         if has_left and meets_quorum_reads(state, self.request.level, *owner_sets):
             self.sloppy, self.must_invalidate = False, True
-            asked = state.up.intersection(chain.from_iterable(map(replicas_of, owner_sets)))
+            asked = state.peers.up.intersection(chain.from_iterable(map(replicas_of, owner_sets)))
             for owner in asked - {state.node_id}:
                 if not state.features.supports(owner, Feature.INVALIDATION):
                     return Consistency.ALL
@@ -330,11 +332,11 @@ class PutOp(QuorumOperation):
 
     def _may_win(self, state: NodeState) -> bool:
         """Whether another attempt could reach the level, with owners or with fallback replicas."""
-        if self.epoch != state.epoch:
+        if self.epoch != state.ring.epoch:
             return True
         # The level falls once the releases of the new owners are known.
         quorum = quorum_of(state, self._level(state, self.owner_sets), *self.owner_sets)
-        down = set(quorum.owners) - state.up
+        down = set(quorum.owners) - state.peers.up
         if self.sloppy and len(self.owner_sets) == 1:
             down.difference_update(fallback_replicas(state, self.keys[0], down).values())
         return quorum.can_spare(down)
@@ -350,8 +352,8 @@ class PutOp(QuorumOperation):
     def _add_hints(self, state: NodeState, unreachable: Collection[NodeId]) -> list[Row]:
         """The rows of hints for unreachable owners, to be written in one batch with the records."""
         rows: list[Row] = []
-        targets: Iterable[NodeId] = filter(state.is_member, unreachable)
-        if state.abroad and unreachable and not self.parts:
+        targets: Iterable[NodeId] = filter(state.ring.is_member, unreachable)
+        if state.ring.abroad and unreachable and not self.parts:
             targets = hint_targets(state, self.quorum.owners, unreachable)
         for owner in targets:
             hint_rows = state.hints.add_reference(owner, *self._part(owner))
@@ -400,10 +402,10 @@ class PutOp(QuorumOperation):
 
     def _make_again(self, state: NodeState) -> list[Effect]:
         """Reissue the versions, so that they replace those that the first ones did not cover."""
-        if not state.writable:
+        if not state.health.writable:
             return self._end(FailedCode.INDETERMINATE, "the coordinator's disk refuses writes")
         keys = [self.keys[at] for at in self.missed]
-        unfit = eligibility.why_not(state, eligibility.COUNT, map(partition_of, keys))
+        unfit = state.health.why_not(eligibility.COUNT, map(partition_of, keys))
         if unfit is eligibility.UNPREPARED or not all(
             is_for(state, state.node_id, it) for it in keys
         ):
@@ -451,7 +453,7 @@ class PutOp(QuorumOperation):
         """The level is out of reach: wait for a restart, or fail."""
         turn = next_attempt(state, self.request, self.deadline, has_waited=self.has_waited)
         is_overload = any(NotAsked.NO_CREDIT.value in why for why in self.quorum.failed.values())
-        if not turn or is_overload or not state.writable:
+        if not turn or is_overload or not state.health.writable:
             return self._end(FailedCode.INDETERMINATE, "")
         self.turn = turn
         self.is_paused = self.has_waited = True

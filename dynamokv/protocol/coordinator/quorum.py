@@ -195,11 +195,11 @@ class Quorum:
         if self.short:
             return state.overloaded(state.load.credit.refusal(self.short))
         if not all(owners for owners, _ in self.groups or [(self.owners, 0)]):
-            return FailedCode.UNAVAILABLE, no_copies_in(state.topology, state.region)
+            return FailedCode.UNAVAILABLE, no_copies_in(state.ring.topology, state.ring.region)
         asked = len(self.owners) - len(self.failed)
         text = f"only {asked} of {len(self.owners)} owners can answer"
-        abroad = state.abroad.intersection(self.owners)
-        if abroad and state.up.isdisjoint(abroad):
+        abroad = state.ring.abroad.intersection(self.owners)
+        if abroad and state.peers.up.isdisjoint(abroad):
             # The owners here may be as many as the error says are needed.
             if shares := [n / len(it) for it, n in self.groups if n and abroad.issuperset(it)]:
                 is_each = max(shares) > 0.5
@@ -211,12 +211,12 @@ class Quorum:
 
 def is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:
     """Whether a member takes the writes of this key."""
-    return owner in state.replicas(partition_of(key))
+    return owner in state.ring.replicas(partition_of(key))
 
 
 def why_not_here(state: NodeState, keys: Sequence[bytes]) -> NotAsked | None:
     """Why this node's own copy of these keys does not count for a read; ``None`` if it does."""
-    unfit = eligibility.why_not(state, eligibility.COUNT, map(partition_of, keys))
+    unfit = state.health.why_not(eligibility.COUNT, map(partition_of, keys))
     if unfit is None:
         return None
     return NotAsked.IN_DOUBT if unfit is eligibility.IN_DOUBT else NotAsked.DOWN
@@ -224,8 +224,8 @@ def why_not_here(state: NodeState, keys: Sequence[bytes]) -> NotAsked | None:
 
 def meets_quorum_reads(state: NodeState, level: int, *owner_sets: tuple[NodeId, ...]) -> bool:
     """Whether a read at ``QUORUM`` has to see a write at this level."""
-    if state.abroad and level == Consistency.LOCAL_QUORUM:
-        return any(state.abroad.isdisjoint(replicas_of(owners)) for owners in owner_sets)
+    if state.ring.abroad and level == Consistency.LOCAL_QUORUM:
+        return any(state.ring.abroad.isdisjoint(replicas_of(owners)) for owners in owner_sets)
     return any(2 * replicas_needed(level, len(owners)) >= len(owners) for owners in owner_sets)
 
 
@@ -236,11 +236,11 @@ def quorum_of(
     not count for its level."""
     groups: list[Group] = []
     for owners in owner_sets:
-        if state.regional or type(owners) is JointOwners:
+        if state.ring.regional or type(owners) is JointOwners:
             groups += state.needs(level, owners)
         else:
             groups.append((owners, replicas_needed(level, len(owners))))
-    if state.regional and not is_read:
+    if state.ring.regional and not is_read:
         groups += [(replicas_of(owners), 0) for owners in owner_sets]
     return Quorum(*groups[0], groups[1:])
 
@@ -260,7 +260,7 @@ class QuorumOperation(Coordinated):
     def _head(self, state: NodeState) -> tuple[int, int, int]:
         """The first fields of a message to an owner."""
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
-        return self.id, state.version, budget_ms
+        return self.id, state.ring.version, budget_ms
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
         self.done = self.has_failed = True

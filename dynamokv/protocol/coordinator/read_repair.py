@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from dynamokv.protocol.base.effects import Effect, Send, Write
-from dynamokv.protocol.node_state import ClockDrift, NodeState
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import REPAIR, Replicate
@@ -30,7 +31,7 @@ def repair(
         stale = [
             (key, whole)
             for key, whole, held in zip(keys_read, joined, answered, strict=False)
-            if whole != held and owner in state.replicas(partition_of(key))
+            if whole != held and owner in state.ring.replicas(partition_of(key))
         ]
         if not stale:
             continue
@@ -39,7 +40,7 @@ def repair(
             effects += _repair_here(state, stale)
         else:
             keys, whole_records = [key for key, _ in stale], [whole for _, whole in stale]
-            message = Replicate(0, state.version, 0, keys, whole_records, REPAIR)
+            message = Replicate(0, state.ring.version, 0, keys, whole_records, REPAIR)
             now, size = state.clock.monotonic(), message_bytes(message)
             if state.load.background_rate.take(now, size, len(keys)):
                 effects.append(Send(owner, message))
@@ -50,7 +51,7 @@ def _repair_here(state: NodeState, stale: list[tuple[bytes, bytes]]) -> list[Eff
     rows = []
     for key, whole in stale:
         try:
-            merged = state.merge(key, whole)
+            merged = state.store.merge(key, whole)
         except ClockDrift:
             continue
         if merged is not None:

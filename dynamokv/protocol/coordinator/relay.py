@@ -29,12 +29,16 @@ _WRITES: Final = frozenset(get_args(Replicating))
 
 def through_relays(state: ProcessState, effects: list[Effect], now: float) -> list[Effect]:
     """These effects, with one relay in place of the sends of a write to one other region."""
-    assert state.topology is not None
-    region_of, kept = state.topology.region_of, list[Effect]()
+    assert state.ring.topology is not None
+    region_of, kept = state.ring.topology.region_of, list[Effect]()
     crossing: dict[tuple[int, str], list[NodeId]] = defaultdict(list)
     writes: dict[int, Any] = {}
     for effect in effects:
-        if type(effect) is Send and effect.peer in state.abroad and _is_awaited(effect.message):
+        if (
+            type(effect) is Send
+            and effect.peer in state.ring.abroad
+            and _is_awaited(effect.message)
+        ):
             writes[id(effect.message)], peer = effect.message, NodeId(effect.peer)
             crossing[id(effect.message), region_of[peer]].append(peer)
         else:
@@ -42,7 +46,7 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
     for (at, _), owners in crossing.items():
         write = writes[at]
         owners = state.read_order(owners, write.id, now)
-        owners.sort(key=lambda it: it in state.slow or state.load.credit.is_silent(it, now))
+        owners.sort(key=lambda it: it in state.peers.slow or state.load.credit.is_silent(it, now))
         relay, *onward = owners
         kept.append(Send(relay, relay_of(write, state.node_id, [*onward]) if onward else write))
     return kept
@@ -70,4 +74,4 @@ def _is_awaited(message: Any) -> bool:
 def pass_on(state: ProcessState, relay: AnyRelay) -> list[Effect]:
     """The sends to the owners that a relay names."""
     message = relay._replace(onward=[])
-    return [Send(owner, message) for owner in relay.onward if state.is_member(owner)]
+    return [Send(owner, message) for owner in relay.onward if state.ring.is_member(owner)]

@@ -46,10 +46,10 @@ class Retransmission(Mechanism):
 
     def on_peer_down(self, peer: NodeId) -> None:
         state = self._pending.state
-        if peer in state.abroad and state.topology is not None:
-            region_of = state.topology.region_of
+        if peer in state.ring.abroad and state.ring.topology is not None:
+            region_of = state.ring.topology.region_of
             self._without_relay.update(
-                it for it in state.up if region_of.get(it) == region_of[peer]
+                it for it in state.peers.up if region_of.get(it) == region_of[peer]
             )
             self.due = state.clock.monotonic()
 
@@ -62,13 +62,16 @@ class Retransmission(Mechanism):
         """Repeat the questions of requests that were pending at the last call too."""
         operations = self._pending.operations
         stalled, self._seen = sorted(self._seen.intersection(operations)), set(operations)
-        peers = self._pending.state.up
+        peers = self._pending.state.peers.up
         return [effect for id in stalled for effect in self._send_again(id, peers, now)]
 
     def _send_again(self, id: int, peers: set[NodeId], now: float) -> list[Effect]:
         state, operation = self._pending.state, self._pending.full_operation(id)
         assert operation is not None
-        healthy, budget_ms = peers - state.slow, max(1, round((operation.deadline - now) * 1000))
+        healthy, budget_ms = (
+            peers - state.peers.slow,
+            max(1, round((operation.deadline - now) * 1000)),
+        )
         unanswered: list[Any] = [
             it
             for it in operation.sent

@@ -62,8 +62,8 @@ def is_recent(state: ProcessState, since: float) -> bool:
 
 def may_recover(state: ProcessState, request: Any) -> bool:
     """Whether the owners that this request lacks are expected to serve it soon."""
-    changed = {peer for peer, at in state.changed_at.items() if is_recent(state, at)}
-    expected = (state.up | changed) - state.full
+    changed = {peer for peer, at in state.peers.changed_at.items() if is_recent(state, at)}
+    expected = (state.peers.up | changed) - state.peers.full
     needs = _needs_of(state, request)
     return any(changed.intersection(group) for group, _ in needs) and all(
         len(expected.intersection(group)) >= needed for group, needed in needs
@@ -82,26 +82,26 @@ def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Faile
     detail = f"{failure.detail}; {RECOVER_ADVICE}"
     is_new = RECOVER_ADVICE not in failure.detail and len(detail.encode()) <= limits.TEXT_BYTES_MAX
     is_lost = failure.code in NOT_SERVED and any(
-        2 * len(state.up.intersection(owners)) <= len(owners)
-        for owners in map(state.owners_of, _partitions_of(state, request))
+        2 * len(state.peers.up.intersection(owners)) <= len(owners)
+        for owners in map(state.ring.owners_of, _partitions_of(state, request))
     )
     # With regions, most owners are also missing while they serve beyond a cut.
-    if is_new and is_lost and not state.regional and not may_recover(state, request):
+    if is_new and is_lost and not state.ring.regional and not may_recover(state, request):
         return failure._replace(detail=detail)
     return failure
 
 
 def _needs_of(state: ProcessState, request: Any) -> list[Group]:
     level = request.level if type(request) in _WITH_LEVEL else Consistency.QUORUM
-    owner_sets = set(map(state.requested_owners, _partitions_of(state, request)))
+    owner_sets = set(map(state.ring.requested_owners, _partitions_of(state, request)))
     return [group for owners in owner_sets for group in state.needs(level, owners)]
 
 
 def _partitions_of(state: ProcessState, request: Any) -> Iterable[int]:
     if type(request) in (m.Scan, m.ReadPage):
-        return range(partition_of(request.start), min(request.until, len(state.owners)))
+        return range(partition_of(request.start), min(request.until, len(state.ring.owners)))
     names = [request.name] if type(request) is m.Touch else getattr(request, "names", ())
-    return [partition_of(state.locate(name)[0]) for name in names]
+    return [partition_of(state.ring.locate(name)[0]) for name in names]
 
 
 class FailedCall(NamedTuple):
@@ -147,7 +147,7 @@ class Retries:
             is_own = call.id > self._closed_at and getattr(call.request, "again", False)
             return [Reply(ticket, failure if is_own else call.failure)]
         self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))
-        self.due, state.idle_until = min(self.due, turn), -inf
+        self.due, state.deadlines.idle_until = min(self.due, turn), -inf
         state.load.admission.enter(call.id, now, message_bytes(call.request), reads=False)
         return []
 
@@ -172,7 +172,7 @@ class Retries:
 
     def close(self) -> list[Effect]:
         """Let no call wait here any more: workers take theirs to the next shared member."""
-        self._closed_at = self._state.last_id
+        self._closed_at = self._state.requests.last_id
         return self.release(inf)
 
 

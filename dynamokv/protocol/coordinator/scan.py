@@ -125,7 +125,7 @@ class Scans(Mechanism):
     def begin(self, origin: Origin, request: Scan | ReadPage) -> list[Effect]:
         state, now, scan = self._state, self._state.clock.monotonic(), scan_of(request)
         first, content = partition_of(scan.start), getattr(request, "content", None)
-        until = min(scan.until, len(state.owners), first + PARTITIONS_MAX)
+        until = min(scan.until, len(state.ring.owners), first + PARTITIONS_MAX)
         if content is not None and first < until:
             # Its sender would rather ask another owner for the rest than get less of it.
             until = first + max(1, len(agreed_pages.roots_of(state, range(first, until))))
@@ -169,8 +169,8 @@ class Scans(Mechanism):
             page.due = min(now + pause, page.deadline)
             return []
         firsts = [partition_range(partition)[0] for partition in scan.partitions]
-        page.id, page.version = state.new_id(), state.version
-        page.quorum = quorum = quorum_of(state, Consistency.QUORUM, *state.owner_sets(firsts))
+        page.id, page.version = state.new_id(), state.ring.version
+        page.quorum = quorum = quorum_of(state, Consistency.QUORUM, *state.ring.owner_sets(firsts))
         reachable = self._reachable(page)
         if quorum.verdict is Verdict.LOST:
             return self._pause(page)
@@ -192,7 +192,7 @@ class Scans(Mechanism):
 
     def _has_turn(self, page: _Page, now: float) -> bool:
         """Whether the background rate allows an attempt now. If so, the attempt is paid for."""
-        if self._state.clears and self._state.leases.has_outdated_copies:
+        if self._state.ring.clears and self._state.leases.has_outdated_copies:
             return False  # It would leave out keys that a holder of a read lease still shows.
         rate = self._state.load.background_rate
         if page.content != Content.RECORDS:
@@ -221,7 +221,7 @@ class Scans(Mechanism):
     def _reachable(self, page: _Page) -> list[NodeId]:
         """The owners that can be asked, the preferred ones first."""
         state, quorum, found = self._state, page.quorum, list[NodeId]()
-        cannot_read = eligibility.why_not(state, eligibility.LIST, page.scan.partitions)
+        cannot_read = state.health.why_not(eligibility.LIST, page.scan.partitions)
         for owner in quorum.owners:
             why_not = state.why_not(owner)
             if owner == state.node_id:
@@ -232,7 +232,7 @@ class Scans(Mechanism):
                 found.append(owner)
         turn = page.id % len(found) if found else 0
         found = state.nearest_first(found[turn:] + found[:turn])
-        found.sort(key=lambda it: (it in page.failed, it != state.node_id, it in state.slow))
+        found.sort(key=lambda it: (it in page.failed, it != state.node_id, it in state.peers.slow))
         return found
 
     def on_refresh(self, id: int, peer: bytes) -> None:
@@ -258,8 +258,8 @@ class Scans(Mechanism):
     def _finish(self, page: _Page) -> list[Effect]:
         """All others have answered: reply."""
         state = self._state
-        unfit = eligibility.why_not(state, eligibility.COUNT, page.scan.partitions)
-        if page.version != state.version or (unfit and state.node_id in page.waiting):
+        unfit = state.health.why_not(eligibility.COUNT, page.scan.partitions)
+        if page.version != state.ring.version or (unfit and state.node_id in page.waiting):
             # This node may count for less than when it chose the owners.
             self._void(page)
             page.due = 0.0
@@ -318,7 +318,7 @@ class Scans(Mechanism):
                     if key >= following or record == merged.get(key):
                         continue
                     records.check(record)
-                    if here and me in state.replicas(partition_of(key)):
+                    if here and me in state.ring.replicas(partition_of(key)):
                         record = state.horizons.believe(key, record, rows.get(key, records.ABSENT))
                     if record:
                         merged[key] = records.join_records(merged.get(key), record)

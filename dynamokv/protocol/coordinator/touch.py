@@ -98,7 +98,7 @@ class TouchOp:
         budget_ms = max(1, round((self.deadline - now) * 1000))
         level, names = request.level, [request.name]
         write = PutRequest(0, 0, budget_ms, level, False, False, 0, names, [b""], [])
-        key, made = state.locate(request.name)[0], NewVersion(touched, b"")
+        key, made = state.ring.locate(request.name)[0], NewVersion(touched, b"")
         put = TouchWrite(self.id, self.origin, write, now)
         put.resume([key], [made], may_reissue=False)
         # The budget was rounded. With a later deadline than this request's, the put's last timer

@@ -39,11 +39,11 @@ def admit(
     for it: then ``None``. ``is_first``: no other owner goes before this one."""
     state = pending.state
     if origin.peer == LOCAL:
-        partitions = (partition_of(state.locate(name)[0]) for name in request.names)
-        unfit = eligibility.why_not(state, eligibility.COORDINATE, partitions)
-        if unfit or not is_first or not state.owns(request.names[0]):
+        partitions = (partition_of(state.ring.locate(name)[0]) for name in request.names)
+        unfit = state.health.why_not(eligibility.COORDINATE, partitions)
+        if unfit or not is_first or not state.ring.owns(request.names[0]):
             return pending.forward(origin, request)
-    full = state.memory_full
+    full = state.health.memory_full
     return pending.pass_on(origin, request, full) if full and grows(state, request) else None
 
 

@@ -45,7 +45,7 @@ class FastRead(FastReadOperation):
     def finish(self, state: NodeState) -> list[Effect] | None:
         _, record, register = self.found
         outcome, change = decide(register, self.request, 0, state.clock.wall_ms())
-        if change is not None or self.epoch != state.epoch:
+        if change is not None or self.epoch != state.ring.epoch:
             return None
         if self.origin.peer and not _is_newest(state, self.keys[0], record):
             return None
@@ -69,7 +69,7 @@ class FastRead(FastReadOperation):
 
 def _is_newest(state: NodeState, key: bytes, record: bytes) -> bool:
     """Whether this node has proposed nothing after this record, and has lost nothing."""
-    unfit = eligibility.why_not(state, eligibility.PROMISE, (partition_of(key),))
+    unfit = state.health.why_not(eligibility.PROMISE, (partition_of(key),))
     try:
         return not unfit and (state.reader.newest(key) or records.ABSENT) == record
     except StorageError:
@@ -79,7 +79,11 @@ def _is_newest(state: NodeState, key: bytes, record: bytes) -> bool:
 def goes_to_first(state: NodeState, first: NodeId, owners: Owners, others: Owners) -> bool:
     """Whether all owners are up and well, and the first one answers, so that a request needs no
     choice of a route. ``others``: those of ``HealthyOthers``."""
-    if state.slow or state.stopping or not (state.writable and state.up.issuperset(owners)):
+    if (
+        state.peers.slow
+        or state.peers.stopping
+        or not (state.health.writable and state.peers.up.issuperset(owners))
+    ):
         return False
     if not others and state.round_trips.distances:
         return False  # a near owner may be quicker (``nearest_owner.py``)
@@ -96,13 +100,15 @@ def forward(
 ) -> list[Effect]:
     """Forward a request that ``goes_to_first``. The first owner answers it."""
     state, now = pending.state, pending.state.clock.monotonic()
-    state.last_id = id = state.last_id + 1
+    state.requests.last_id = id = state.requests.last_id + 1
     operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
-    operation.resume(owners, first, state.epoch, state.version, now)
+    operation.resume(owners, first, state.ring.epoch, state.ring.version, now)
     pending.track(operation, now, size)
     state.load.retries.earn()
     state.load.credit.take_from((first,), id, (size, now, operation.deadline), fetches=False)
-    question: Effect = _new(Send, (first, _new(type(request), (id, state.version, *request[2:]))))
+    question: Effect = _new(
+        Send, (first, _new(type(request), (id, state.ring.version, *request[2:])))
+    )
     operation.sent = [question]
     return [question]
 
@@ -117,18 +123,18 @@ class AtomicFastPath:
     def read(self, origin: Origin, request: AtomicRequest) -> list[Effect] | None:
         """Start a read; ``None`` if it does not qualify."""
         state, size = self._state, MESSAGE_BYTES + len(request.names[0]) + len(request.content)
-        if request.again or not request.budget_ms or state.memory_full or state.full:
+        if request.again or not request.budget_ms or state.health.memory_full or state.peers.full:
             return None
-        keys, owners = state.locate_all(request.names)
+        keys, owners = state.ring.locate_all(request.names)
         if not owners or not self._pending.admits(size):
             return None
         others = self._others[owners]
         if not origin.peer and state.node_id not in owners:
-            first = state.owners[partition_of(keys[0])][0]
+            first = state.ring.owners[partition_of(keys[0])][0]
             if not goes_to_first(state, first, owners, others):
                 return None
             return forward(self._pending, origin, request, owners, first, size)
-        if not others or eligibility.why_not(state, eligibility.PROPOSE, map(partition_of, keys)):
+        if not others or state.health.why_not(eligibility.PROPOSE, map(partition_of, keys)):
             return None
         try:
             return self._ask(FastRead(state, origin, request, keys, owners, size), others)
@@ -136,12 +142,15 @@ class AtomicFastPath:
             return None
 
     def _ask(self, operation: FastRead, others: Owners) -> list[Effect] | None:
-        state, [key], id = self._state, operation.keys, self._state.last_id + 1
+        state, [key], id = self._state, operation.keys, self._state.requests.last_id + 1
         found = may_be_decided(state, key)
         if found is None or found[0] != promised_for(state, key) or is_lock_row(key):
             return None
         term, record, _ = operation.found = found
-        head, digests = (id, state.version, operation.request.budget_ms), [records.digest(record)]
+        head, digests = (
+            (id, state.ring.version, operation.request.budget_ms),
+            [records.digest(record)],
+        )
         if not operation.origin.peer:
             operation.claim = _new(ClaimAll, (*head, [term], [key], digests))
         elif term == own_term(state, key) and _is_newest(state, key, record):

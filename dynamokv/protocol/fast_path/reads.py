@@ -107,7 +107,7 @@ class HealthyOthers(dict[Owners, Owners]):
         state = self._state
         others = tuple([owner for owner in owners if owner != state.node_id])
         is_usual = len(others) < len(owners) in OWNERS and type(owners) is not JointOwners
-        is_usual = is_usual and state.abroad.isdisjoint(others)
+        is_usual = is_usual and state.ring.abroad.isdisjoint(others)
         self[owners] = others if is_usual and not any(map(state.why_not, others)) else ()
         return self[owners]
 
@@ -137,15 +137,15 @@ class FastPath:
     def get(self, origin: Origin, request: m.GetRequest) -> list[Effect] | None:
         """Send digests of the local records to another owner; ``None`` if it does not qualify."""
         state, names = self.state, request.names
-        if request.level not in LEVELS or state.slow or state.returned:
+        if request.level not in LEVELS or state.peers.slow or state.peers.returned:
             return None
-        (keys, owners), size = state.locate_all(names), sum(map(len, names), MESSAGE_BYTES)
+        (keys, owners), size = state.ring.locate_all(names), sum(map(len, names), MESSAGE_BYTES)
         others = owners and self.healthy_others[owners]
         if not (owners and others and self.pending.admits(size, reads=True)):
             return None
         get = FastGet(state, origin, request, keys, owners, size)
-        load, now, turn = state.load, get.began, state.read_turn
-        if load.answer_times.lags or state.far or state.round_trips.distances:
+        load, now, turn = state.load, get.began, state.requests.read_turn
+        if load.answer_times.lags or state.ring.far or state.round_trips.distances:
             peer = state.read_order(others, turn, now)[0]
             get.delay = load.hedge_delay((peer,))
         else:
@@ -156,11 +156,22 @@ class FastPath:
             get.found = found = [it or ABSENT for it in map(state.reader.visible, keys)]
         except StorageError:
             return None
-        get.version, get.raised, get.yes = state.version, state.horizons.raised, [state.node_id]
-        get.turn, state.read_turn = min(get.deadline, now + get.delay), turn + 1
+        get.version, get.raised, get.yes = (
+            state.ring.version,
+            state.horizons.raised,
+            [state.node_id],
+        )
+        get.turn, state.requests.read_turn = min(get.deadline, now + get.delay), turn + 1
         load.hedging.budget.earn()
         id = self.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
-        fields = (id, state.version, request.budget_ms, keys, [*map(records.digest, found)], m.CALL)
+        fields = (
+            id,
+            state.ring.version,
+            request.budget_ms,
+            keys,
+            [*map(records.digest, found)],
+            m.CALL,
+        )
         get.sent = [_new(e.Send, (peer, _new(m.Fetch, fields)))]
         return get.sent
 
@@ -184,7 +195,7 @@ class FastPath:
             return None
         else:
             state.counters["late_replies"] += 1
-            if state.abroad:
+            if state.ring.abroad:
                 state.unacknowledged.on_acknowledged(peer, id)
             if id in state.leases.held:
                 effects = state.leases.on_reply(peer, message)
@@ -202,7 +213,7 @@ def begin_current(
     def begin_for(peer: bytes, request: Any) -> list[Effect] | None:
         now = state.clock.monotonic()
         is_late = queue_delay.is_over(peer, request.budget_ms) or queue_delay.is_behind(now)
-        if request.version != state.version or is_late:
+        if request.version != state.ring.version or is_late:
             return None
         return begin(_new(Origin, (peer, request.id)), request)
 
@@ -216,7 +227,7 @@ def serve_current(
     is_over = state.load.queue_delay.is_over
 
     def serve(peer: bytes, message: Any) -> list[Effect] | None:
-        if message.version != state.version or is_over(peer, message.budget_ms):
+        if message.version != state.ring.version or is_over(peer, message.budget_ms):
             return None
         return handler(state, peer, message)
 

@@ -69,33 +69,31 @@ class ShortPath:
         can count the answers of the owners. ``passed_on``: this member does that for its sender."""
         state, names, kind = self._state, request.names, type(request)
         if kind is m.PutRequest:
-            is_usual = request.level in LEVELS and not request.contexts and state.writable
+            is_usual = request.level in LEVELS and not request.contexts and state.health.writable
             size = sum(map(len, names + request.values), MESSAGE_BYTES)
         elif kind is AtomicRequest:
             is_usual, size = not request.again, MESSAGE_BYTES + len(names[0]) + len(request.content)
         else:
             is_usual, size = len(names) > 1 and request.calls[0][0] != READ, message_bytes(request)
-        if not is_usual or state.memory_full or not self._pending.admits(size):
+        if not is_usual or state.health.memory_full or not self._pending.admits(size):
             return None
-        keys, owners = state.locate_all(names)
+        keys, owners = state.ring.locate_all(names)
         if not owners:
             return None
         others = self._others[owners]
         if kind is not m.PutRequest:
-            if not request.budget_ms or state.full:
+            if not request.budget_ms or state.peers.full:
                 return None
             if kind is not AtomicRequest and any(map(is_lock_row, keys)):
                 return None  # see ``AtomicBatchOp._read_own``
-            first = state.owners[partition_of(keys[0])][0]
+            first = state.ring.owners[partition_of(keys[0])][0]
             if passed_on or not (origin.peer or first == state.node_id):
                 if not goes_to_first(state, first, owners, others):
                     return None
                 if not (others and self._are_current(others)):
                     return forward(self._pending, origin, request, owners, first, size)
                 return self.submit(ShortWrite(state, origin, request, keys, owners, size), first)
-            if not others or eligibility.why_not(
-                state, eligibility.PROPOSE, map(partition_of, keys)
-            ):
+            if not others or state.health.why_not(eligibility.PROPOSE, map(partition_of, keys)):
                 return None
             if submitted and origin.peer in others and self._are_current(others):
                 return self.coordinate_for(origin, request, keys, others)
@@ -123,10 +121,10 @@ class ShortPath:
             return None
         id = self._pending.enter(write, others, sum(map(len, keys + made), MESSAGE_BYTES))
         write.coordinator, write.asked, write.yes = state.node_id, write.owners, []
-        write.message = message = _new(kind, (id, state.version, request.budget_ms, *fields))
+        write.message = message = _new(kind, (id, state.ring.version, request.budget_ms, *fields))
         write.sent = effects = replicate(state, id, zip(keys, made, strict=True), message, others)
-        is_damaged = state.amnesia and kind is m.Replicate  # the record that it replaces
-        if is_damaged and eligibility.why_not(state, eligibility.COUNT, map(partition_of, keys)):
+        is_damaged = state.dots.has_new_actor and kind is m.Replicate  # the record that it replaces
+        if is_damaged and state.health.why_not(eligibility.COUNT, map(partition_of, keys)):
             put: Any = self._pending.full_operation(id)
             put.abstain(state)
         return effects
@@ -140,7 +138,7 @@ class ShortPath:
             return None
         terms, keys, made, outcomes = decided
         fields = caller, terms, keys, made, [*map(brief, calls, outcomes)]
-        proposal = _new(Proposal, (id, state.version, request.budget_ms, *fields))
+        proposal = _new(Proposal, (id, state.ring.version, request.budget_ms, *fields))
         rows = state.reader.stage(zip(keys, made, strict=True))
         stored = _new(Send, (caller, _new(m.Replicated, (id,))))
         not_stored = _new(Send, (caller, _new(m.Failed, (id, *_NOT_STORED))))
@@ -184,11 +182,11 @@ class ShortPath:
         """Pass a write of atomic keys to the owner that coordinates them."""
         state = self._state
         id = self._pending.enter(write, (first,), write.size)
-        write.coordinator, write.version, write.yes = first, state.version, []
+        write.coordinator, write.version, write.yes = first, state.ring.version, []
         # Any other answer, such as the coordinator's own reply, is no news for background work.
         write.is_light = True
         state.load.retries.earn()
-        submit: Effect = _new(Send, (first, submit_of(id, state.version, write.request)))
+        submit: Effect = _new(Send, (first, submit_of(id, state.ring.version, write.request)))
         notices = state.leases.messages_with_write((first,)) if state.leases.untold else ()
         return [submit, *notices]
 

@@ -77,8 +77,8 @@ class SubmittedWrite(ForwardOp):
     def on_proposal(self, state: NodeState, proposal: Proposal, propose: Message) -> None:
         """The coordinator has proposed the write."""
         silent = [it for it in self.untried if it not in (state.node_id, *self.yes, *self.no)]
-        self.no += tuple([it for it in silent if it not in state.up])
-        others = [it for it in silent if it in state.up]
+        self.no += tuple([it for it in silent if it not in state.peers.up])
+        others = [it for it in silent if it in state.peers.up]
         self.proposal, self.sent = proposal, await_owners(state, self, propose, others)
 
     def on_reply(self, state: Any, peer: bytes, message: Message) -> list[Effect]:

@@ -13,7 +13,7 @@ Rules:
       then on, requests of earlier owners are refused. It is written at once, in the order of the
       log, so no write is acknowledged under a topology that a crash could take back.
     - If other replicas know a write of this node that its store lost or refused, the next dot has a
-      new actor id (``NodeState.take_new_actor``).
+      new actor id (``replica/dots.py``).
     - After a refused write, this node coordinates no writes until its disk has accepted the
       identity row again. Until then, other owners coordinate.
     - A member is ready when the topology has it with its settings, its identity is durable, and the
@@ -97,8 +97,8 @@ class IdentityRows:
     @property
     def is_due(self) -> bool:
         """Whether the disk has lately refused a write, or the doubt has changed."""
-        due = not self.state.writable or self.state.node_id in self.state.full
-        return not self.is_written and (due or bool(self.state.doubt.rows()))
+        due = not self.state.health.writable or self.state.node_id in self.state.peers.full
+        return not self.is_written and (due or bool(self.state.health.doubt.rows()))
 
     def write(self, *, clean: bool = False) -> e.Write:
         """Write the identity row, and the doubt with it; ``clean`` marks a clean shutdown."""
@@ -106,29 +106,30 @@ class IdentityRows:
         self.is_written = True
         # Copies of a lone member are told apart by when they were used (``joining/profile.py``).
         # Any other member keeps a wrong wall clock out of its next run.
-        used = time_at(state.clock.wall_ms()) if len(state.member_ids) == 1 else 0
-        ceiling = max(state.hybrid.last, used if clean else state.next_ceiling())
-        row = (row_keys.IDENTITY_ROW, Identity(state.node_id, state.actor, clean, ceiling).encode())
-        rows = state.reader.stage([row, *state.doubt.rows()])
+        used = time_at(state.clock.wall_ms()) if len(state.ring.member_ids) == 1 else 0
+        ceiling = max(state.hybrid.last, used if clean else state.dots.next_ceiling())
+        row = (
+            row_keys.IDENTITY_ROW,
+            Identity(state.node_id, state.dots.actor, clean, ceiling).encode(),
+        )
+        rows = state.reader.stage([row, *state.health.doubt.rows()])
         return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
 
     def write_clean_shutdown(self, _: e.WriteCleanShutdown) -> list[Effect]:
         """Record the clean shutdown, and the state that the next run may reuse, in one batch."""
         identity = self.write(clean=True)
         state = self.state
-        rows = state.trees.keep(state.actor)
-        if state.terms.has_lost_promises and state.topology is not None:
+        rows = state.trees.keep(state.dots.actor)
+        if state.terms.has_lost_promises and state.ring.topology is not None:
             # The next run trusts the stored promises.
-            rows += state.terms.rows(state.topology.versions)
+            rows += state.terms.rows(state.ring.topology.versions)
         kept = state.reader.stage(rows)
         return [identity._replace(rows=Staged([*identity.rows, *kept]))]
 
     def on_amnesia(self) -> list[Effect]:
         """Make a new actor id durable."""
-        self.state.amnesia = False
-        if not self.state.lacks_writes:
+        if not self.state.dots.on_actor_written():
             return [self.write()]
-        self.state.lacks_writes = False
         self.state.counters["amnesia"] += 1
         text = (
             "this member's store lacks a write of its own that other owners may hold, so the "
@@ -260,7 +261,7 @@ class Lifecycle(Mechanism):
         if not _names(stored, self.state.node_id):
             self.has_handed_over = bool(words_in(self.state, row_keys.HANDED_OVER_ROW))
             return effects + self._lost_place(stored)
-        self.state.stored_epoch = stored.epoch
+        self.state.ring.stored_epoch = stored.epoch
         self.manager.stay_after_exit()
         return effects + self._enter(stored) + self._meet(self.state.clock.monotonic())
 
@@ -275,8 +276,8 @@ class Lifecycle(Mechanism):
         effects: list[Effect] = [self.identity.write()] if self.identity.is_due else []
         if self.seeker is not None:
             return effects + (self.seeker.tick(self.state, now) if self.identity.is_durable else [])
-        topology = self.state.topology
-        if topology is not None and self.state.stored_epoch < topology.epoch:
+        topology = self.state.ring.topology
+        if topology is not None and self.state.ring.stored_epoch < topology.epoch:
             effects.append(self._store(topology))
         if self.identity.is_durable:
             effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)
@@ -288,7 +289,7 @@ class Lifecycle(Mechanism):
         return effects + self.move.tick() + self._become_ready()
 
     def _meet(self, now: float) -> list[Effect]:
-        was_refusing, is_checking = self.state.refusal, self.phase is Phase.CHECKING
+        was_refusing, is_checking = self.state.health.refusal, self.phase is Phase.CHECKING
         effects = self.meetings.tick(now, is_starting=is_checking)
         return self._after_meeting(effects) if is_checking or was_refusing else effects
 
@@ -302,7 +303,11 @@ class Lifecycle(Mechanism):
         """The parts that change the ring. None chooses a record while it is open whether this is
         the site's history. A copy of an only voter would choose a second one for the same epoch,
         and an outranked ring would admit the members that have just left it."""
-        if self.state.refusal or self.phase is Phase.CHECKING or not self.identity.is_durable:
+        if (
+            self.state.health.refusal
+            or self.phase is Phase.CHECKING
+            or not self.identity.is_durable
+        ):
             return self.manager, self.hand_over
         return (
             self.transfers,
@@ -343,10 +348,11 @@ class Lifecycle(Mechanism):
             news = self.reach.on_disk_refused()
             return [e.Report("storage", "ERROR", text), *news] if news else []
         self.state.hybrid.raise_ceiling(event.ceiling)
-        self.state.writable, self.identity.has_failed_write = not self.reach.is_passed_over, False
+        self.state.health.on_disk(takes_writes=not self.reach.is_passed_over)
+        self.identity.has_failed_write = False
         self.identity.is_durable = self.reach.speaks = True
-        effects: list[Effect] = [e.LossAcknowledged()] if self.state.store_forgot else []
-        self.state.store_forgot = False
+        effects: list[Effect] = [e.LossAcknowledged()] if self.state.health.store_forgot else []
+        self.state.health.on_loss_handled()
         if self.seeker is not None:
             return effects + self.seeker.tick(self.state, self.state.clock.monotonic())
         return effects + self._become_ready()
@@ -355,8 +361,8 @@ class Lifecycle(Mechanism):
     def could_serve(self) -> bool:
         """Whether it is ready, or would be without ``wait``. It then coordinates for the others,
         which already send it the keys of the partitions that it has got."""
-        has_place = self.identity.is_durable and self.state.topology is not None
-        return has_place and not self.state.refusal and not self.move.holds_back
+        has_place = self.identity.is_durable and self.state.ring.topology is not None
+        return has_place and not self.state.health.refusal and not self.move.holds_back
 
     @property
     def rejoins(self) -> bool:
@@ -368,7 +374,7 @@ class Lifecycle(Mechanism):
     def ring_addresses(self) -> tuple[str, ...]:
         """Where that new member looks for its ring, besides the seeds. It is never empty, so that
         the new member founds no ring."""
-        known = self.successors or addresses_of(self.state.topology).values()
+        known = self.successors or addresses_of(self.state.ring.topology).values()
         return tuple(self.remembered.usable(known)) or (self.state.settings.address,)
 
     def _become_ready(self) -> list[Effect]:
@@ -381,7 +387,7 @@ class Lifecycle(Mechanism):
 
     def _is_newcomer(self) -> bool:
         """Whether it has not had its first share yet, also in an earlier run."""
-        topology = self.state.topology
+        topology = self.state.ring.topology
         if self.phase is not Phase.CHECKING or topology is None:
             return self.phase is Phase.JOINING
         return self.state.node_id not in stepped_aside(topology).union(*topology.owners)
@@ -389,11 +395,11 @@ class Lifecycle(Mechanism):
     def _moves(self) -> bool:
         """Whether partitions are still moving to this node for the first time, or will when others
         have moved."""
-        topology, me = self.state.topology, self.state.node_id
+        topology, me = self.state.ring.topology, self.state.node_id
         assert topology is not None
         if newcomers(topology)[me]:
             return True
-        return not self.state.owns_data and has_share(topology, me)
+        return not self.state.ring.owns_data and has_share(topology, me)
 
     def on_link_up(self, link: bytes) -> list[Effect]:
         """A process answers at an address that is no other member's: a seed, or a process at this
@@ -408,16 +414,21 @@ class Lifecycle(Mechanism):
     def adopt(self, fields: list[Any], peer: bytes) -> list[Effect]:
         """Adopt a topology from a peer, if it is newer and of this ring."""
         state = self.state
-        if self.phase in ENDED or (state.topology is not None and is_known(fields, state.topology)):
+        if self.phase in ENDED or (
+            state.ring.topology is not None and is_known(fields, state.ring.topology)
+        ):
             return []
         try:
             topology = decode(fields)
         except ValueError as error:
             return [e.Report("ring", "ERROR", state.damaged_topology(peer.hex(), error))]
-        if state.topology is None:
+        if state.ring.topology is None:
             if not _names(topology, state.node_id):
                 return self.seeker.on_topology(state, topology, peer) if self.seeker else []
-        elif topology.cluster_id != state.topology.cluster_id or topology.epoch <= state.epoch:
+        elif (
+            topology.cluster_id != state.ring.topology.cluster_id
+            or topology.epoch <= state.ring.epoch
+        ):
             return []
         elif not _names(topology, state.node_id) or _is_of_a_copy(state, topology):
             return self._lost_place(topology)
@@ -433,14 +444,14 @@ class Lifecycle(Mechanism):
     ) -> e.Write:
         row = (row_keys.TOPOLOGY_ROW, codec.encode(encoded or encode(topology)))
         rows = self.state.reader.stage(
-            [row, *self.state.doubt.rows(), *self.remembered.rows(), *also]
+            [row, *self.state.health.doubt.rows(), *self.remembered.rows(), *also]
         )
         return e.Write(rows, e.TopologyStored(topology.epoch), e.TopologyStored(0), synced=True)
 
     def _lost_place(self, topology: RingRecord) -> list[Effect]:
         """Handle a topology without this node. One that never served has lost nothing that counted,
         and looks for a place again. A full member stops."""
-        state, before = self.state, self.state.topology
+        state, before = self.state, self.state.ring.topology
         mine = before.member(state.node_id) if before is not None else None
         left = mine is not None and mine.state is MemberState.LEAVING and not self.manager.stays
         left |= self.hand_over.leaving_since() is not None or self.phase is Phase.LEFT
@@ -448,7 +459,7 @@ class Lifecycle(Mechanism):
         left &= not (before is None and self.remembered.unconfirmed)
         self.remembered.before_adopting(topology)
         if self._is_newcomer() and not left:
-            links = [member for member in state.member_ids if member != state.node_id]
+            links = [member for member in state.ring.member_ids if member != state.node_id]
             state.leave_ring()
             effects = [*map(e.Disconnect, links), *self.meetings.close(), *self._seek()]
             may_ask_voters = not self.remembered.unconfirmed
@@ -479,20 +490,21 @@ class Lifecycle(Mechanism):
         return [e.Write(rows, None, None, synced=True), report, *self._end(Phase.OUT, GAVE_WAY)]
 
     def _end(self, phase: Phase, why: str, reason: int = m.JoinReason.REPLACED) -> list[Effect]:
-        self.phase, self.state.refusal = phase, why
+        self.phase = phase
+        self.state.health.on_refusal(why)
         return self.meetings.close() + ([] if phase is Phase.LEFT else [e.JoinFailed(reason, why)])
 
     def _enter(self, topology: RingRecord) -> list[Effect]:
         """Switch to this topology, and connect to its members."""
         state = self.state
-        old, effects = addresses_of(state.topology), losses(state.topology, topology)
+        old, effects = addresses_of(state.ring.topology), losses(state.ring.topology, topology)
         effects += self.transfers.leftovers.carry_over(topology)
         state.adopt(topology)
         self.ballots.adopt(topology.epoch)
-        self.reach.adopt(state.member_ids)
+        self.reach.adopt(state.ring.member_ids)
         new = addresses_of(topology)
         if self.seeker is not None:
-            is_back = self.seeker.is_member and state.owns_data
+            is_back = self.seeker.is_member and state.ring.owns_data
             self.phase = Phase.RETURNING if is_back else Phase.JOINING
             effects += [e.Disconnect(link) for link in self.seeker.seeds]
             self.seeker = None
@@ -511,12 +523,12 @@ class Lifecycle(Mechanism):
                 self.seeker.founding = False
             text = "cannot store a change of the topology: the disk refused the write"
             return [e.Report("ring", "ERROR", text), *self.reach.on_disk_refused()]
-        self.state.stored_epoch = max(self.state.stored_epoch, event.epoch)
+        self.state.ring.stored_epoch = max(self.state.ring.stored_epoch, event.epoch)
         self.changes.due = self.state.clock.monotonic()
         if event.founded is None:
             return []
         effects, message = self._enter(event.founded), m.Announce(encode(event.founded))
-        others = [peer for peer in self.state.member_ids if peer != self.state.node_id]
+        others = [peer for peer in self.state.ring.member_ids if peer != self.state.node_id]
         return effects + [Send(peer, message) for peer in others]
 
     def on_topology_request(self, peer: bytes, message: m.TopologyRequest) -> list[Effect]:
@@ -530,7 +542,7 @@ class Lifecycle(Mechanism):
             return [Send(peer, m.JoinAnswer(message.id, m.JoinReason.MISMATCH, text))]
         if self.seeker is not None:
             return self.seeker.on_topology_request(state, Origin(peer, message.id))
-        if self.meetings.may_be_copy and not state.is_member(peer):
+        if self.meetings.may_be_copy and not state.ring.is_member(peer):
             return no(Origin(peer, message.id), m.JoinReason.BUSY, MAY_BE_COPY)
         topology = self.gossip.topology_for(peer, level_named_by(message.id))
         return [Send(peer, m.TopologyReply(message.id, topology)), *self.move.tell_client(peer)]
@@ -544,7 +556,7 @@ class Lifecycle(Mechanism):
             return refusal
         if self.seeker is not None:
             return self.seeker.on_join_request(self.state, origin, message)
-        if self.meetings.may_be_copy and not self.state.is_member(message.node_id):
+        if self.meetings.may_be_copy and not self.state.ring.is_member(message.node_id):
             return no(origin, m.JoinReason.BUSY, MAY_BE_COPY)
         self.remembered.on_caller(message.address)
         if text := self.remembered.why_not_admitted(message):
@@ -567,7 +579,7 @@ class Lifecycle(Mechanism):
 
     def on_vote_answer(self, peer: bytes, message: VoteAnswer) -> list[Effect]:
         """Count a vote. If a record is chosen now, adopt and announce it."""
-        if self.state.closing:
+        if self.state.health.closing:
             # An only voter has handed over with a record of its own (``shutdown``).
             return []
         effects, chosen = self.ballots.on_answer(peer, message)
@@ -579,9 +591,9 @@ class Lifecycle(Mechanism):
 
     def decided(self, topology: list[Any]) -> list[Effect]:
         """This node has the next topology, encoded: adopt and announce it."""
-        before, message = self.state.member_ids, m.Announce(topology)
+        before, message = self.state.ring.member_ids, m.Announce(topology)
         effects = self.adopt(topology, self.state.node_id)
-        told = dict.fromkeys((*before, *self.state.member_ids))
+        told = dict.fromkeys((*before, *self.state.ring.member_ids))
         return effects + [Send(peer, message) for peer in told if peer != self.state.node_id]
 
     # --- meetings ---------------------------------------------------------------------------------
@@ -592,7 +604,7 @@ class Lifecycle(Mechanism):
             # The caller may be at an unconfirmed address, which its introduction confirms.
             intent = Intent.QUESTION if self.remembered.unconfirmed else Intent.ANSWER
             return [self._introduce(peer, intent)]
-        return [Send(peer, m.Identified(message.id, self.state.node_id, self.state.epoch))]
+        return [Send(peer, m.Identified(message.id, self.state.node_id, self.state.ring.epoch))]
 
     def _introduce(self, peer: bytes, intent: Intent = Intent.ANSWER) -> Effect:
         """A former member belongs to no site any more."""
@@ -632,9 +644,9 @@ class Lifecycle(Mechanism):
 def _is_of_a_copy(state: NodeState, newer: RingRecord) -> bool:
     """Whether another process has run as this member. An only member chooses each record itself,
     so it knows all addresses that it has had."""
-    known = state.settings.address, state.address_of(state.node_id)
+    known = state.settings.address, state.ring.address_of(state.node_id)
     recorded = addresses_of(newer)[state.node_id]
-    return len(state.member_ids) == 1 and recorded not in (*known, *map(withheld, known))
+    return len(state.ring.member_ids) == 1 and recorded not in (*known, *map(withheld, known))
 
 
 def _may_lack(newer: RingRecord, mine: RingRecord) -> bool:

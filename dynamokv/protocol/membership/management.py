@@ -97,10 +97,10 @@ class Manager:
             self._restarted_at = self.state.clock.monotonic()
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
-        topology = self.state.topology
+        topology = self.state.ring.topology
         if topology is None:
             return refused(origin, "this process has not joined a ring yet: wait until it is ready")
-        if not self.state.is_member(self.state.node_id):
+        if not self.state.ring.is_member(self.state.node_id):
             return not_here(origin, _NOT_HERE)
         if request.action in _STOPS:
             return self._hand_over(origin, request)
@@ -109,7 +109,7 @@ class Manager:
         if request.action == Management.DROP_REGION:
             return self.drops.begin(origin, request)
         found: list[RingMember] = []
-        region = self.state.region
+        region = self.state.ring.region
         if request.action == Management.PLAN_IN_REGION and request.members:
             region = request.members[-1]
             request = request._replace(action=Management.PLAN, members=request.members[:-1])
@@ -133,7 +133,7 @@ class Manager:
         if len(found) != 1:
             return refused(origin, "leave and remove take exactly one member at a time")
         (member,) = found
-        if request.action == Management.REMOVE and member.node_id in self.state.up:
+        if request.action == Management.REMOVE and member.node_id in self.state.peers.up:
             text = (
                 f"cannot remove member {member.address}, because it is up: call leave() on it, so "
                 "that its data is copied first"
@@ -179,7 +179,9 @@ class Manager:
         """A member may be gone now, or this one may learn that it is still leaving."""
         state, now = self.state, self.state.clock.monotonic()
         self.hand_over.on_topology_changed(changed)
-        mine = state.topology.member(state.node_id) if state.topology is not None else None
+        mine = (
+            state.ring.topology.member(state.node_id) if state.ring.topology is not None else None
+        )
         is_leaving = mine is not None and mine.state is MemberState.LEAVING
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
             self._background[state.node_id] = self._new_request(state.node_id, MemberState.UP)
@@ -203,15 +205,15 @@ class Manager:
 
     def _pursue_in_background(self, request: ChangeRequest) -> list[Effect]:
         state, member = self.state, self._member(request)
-        is_back = request.state == MemberState.LOST and request.node_id in state.up
+        is_back = request.state == MemberState.LOST and request.node_id in state.peers.up
         is_over = member is None or _is_granted(request, member) or is_back
-        if is_over or not state.is_member(state.node_id):
+        if is_over or not state.ring.is_member(state.node_id):
             self._end_background(request.node_id)
             return []
         return self._ask_leader(request)
 
     def _member(self, request: ChangeRequest) -> RingMember | None:
-        topology = self.state.topology
+        topology = self.state.ring.topology
         return topology.member(NodeId(request.node_id)) if topology is not None else None
 
     def _ask_leader(self, request: ChangeRequest) -> list[Effect]:
@@ -223,10 +225,10 @@ class Manager:
     def _cannot_serve(self, origin: Origin) -> bool:
         """Whether this node has left the ring, or reaches too few voters for a change. A client may
         find a member that reaches more."""
-        state, topology = self.state, self.state.topology
-        if topology is None or not state.is_member(state.node_id):
+        state, topology = self.state, self.state.ring.topology
+        if topology is None or not state.ring.is_member(state.node_id):
             return True
-        return origin.peer != LOCAL and not GroupService(topology, state.up).can_decide()
+        return origin.peer != LOCAL and not GroupService(topology, state.peers.up).can_decide()
 
     def _on_answer(self, _: bytes, message: Any) -> list[Effect]:
         if type(message) is not JoinAnswer or message.reason != JoinReason.REFUSED:

@@ -77,16 +77,16 @@ class OwnRowRepair:
 
     def tick(self, now: float) -> list[Effect]:
         """Write the own rows again that the store has quarantined."""
-        state, topology = self.state, self.state.topology
+        state, topology = self.state, self.state.ring.topology
         quarantined = state.reader.quarantined()
-        if not quarantined or topology is None or state.stored_epoch < topology.epoch:
+        if not quarantined or topology is None or state.ring.stored_epoch < topology.epoch:
             return []
         emptied = self._leftovers.partitions
-        held = [p for p in range(topology.partitions) if state.holds(p) and p not in emptied]
+        held = [p for p in range(topology.partitions) if state.ring.holds(p) and p not in emptied]
         self._report_to_anti_entropy(held, quarantined)
         waiting = list(map(row_keys.partition_range, held))
         lost = _without(quarantined, [*waiting, _VOTES] if self._ballots.forgot else waiting)
-        if not lost or not state.writable or now < self._retry_at:
+        if not lost or not state.health.writable or now < self._retry_at:
             return []
         self._retry_at = now + RETRY_SECONDS
         rows = [row for row in self._rows(topology) if _has(lost, row[0])]
@@ -98,7 +98,7 @@ class OwnRowRepair:
         state = self.state
         text = "repaired a damaged part of this member's store, which held none of its keys"
         if _overlaps(event.lost, _HINTS):
-            state.hints.unhinted.update(range(len(state.owners)))
+            state.hints.unhinted.update(range(len(state.ring.owners)))
             text += "; if it held hints for other members, these are lost"
         return [LiftQuarantine(event.lost), Report("storage", "WARNING", text)]
 
@@ -109,7 +109,7 @@ class OwnRowRepair:
         for partition in state.trees.by_partition.keys() & held:
             if _overlaps(quarantined, row_keys.partition_range(partition)):
                 state.horizons.doubt(partition)
-                state.damaged_read([partition])
+                state.health.on_failed_read([partition])
 
     def _rows(self, topology: RingRecord) -> list[Row]:
         """The own rows as they are in memory, without the identity."""
@@ -118,8 +118,8 @@ class OwnRowRepair:
             *state.terms.rows(topology.versions),
             *self._leftovers.rows(topology.partitions),
             *state.horizons.rows(topology.partitions),
-            *state.doubt.rows(),
-            *[self._marks.row(peer) for peer in state.member_ids if peer != state.node_id],
+            *state.health.doubt.rows(),
+            *[self._marks.row(peer) for peer in state.ring.member_ids if peer != state.node_id],
             state.leases.lending_row(),
             topology_row(topology),
             self._ballots.row(),

@@ -25,7 +25,7 @@ class Phase(Enum):
     RETURNING = auto()
     """It owns partitions, and has the record corrected if its address, zone or weight is new."""
     SERVING = auto()
-    """It is ready. While a rival outranks it, ``NodeState.refusal`` is set all the same."""
+    """It is ready. While a rival outranks it, ``ReplicaHealth.refusal`` is set all the same."""
     LEFT = auto()
     """It was told to leave, and the others have its data."""
     OUT = auto()

@@ -50,7 +50,7 @@ def partitions_of(state: NodeState, message: Any) -> Iterable[int]:
     if type(message) in _BY_KEYS:
         return map(partition_of, message.keys)
     if type(message) in _BY_NAMES:
-        return (partition_of(state.locate(name)[0]) for name in message.names)
+        return (partition_of(state.ring.locate(name)[0]) for name in message.names)
     if hasattr(message, "partition"):
         return (message.partition,)
     return getattr(message, "partitions", ())
@@ -65,10 +65,10 @@ def version_of(message: Any) -> int:
 
 def is_outdated(state: NodeState, message: Any) -> bool:
     """Whether a partition of a request has changed owners since."""
-    if (version := version_of(message)) >= state.version:
+    if (version := version_of(message)) >= state.ring.version:
         return False
-    assert state.topology is not None
-    versions = state.topology.versions
+    assert state.ring.topology is not None
+    versions = state.ring.topology.versions
     return any(
         partition < len(versions) and versions[partition] > version
         for partition in partitions_of(state, message)
@@ -78,9 +78,15 @@ def is_outdated(state: NodeState, message: Any) -> bool:
 def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
     """The answer of a node that has no place in a ring. A former member sends clients to the new
     owners, because they may know no other process that would."""
-    if state.topology is not None and not state.is_member(peer) and is_outdated(state, message):
-        return m.Refresh(message.id, state.epoch)
-    return m.Refused(message.id, m.RefusedReason.NOT_READY, state.refusal or "no ring here yet")
+    if (
+        state.ring.topology is not None
+        and not state.ring.is_member(peer)
+        and is_outdated(state, message)
+    ):
+        return m.Refresh(message.id, state.ring.epoch)
+    return m.Refused(
+        message.id, m.RefusedReason.NOT_READY, state.health.refusal or "no ring here yet"
+    )
 
 
 def catch_up_soon(state: NodeState, refused: m.Message) -> None:
@@ -92,12 +98,12 @@ def catch_up_soon(state: NodeState, refused: m.Message) -> None:
 
 def has_to_wait(state: NodeState, message: Any) -> bool:
     """Whether this node has to know more, or to have it on the disk, before it can answer."""
-    known = state.epoch
+    known = state.ring.epoch
     if type(message) in NEED_DISK:
         if state.leases.has_outdated_copies:
             return True
-        known = state.stored_epoch
-    return known < version_of(message) or known < state.epoch
+        known = state.ring.stored_epoch
+    return known < version_of(message) or known < state.ring.epoch
 
 
 def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Effect]:
@@ -106,7 +112,7 @@ def park(state: NodeState, parked: Parked, peer: bytes, message: Any) -> list[Ef
         state.counters["parked_dropped"] += 1
         return []
     budget = getattr(message, "budget_ms", 0) / 1000 or limits.FOUND_GRACE_SECONDS
-    known = state.epoch >= version_of(message) or any(
+    known = state.ring.epoch >= version_of(message) or any(
         entry[0] == peer and version_of(entry[1]) >= version_of(message) for entry in parked
     )
     parked.append((peer, message, state.clock.monotonic() + budget))
@@ -145,18 +151,18 @@ class RequestGate(Mechanism):
                 state.load.queue_delay.expired += 1
                 catch_up_soon(state, message)
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
-            if state.topology is None or state.refusal:
+            if state.ring.topology is None or state.health.refusal:
                 return [Send(peer, _of_no_member(state, peer, message))]
             if has_to_wait(state, message):
                 return park(state, self.parked, peer, message)
             if is_outdated(state, message):
                 state.counters["stale_requests"] += 1
                 catch_up_soon(state, message)
-                return [Send(peer, m.Refresh(message.id, state.epoch))]
-            unfit = eligibility.why_not(state, eligibility.COUNT, partitions_of(state, message))
+                return [Send(peer, m.Refresh(message.id, state.ring.epoch))]
+            unfit = state.health.why_not(eligibility.COUNT, partitions_of(state, message))
             if unfit is eligibility.UNPREPARED:
                 id = getattr(message, "id", 0)
-                return e.refuse(peer, id, m.RefusedReason.NOT_READY, eligibility.UNPREPARED.text)
+                return e.refuse(peer, id, m.RefusedReason.NOT_READY, eligibility.UNPREPARED)
             if unfit and (refusal := abstain(state, peer, message)) is not None:
                 return refusal
             return handler(state, peer, message)
@@ -167,7 +173,7 @@ class RequestGate(Mechanism):
         """The same for requests of votes, which only have to wait."""
 
         def serve(peer: bytes, message: Any) -> list[Effect]:
-            if (self.state.topology is None and message.epoch) or self.state.refusal:
+            if (self.state.ring.topology is None and message.epoch) or self.state.health.refusal:
                 return []
             if has_to_wait(self.state, message):
                 return park(self.state, self.parked, peer, message)
@@ -179,7 +185,7 @@ class RequestGate(Mechanism):
         """A peer has refused a request, because it knows this epoch: ask for its topology, once."""
         asked, until = self._fetching
         now = self.state.clock.monotonic()
-        if epoch <= self.state.epoch or (epoch <= asked and now < until):
+        if epoch <= self.state.ring.epoch or (epoch <= asked and now < until):
             return []
         self._fetching = epoch, now + limits.UPKEEP_SECONDS
         return [Send(peer, self.state.features.topology_request)]

@@ -28,6 +28,7 @@ class LoadControl:
         hedge_after: float,
         background_bytes_per_second: int | None,
     ) -> None:
+        self.has_rate_limits = False  # whether the runtime counts the calls that reach this member
         self.round_trips = RoundTrips()
         self.admission = Admission(in_flight_max, in_flight_bytes_max)
         self.credit = Credit(credit_messages, credit_bytes, self.round_trips)

@@ -24,22 +24,22 @@ from dynamokv.wire.stored.keys import partition_of
 
 def is_far(state: NodeState, peer: bytes) -> bool:
     """Whether a member is in another region, or outside this one's local network."""
-    return peer in state.abroad or peer in state.round_trips.distances
+    return peer in state.ring.abroad or peer in state.round_trips.distances
 
 
 def nearest(state: NodeState, peers: Sequence[NodeId]) -> list[NodeId]:
     """The nearest of these peers, in their order; in a local network, all."""
-    at_home = [peer for peer in peers if peer not in state.abroad] or peers
+    at_home = [peer for peer in peers if peer not in state.ring.abroad] or peers
     return [peer for peer, rank in state.round_trips.ranks(at_home, {}).items() if not rank]
 
 
 def delegates(state: NodeState, partition: int) -> dict[str, NodeId]:
     """The delegate of each region that has a live owner. One with a full disk is the last resort,
     because it takes no repair."""
-    assert state.topology is not None
-    up = [owner for owner in state.owners_of(partition) if owner in state.up]
-    by_region = state.topology.by_region(up).items()
-    return {name: min(its, key=state.full.__contains__) for name, its in by_region if its}
+    assert state.ring.topology is not None
+    up = [owner for owner in state.ring.owners_of(partition) if owner in state.peers.up]
+    by_region = state.ring.topology.by_region(up).items()
+    return {name: min(its, key=state.peers.full.__contains__) for name, its in by_region if its}
 
 
 def pass_on(
@@ -52,12 +52,12 @@ def pass_on(
     this one. They go as they were received, because the merged rows are not durable yet."""
     changed = dict(rows)
     news = [it for it in zip(keys, received, strict=False) if it[1] and it[0] in changed]
-    neighbours = state.up - state.abroad - {state.node_id}
+    neighbours = state.peers.up - state.ring.abroad - {state.node_id}
     messages: dict[NodeId, Replicate] = {}
     for key, record in news:
-        for owner in filter(neighbours.__contains__, state.replicas(partition_of(key))):
+        for owner in filter(neighbours.__contains__, state.ring.replicas(partition_of(key))):
             if owner not in messages:
-                messages[owner] = Replicate(0, state.version, 0, [], [], REPAIR)
+                messages[owner] = Replicate(0, state.ring.version, 0, [], [], REPAIR)
             messages[owner].keys.append(key)
             messages[owner].records.append(record)
     return [Send(owner, message) for owner, message in messages.items()]

@@ -1,7 +1,11 @@
-"""What a member knows of its own store. ``NodeState`` keeps it, for all mechanisms.
+"""A replica: one member's copy of its partitions.
 
-- ``trees`` keeps one Merkle tree for each owned partition.
-- ``damage`` tracks partitions with quarantined ranges until the other owners have restored them.
-- ``doubt`` keeps the partitions that may lack writes, and ``horizons`` their deletion horizons.
-- ``terms`` keeps the promises for atomic keys, and ``hint_store`` the hints for other members.
+- ``requests`` answers the reads and writes of coordinators.
+- ``store`` reads records, and merges them by their vector clocks.
+- ``dots`` stamps the versions that this member creates, under the actor id of its ``identity``.
+- ``health`` knows what is wrong with the copy, and ``eligibility`` which uses that rules out.
+  ``doubt`` lists the partitions that may lack writes, and ``damage`` the unreadable ones.
+
+The other modules keep what ``repair/`` needs beside the records: Merkle ``trees``, the
+``hint_store``, and the ``horizons`` and ``expiry_index`` by which tombstones are collected.
 """

@@ -70,10 +70,6 @@ class PartitionsInDoubt:
         self.partitions.update({partition: set() for partition in partitions})
         self.cause, self.has_news = cause, True
 
-    def covers(self, partitions: Iterable[int]) -> bool:
-        """Whether any of these partitions is in doubt."""
-        return bool(self.partitions) and not self.partitions.keys().isdisjoint(partitions)
-
     def on_equal(self, peer: NodeId, partition: int) -> None:
         """This member has all that an owner holds of a partition."""
         if partition in self.partitions:

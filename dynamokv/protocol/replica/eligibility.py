@@ -1,76 +1,38 @@
-"""Standing: whether this member's copy of a partition counts, for each use that is made of it.
+"""Quorum eligibility: which conditions rule out which uses of this member's copy of a partition.
 
-Other mechanisms record what has happened: doubt, damage, moves and failed writes. Only the table in
-this module says what follows from it. A use is the list of the conditions that forbid it, and
-``why_not`` returns the first one that holds.
-
-The fast path does not ask. It is off while any partition fails ``COUNT`` (``node.py``).
+Quorums rely on each replica to remember what it has acknowledged. A copy that may lack writes must
+therefore not count. Each *use* below is the tuple of the conditions that forbid it.
+``ReplicaHealth.why_not`` takes a use, and returns the first of its conditions that holds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Final, NewType, TypeAlias
 
-from dynamokv.util.classes import NamedTuple
+Condition = NewType("Condition", str)
+"""A reason not to use a copy, as operators read it."""
 
-_State: TypeAlias = Any
-"""A ``NodeState``, which imports this module."""
-
-
-class Condition(NamedTuple):
-    """A reason not to use a copy: its text for operators, and a test of some partitions."""
-
-    text: str
-    holds: Callable[[_State, Sequence[int]], bool]
-
-
-def _is_damaged(state: _State, partitions: Sequence[int]) -> bool:
-    """An only owner has nobody to wait for, and goes on with what it can read."""
-    has_loss = state.trees.unreadable.has_loss
-    return any(has_loss(it) and len(state.owners[it]) > 1 for it in partitions)
-
-
+# Conditions of the whole member.
 JUST_STARTED: Final = Condition(
-    "just started: it waits for other members to confirm that its data is current",
-    lambda state, _: state.in_grace,
+    "just started: it waits for other members to confirm that its data is current"
 )
 REFUSING: Final = Condition(
-    "this member is in no ring any more, or another history of its site outranks it",
-    lambda state, _: bool(state.refusal),
+    "this member is in no ring any more, or another history of its site outranks it"
 )
-ANY_DOUBT: Final = Condition(
-    "this member may have lost writes",
-    lambda state, _: bool(state.doubt.partitions),
-)
-READ_ONLY: Final = Condition(
-    "this member's disk refuses writes",
-    lambda state, _: not state.writable,
-)
-IN_DOUBT: Final = Condition(
-    "this member may have lost writes of the partition",
-    lambda state, partitions: state.doubt.covers(partitions),
-)
-UNPREPARED: Final = Condition(
-    "this member has not begun to copy the partition yet",
-    lambda state, partitions: not state.unprepared.isdisjoint(partitions),
-)
-MOVING: Final = Condition(
-    "the partition moves to other owners",
-    lambda state, partitions: any(map(state.is_moving, partitions)),
-)
-UNREADABLE: Final = Condition(
-    "a read of the partition has failed",
-    lambda state, partitions: not state.trees.unreadable.keys().isdisjoint(partitions),
-)
-DAMAGED: Final = Condition("rows of the partition wait for repair from other owners", _is_damaged)
+ANY_DOUBT: Final = Condition("this member may have lost writes")
+READ_ONLY: Final = Condition("this member's disk refuses writes")
+
+# Conditions of one partition.
+IN_DOUBT: Final = Condition("this member may have lost writes of the partition")
+UNPREPARED: Final = Condition("this member has not begun to copy the partition yet")
+MOVING: Final = Condition("the partition moves to other owners")
+UNREADABLE: Final = Condition("a read of the partition has failed")
+DAMAGED: Final = Condition("rows of the partition wait for repair from other owners")
 
 Use: TypeAlias = tuple[Condition, ...]
 
 READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT, REFUSING)
-"""Answer a read at ``ONE``. Any thread may ask. The order matters, because a doubt begins before
-the grace period ends. Other uses involve peers, whose messages wait
-(``repair/recovery/witnesses.py``)."""
+"""Answer a read at ``ONE``. Other uses involve peers, whose messages wait after a start."""
 
 COUNT: Final[Use] = (UNPREPARED, IN_DOUBT)
 """Count in the quorum of a get, a put or a watch. Damage matters only for the key itself: its read
@@ -112,31 +74,4 @@ USES: Final = {
     "compare": COMPARE,
     "source": SOURCE,
 }
-
-
-def why_not(state: _State, use: Use, partitions: Iterable[int] = ()) -> Condition | None:
-    """Why the copies of these partitions are not fit for this use; ``None`` if they are. Without
-    partitions, only the conditions of the whole member are tested."""
-    # Requests ask, so a healthy member must not pay a call for each condition. Only the store
-    # knows of a new quarantine, and ``DAMAGED`` comes last in every use that has it.
-    if state.writable and not (
-        state.in_grace
-        or state.refusal
-        or state.doubt.partitions
-        or state.unprepared
-        or state.trees.unreadable
-        or use is HOLD_LEASE
-        or (use[-1] is DAMAGED and state.reader.quarantined())
-    ):
-        return None
-    asked = tuple(partitions)
-    for condition in use:
-        if condition.holds(state, asked):
-            return condition
-    return None
-
-
-def standing_status(state: _State) -> dict[str, str]:
-    """The uses for which some partition of this member is not fit, each with the reason."""
-    own = [it for it in range(len(state.owners)) if state.node_id in state.replicas(it)]
-    return {name: why.text for name, use in USES.items() if (why := why_not(state, use, own))}
+"""The uses by their names in ``status()``."""

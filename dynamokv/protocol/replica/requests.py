@@ -34,11 +34,12 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.cleared import as_listed
 from dynamokv.protocol.base.effects import Effect, Send, Write, Written, refuse
 from dynamokv.protocol.base.process_state import NotAsked
-from dynamokv.protocol.node_state import ClockDrift, NodeState
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import any_grows, atomic_grows, put_grows
 from dynamokv.protocol.repair.nearby import pass_on
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.horizons import KeptOut
+from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.wire.messages import (
     REPAIR,
     Fetch,
@@ -70,7 +71,7 @@ SKIPPED_PER_ROW: Final = 4
 
 def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     """Merge the records into the store, and acknowledge them once they are durable."""
-    if (full := state.memory_full) and grows(state, message):
+    if (full := state.health.memory_full) and grows(state, message):
         state.counters[full.counter] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, full.text, no_room=True)
     id, _, _, keys, found, purpose = message
@@ -82,13 +83,13 @@ def grows(state: NodeState, message: Any) -> bool:
     a replica. Repair may use the reserve of a full store."""
     if isinstance(message, (Replicate, Propose, ProposeAll)):
         is_new = not isinstance(message, Replicate) or message.purpose is not REPAIR
-        return is_new and any_grows(message.keys, message.records, state.readable)
-    if state.topology is None or not state.owns(message.names[0]):
+        return is_new and any_grows(message.keys, message.records, state.store.peek)
+    if state.ring.topology is None or not state.ring.owns(message.names[0]):
         return False
-    keys = state.locate_all(message.names)[0]
+    keys = state.ring.locate_all(message.names)[0]
     if type(message) is PutRequest:
-        return put_grows(message, keys, state.readable, state.topology.context_key)
-    return atomic_grows(message, keys, state.readable)
+        return put_grows(message, keys, state.store.peek, state.ring.topology.context_key)
+    return atomic_grows(message, keys, state.store.peek)
 
 
 def supersede(
@@ -98,15 +99,15 @@ def supersede(
     exactly what this node holds. ``None`` for other records."""
     reader, wall_ms = state.reader, state.clock.wall_ms()
     try:
-        times = sorted(map(time_over, found, map(reader.newest, keys), repeat(state.actor)))
+        times = sorted(map(time_over, found, map(reader.newest, keys), repeat(state.dots.actor)))
         earliest, latest = times[0], times[-1]
     except (StorageError, IndexError):
         return None
     if not (earliest and state.horizons.let_in(earliest) and state.hybrid.observe(latest, wall_ms)):
         return None
     if purpose is not REPAIR:
-        state.lags_ms.append((wall_ms, wall_ms - (latest >> COUNTER_BITS)))
-    elif peer in state.abroad:
+        state.store.lags_ms.append((wall_ms, wall_ms - (latest >> COUNTER_BITS)))
+    elif peer in state.ring.abroad:
         return None
     is_own = peer == state.node_id  # another owner has proposed this member's write
     done = _new(Written, (id,)) if is_own else _new(Send, (peer, _new(Replicated, (id,))))
@@ -121,23 +122,25 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     later: list[Effect] = []
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
-            theirs = state.checked(incoming)
-            joined = state.join(key, incoming, theirs)
+            theirs = state.store.validate(incoming)
+            joined = state.store.merge_valid(key, incoming, theirs)
             if isinstance(joined, KeptOut):
                 kept_out.add(joined)
                 continue
             if joined is not None and message.purpose is not REPAIR:
                 _note_lag(state, key, theirs)
             if joined is not incoming and message.id:
-                held = joined or state.held(key)
+                held = joined or state.store.read_for_write(key)
                 if held and message.purpose is not REPAIR and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
                 elif held and (context := records.beside(incoming, held)):
                     siblings[at] = context
                 elif held and _has_replaced(held, incoming, message) and _keeps(state, peer, key):
-                    later.append(Send(peer, Replicate(0, state.version, 0, [key], [held], REPAIR)))
+                    later.append(
+                        Send(peer, Replicate(0, state.ring.version, 0, [key], [held], REPAIR))
+                    )
             if joined is None and message.id:
-                joined = state.under_way(key)
+                joined = state.store.unsynced(key)
             if joined is not None:
                 rows.append((key, joined))
     except ClockDrift as error:
@@ -145,7 +148,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     except ValueError as error:
         state.counters["poison_records"] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, f"damaged record: {error}")
-    if message.purpose is REPAIR and peer in state.abroad:
+    if message.purpose is REPAIR and peer in state.ring.abroad:
         later += pass_on(state, message.keys, message.records, rows)
     if message.id == 0:
         return [*later, Write(state.reader.stage(rows))] if rows else []
@@ -163,7 +166,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
         # The other records of the message are durable by then, too.
         done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
     partitions = map(partition_of, message.keys)
-    if message.purpose is not REPAIR and eligibility.why_not(state, eligibility.COUNT, partitions):
+    if message.purpose is not REPAIR and state.health.why_not(eligibility.COUNT, partitions):
         done = Send(peer, Refused(message.id, RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value))
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
     return [*later, Write(state.reader.stage(rows), done, failed)]
@@ -172,9 +175,9 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
 def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:
     """Note the age of a write that is new here. ``extend`` sends an old write once more, with a
     later expiry, and its age is no lag."""
-    held, wall_ms = state.held(key), state.clock.wall_ms()
+    held, wall_ms = state.store.read_for_write(key), state.clock.wall_ms()
     if not held or not dominates(records.context_of(held), theirs):
-        state.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
+        state.store.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
 
 
 def _is_below_floor(held: bytes, incoming: bytes) -> bool:
@@ -187,7 +190,7 @@ def _is_below_floor(held: bytes, incoming: bytes) -> bool:
 def _keeps(state: NodeState, peer: bytes, key: bytes) -> bool:
     """Whether a peer has a copy of a key. A fallback replica that delivers a hint has none, and
     nothing would ever delete a record that it is sent."""
-    return peer in state.replicas(partition_of(key))
+    return peer in state.ring.replicas(partition_of(key))
 
 
 def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:
@@ -202,7 +205,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     try:
         found = [*map(state.reader.visible, message.keys)]
     except StorageError as error:
-        state.damaged_read(map(partition_of, message.keys))
+        state.health.on_failed_read(map(partition_of, message.keys))
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
     if message.digests and [*map(records.digest, found)] == message.digests:
         return [_new(Send, (peer, _new(Same, (message.id,))))]
@@ -212,7 +215,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
 
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     """Return the first of the rows."""
-    if state.clears and state.leases.has_outdated_copies:
+    if state.ring.clears and state.leases.has_outdated_copies:
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:
@@ -228,7 +231,7 @@ def read_rows(state: NodeState, message: Scan) -> Scanned:
     Raises:
         StorageError: a partition cannot be read.
     """
-    held = (it for it in message.partitions if state.node_id in state.replicas(it))
+    held = (it for it in message.partitions if state.node_id in state.ring.replicas(it))
     return read_partitions(state, message, held, 1, records.without_values)[0]
 
 
@@ -266,10 +269,12 @@ def read_partitions(
                 left -= 1
                 keys.append(key)
                 found.append(
-                    shown(as_listed(state.clears, key, record) if state.clears else record)
+                    shown(
+                        as_listed(state.ring.clears, key, record) if state.ring.clears else record
+                    )
                 )
         except StorageError:
-            state.damaged_read([partition])
+            state.health.on_failed_read([partition])
             raise
     return Scanned(message.id, partition_range(message.until)[0], keys, found), skipped
 

@@ -125,7 +125,7 @@ class Batcher:
         elif kind is m.PutRequest and not request.contexts and not request.expires_ms:
             options, size = request[2:7], len(request.values[0])
         elif kind is m.AtomicRequest and not request.again:
-            if request.action != Action.READ or not self._state.owns(request.names[0]):
+            if request.action != Action.READ or not self._state.ring.owns(request.names[0]):
                 return self._add_atomic(ticket, request)
             options, size = (kind, request.budget_ms), self._read_bytes
         else:
@@ -140,7 +140,7 @@ class Batcher:
                 begun = True
             self._written.add(name)
         batch_key = options
-        if not self._state.owns_all:
+        if not self._state.ring.owns_all:
             batch_key = common_owners(self._state, name, writes=writes), options
         batch = self._open.get(batch_key)
         if batch is not None and batch.bytes + size > BYTES_MAX:
@@ -148,7 +148,7 @@ class Batcher:
             batch, begun = None, True
         if batch is None:
             batch = self._open[batch_key] = _Batch(batch_key)
-            if writes and not (self._state.owns_all or self._state.owns(name)):
+            if writes and not (self._state.ring.owns_all or self._state.ring.owns(name)):
                 batch.lane = batch_key
         batch.calls.append((ticket, request))
         batch.bytes += size
@@ -159,8 +159,8 @@ class Batcher:
 
     def _add_atomic(self, ticket: int, request: m.AtomicRequest) -> bool:
         state = self._state
-        row, owners = state.locate(request.names[0])
-        owner = state.owners[partition_of(row)][0]
+        row, owners = state.ring.locate(request.names[0])
+        owner = state.ring.owners[partition_of(row)][0]
         batch_key = owner, owners, request.budget_ms
         batch = self._atomic.get(batch_key)
         if batch is None:

@@ -342,7 +342,7 @@ class CallQueue:
         self, request: Any, names: Sequence[bytes], *, writes: bool, is_large: bool
     ) -> _CallLane:
         state, kind, owners = self._state, type(request), None
-        if names and state.topology is not None:
+        if names and state.ring.topology is not None:
             owners = common_owners(state, names[0], writes=writes)
             if kind is m.AtomicRequest or kind is m.AtomicBatch:
                 owners = first_owner(state, names[0]), owners
@@ -352,8 +352,10 @@ class CallQueue:
         need = kind, writes, level, is_sloppy, owners, is_large, holds_lock
         lane = self._lanes.get(need)
         if lane is None:
-            n = state.settings.n if state.topology is None else state.topology.n
-            is_local = level in LOCAL_LEVELS and bool(state.round_trips.distances or state.abroad)
+            n = state.settings.n if state.ring.topology is None else state.ring.topology.n
+            is_local = level in LOCAL_LEVELS and bool(
+                state.round_trips.distances or state.ring.abroad
+            )
             lane = _CallLane(replicas_needed(level, n), is_large=is_large, is_local=is_local)
             self._lanes[need] = lane
         return lane

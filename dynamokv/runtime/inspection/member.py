@@ -91,9 +91,9 @@ class MemberObserver(CallObserver):
         if isinstance(report, SlowCall):
             if not of_client:
                 self._unreported.append(report)
-            elif self._runtime.state.owners:
+            elif self._runtime.state.ring.owners:
                 state = self._runtime.state
-                owners = state.owners[partition_of(state.locate(report.name)[0])]
+                owners = state.ring.owners[partition_of(state.ring.locate(report.name)[0])]
                 self._log(report, Blame("ring", owners))
             return
         self._reporters[route, of_client] = self._runtime.loop.time(), partial(send, route)
@@ -178,7 +178,7 @@ class MemberObserver(CallObserver):
         return submit(request, waiter)
 
     def _on_receive(self, receive: Callable[..., Any], peer: bytes, message: Any) -> Any:
-        if names_of(message) and not self._runtime.state.is_member(peer):
+        if names_of(message) and not self._runtime.state.ring.is_member(peer):
             self._count(message)
         return receive(peer, message)
 

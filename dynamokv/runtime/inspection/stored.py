@@ -49,14 +49,14 @@ def reply_to(state: NodeState, known: Topics, id: int, request: Inspect) -> m.Me
     """The answer to a question, or why there is none."""
     if request.topic not in known:
         return m.Failed.because(id, m.FailedCode.UNSUPPORTED, "runs an earlier release")
-    if state.topology is None or request.member != state.node_id:
+    if state.ring.topology is None or request.member != state.node_id:
         return m.Failed.because(id, m.FailedCode.READ_FAILED, "is not in the ring")
     try:
-        document = known[request.topic](request) | {"epoch": state.epoch}
+        document = known[request.topic](request) | {"epoch": state.ring.epoch}
     except (StorageError, ValueError) as error:
         return m.Failed.because(id, m.FailedCode.READ_FAILED, str(error)[: TEXT_BYTES_MAX // 2])
-    if request.known_epoch < state.epoch:
-        document["members"] = {it.node_id: it.address for it in state.topology.members}
+    if request.known_epoch < state.ring.epoch:
+        document["members"] = {it.node_id: it.address for it in state.ring.topology.members}
     return m.StatusReply(id, codec.encode(document))
 
 
@@ -64,10 +64,10 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
     if not row_keys.is_any_name(request.subject):
         raise ValueError("the question names no key")
     state = core.state
-    key, owners = state.locate(request.subject)
+    key, owners = state.ring.locate(request.subject)
     partition, record = row_keys.partition_of(key), state.reader.visible(key) or b""
     versions = _versions(state, key, record) if record else []
-    unfit = eligibility.why_not(state, eligibility.COUNT, (partition,))
+    unfit = state.health.why_not(eligibility.COUNT, (partition,))
     read, held = (
         local_read_of(core, request.subject),
         versions[0]["state"] if versions else "missing",
@@ -77,7 +77,7 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
     clock = records.context_of(record) if record else {}
     return {
         "partition": partition,
-        "owners": [*dict.fromkeys((*state.owners[partition], *replicas_of(owners)))],
+        "owners": [*dict.fromkeys((*state.ring.owners[partition], *replicas_of(owners)))],
         "digest": records.digest(record),
         "hints": _hints(state, key),
         "hinted": [*state.hints.by_target],
@@ -87,7 +87,7 @@ def _key(core: MemberNode, request: Inspect) -> dict[str, Any]:
                 "floor" if actor == FLOOR else actor.hex(): time for actor, time in clock.items()
             },
             "versions": versions,
-            "warning": unfit.text if unfit else "",
+            "warning": unfit or "",
             "read": read,
         },
     }
@@ -104,7 +104,9 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
     found = _described(Version(dot, content[1:], not content, register.expires_ms), now_ms)
     found["evictable"] = content.startswith(evictable.KINDS)
     found["bytes"] += _bytes_of_parts(record)
-    return [found | {"state": "cleared"} if has_cleared_value(state.clears, key, record) else found]
+    return [
+        found | {"state": "cleared"} if has_cleared_value(state.ring.clears, key, record) else found
+    ]
 
 
 def _described(version: Version, now_ms: int) -> dict[str, Any]:
@@ -128,11 +130,11 @@ def _hints(state: NodeState, key: bytes) -> dict[bytes, float]:
 def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
     """The name, the bytes and the ``RowKind`` of each row, and where the next page begins."""
     partition = int.from_bytes(request.subject[:2])
-    first, end = row_keys.partition_range(min(partition, len(state.owners)))
-    if state.node_id not in state.owners_of(partition):
+    first, end = row_keys.partition_range(min(partition, len(state.ring.owners)))
+    if state.node_id not in state.ring.owners_of(partition):
         raise ValueError("does not own the partition any more")
-    if unfit := eligibility.why_not(state, eligibility.LIST, (partition,)):
-        raise ValueError(unfit.text)
+    if unfit := state.health.why_not(eligibility.LIST, (partition,)):
+        raise ValueError(unfit)
     rows, room, now_ms = list[tuple[bytes, int, int]](), PAGE_BYTES, state.clock.wall_ms()
     for key, record in state.reader.scan_visible(max(first, request.subject), end):
         kind, in_parts = _kind_of(state, key, record, now_ms)
@@ -155,7 +157,7 @@ def _kind_of(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple[
     register = latest(record)
     if register is None or not register.content or 0 < register.expires_ms <= now_ms:
         return RowKind.DEAD, 0
-    if state.clears and has_cleared_value(state.clears, key, record):
+    if state.ring.clears and has_cleared_value(state.ring.clears, key, record):
         return RowKind.DEAD, 0
     kind = RowKind.EVICTABLE if register.content.startswith(evictable.KINDS) else RowKind.KEPT
     return kind, _bytes_of_parts(record) if register.content.startswith(HEAD_KINDS) else 0

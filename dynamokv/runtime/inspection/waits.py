@@ -176,7 +176,9 @@ def _waits(runtime: Runtime) -> Iterator[_Sighting]:
         yield write.origin, Blame("room", here), write.message
     for ticket, call in islice(core.pending.retries.waiting.items(), REQUESTS_MAX):
         if names := names_of(call.request):
-            absent = tuple([it for it in state.locate(names[0])[1] if it not in state.up])
+            absent = tuple(
+                [it for it in state.ring.locate(names[0])[1] if it not in state.peers.up]
+            )
             yield ticket, Blame("peer", absent), call.request
     if runtime.committer is not None and runtime.committer.job is not None:
         yield runtime.committer.job, Blame("disk", here), None
@@ -192,5 +194,5 @@ def _awaited(state: NodeState, operation: Any) -> tuple[bytes, ...]:
         return tuple([it for it in operation.asked if it not in operation.yes])
     if operation.replied:
         return ()
-    owners = replicas_of(state.locate(names_of(operation.request)[0])[1])
+    owners = replicas_of(state.ring.locate(names_of(operation.request)[0])[1])
     return tuple(filter(operation.waits_for, owners))

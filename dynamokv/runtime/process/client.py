@@ -79,9 +79,9 @@ class ClientRuntime(DirectRuntime):
     async def catch_up(self) -> None:
         """Ask a member for the topology. Only a call that goes to a former owner shows a change."""
         core, state = self.core, self.state
-        if state.up:
+        if state.peers.up:
             heard, request = core.topologies_heard, state.features.topology_request
-            self.executor.perform([Send(min(state.up), request)])
+            self.executor.perform([Send(min(state.peers.up), request)])
             self.flush()
             for _ in range(CATCH_UP_POLLS):
                 if core.topologies_heard > heard or self.closed:
@@ -95,8 +95,8 @@ class ClientRuntime(DirectRuntime):
         await super().close()
 
     def _learn_tag(self) -> None:
-        assert self.state.topology is not None
-        self._tag = frames.tag_of(self.state.topology.cluster_id)
+        assert self.state.ring.topology is not None
+        self._tag = frames.tag_of(self.state.ring.topology.cluster_id)
         self._head = frames.head(self._tag, frames.NO_SENDER)
 
     # --- on the calling thread --------------------------------------------------------------------
@@ -156,7 +156,7 @@ class ClientRuntime(DirectRuntime):
         seconds = attempt.request.budget_ms / 1000 + limits.ANSWER_LOST_SECONDS
         on_frame, on_lost = partial(self._on_late, attempt, line), partial(self._on_lost, attempt)
         LineReader(self.transport, line, seconds, on_frame, on_lost).read(unfinished.frame)
-        if attempt.owners[0] not in self.state.up:
+        if attempt.owners[0] not in self.state.peers.up:
             on_lost()  # its link broke before the core knew of the attempt
         self.flush()
 

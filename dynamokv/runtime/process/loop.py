@@ -110,11 +110,11 @@ class Runtime:
         self.state.load.queue_delay.more_waits = transport.has_frames
         if committer is not None:
             self.member = cast("MemberNode", core)
-            self.state.link_has_failed = transport.has_failed
+            self.state.peers.link_has_failed = transport.has_failed
             committer.release = self.executor.release
             committer.on_job_done, committer.answers_first = self.flush, True
             committer.change_listener = self.member.state.trees
-            committer.watched = self.member.state.watched
+            committer.watched = self.member.state.store.watched
 
     @property
     def address(self) -> str:
@@ -280,7 +280,7 @@ class Runtime:
     # --- inside -----------------------------------------------------------------------------------
 
     async def _why_refused(self) -> str:
-        if self.state.topology is not None:
+        if self.state.ring.topology is not None:
             return ""  # a member that knows its ring may have another site at a seed
         transport = self.transport
         return await why_refused(transport.refused_links(), has_keys=transport.keyring is not None)

@@ -151,14 +151,14 @@ def change(
     """
     seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
     until = caller.time() + seconds
-    wanted, are_known = _members_meant(caller.state.topology, action, names)
+    wanted, are_known = _members_meant(caller.state.ring.topology, action, names)
     is_change = action in (*_DEPARTURES, Management.RECOVER)
     departs = is_change and are_known and bool(wanted)
     may_have_begun = False
     sent = list(names) if action is Management.DROP_REGION else wanted
-    if action is Management.PLAN and caller.state.regional:
+    if action is Management.PLAN and caller.state.ring.regional:
         # A member of any region may answer a client.
-        action, sent = Management.PLAN_IN_REGION, [*wanted, caller.state.region]
+        action, sent = Management.PLAN_IN_REGION, [*wanted, caller.state.ring.region]
     while (left := until - caller.time()) > 0:
         budget_ms = max(1, round(left * 1000))
         request = m.ManageRequest(0, 0, budget_ms, action, sent, newcomers, accept_loss)

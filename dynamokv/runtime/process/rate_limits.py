@@ -286,7 +286,7 @@ def limit_core(
 ) -> None:
     """Put the limits of this configuration between an executor and the core of its member."""
     limits = config.rate_limit, config.client_rate_limit, dict(config.bucket_rate_limits)
-    core.state.has_rate_limits = any(limits)
+    core.state.load.has_rate_limits = any(limits)
     if not any(limits):
         executor.core = core
         return

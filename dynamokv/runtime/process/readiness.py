@@ -35,11 +35,15 @@ on_start: ContextVar[Callable[[Any], None] | None] = ContextVar("on_start", defa
 
 def all_linked(state: ProcessState, *, member: bool) -> bool:
     """Whether a process that is ready reaches all of its peers. ``member``: as in ``Startup``."""
-    assert state.topology is not None
-    peers = state.member_ids  # without lost ones, to which no link is kept
+    assert state.ring.topology is not None
+    peers = state.ring.member_ids  # without lost ones, to which no link is kept
     if member and state.node_id not in peers:
         return True  # it has left, and needs no links
-    linked = (state.linked & state.greeted_by) - state.slow if member else state.linked
+    linked = (
+        (state.peers.linked & state.peers.greeted_by) - state.peers.slow
+        if member
+        else state.peers.linked
+    )
     linked = linked - state.features.awaited
     return all(peer in linked or peer == state.node_id for peer in peers)
 
@@ -141,7 +145,7 @@ class Startup:
         """Changes while this process copies its share: the rows that it has fetched, and the
         partitions that it owns."""
         state = self.state
-        owned = sum(state.node_id in owners for owners in state.owners)
+        owned = sum(state.node_id in owners for owners in state.ring.owners)
         return state.counters["repaired_by_exchange_fetched"], owned
 
     async def wait(self, timeout: float) -> None:

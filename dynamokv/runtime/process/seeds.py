@@ -62,7 +62,7 @@ class SeedLookUps:
         state, now = self._state, self._state.clock.monotonic()
         if now < self._due:
             return
-        if state.up - {state.node_id} and not self._is_only:
+        if state.peers.up - {state.node_id} and not self._is_only:
             self._due = now + SETTLED_SECONDS
         for seed in self._reported.keys() - self._asked:
             self._asked.add(seed)

@@ -56,7 +56,7 @@ def with_own_reads(document: dict[str, Any], process: RunningProcess) -> dict[st
 def local_read_of(core: MemberNode, name: bytes) -> dict[str, Any]:
     """Whether a quorum read of one key is ``local`` at this member now, and ``why``."""
     state, copies = core.state, core.state.leases.copies
-    key, owners = state.locate(name)
+    key, owners = state.ring.locate(name)
     if [*owners] == [state.node_id]:
         return {"local": True, "why": "this member is the only owner"}
     if is_lock_row(key):
@@ -139,7 +139,10 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
 
 def _settled_share(state: NodeState) -> float:
     """Of the branches of this member's partitions: those whose keys its store may answer."""
-    settled, owned = state.leases.copies.settled, sum(state.node_id in it for it in state.owners)
+    settled, owned = (
+        state.leases.copies.settled,
+        sum(state.node_id in it for it in state.ring.owners),
+    )
     branches = (bits & settled.decided.get(at, 0) for at, bits in settled.current.items())
     return sum(map(int.bit_count, branches)) / (FAN_OUT * owned) if owned else 0.0
 
@@ -153,7 +156,7 @@ def _why_no_leases(core: MemberNode) -> str:
 
 def _why_no_loans(core: MemberNode) -> str:
     leases = core.read_leases
-    if core.state.owns_all:
+    if core.state.ring.owns_all:
         return ""
     if leases.borrower:
         return leases.borrower.why_not

@@ -102,7 +102,7 @@ def metrics_of(
         **state.load.figures(),
         "hinted_keys": sum(account.keys for account in state.hints.by_target.values()),
         "hinted_bytes": state.hints.size,
-        "subscriptions": state.subscriptions,
+        "subscriptions": core.feeds.channels.subscriptions,
         "counters": counters | read_counters(core),
         "local_reads": local_reads(core),
         "read_leases": read_leases(core),
@@ -130,7 +130,7 @@ def _replication_lag(core: MemberNode) -> float:
     """Seconds by which a copy is behind, as far as this member knows: the age of recent writes when
     they arrived here, or of the oldest write that another owner still lacks."""
     state, now_ms = core.state, core.state.clock.wall_ms()
-    recent = [age for at, age in state.lags_ms if abs(now_ms - at) <= LAG_SECONDS * 1000]
+    recent = [age for at, age in state.store.lags_ms if abs(now_ms - at) <= LAG_SECONDS * 1000]
     return max(percentile(recent, 0.99) / 1000, core.anti_entropy.lag_of())
 
 

@@ -32,6 +32,6 @@ def ring(process: RunningProcess) -> dict[str, Any]:
     """The owners of each partition, the primary first, and the number of partitions that each
     member owns."""
     state = process.state
-    owners = [[owner.hex() for owner in row] for row in state.owners]
+    owners = [[owner.hex() for owner in row] for row in state.ring.owners]
     counts = dict(Counter(owner for row in owners for owner in row))
-    return {"epoch": state.epoch, "partitions": len(owners), "owners": owners, "owned": counts}
+    return {"epoch": state.ring.epoch, "partitions": len(owners), "owners": owners, "owned": counts}

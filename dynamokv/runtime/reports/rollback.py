@@ -13,7 +13,7 @@ from dynamokv.wire.messages.features import PREVIOUS_LEVEL
 
 def rollback(state: NodeState) -> dict[str, Any]:
     """``kept_open``: a member runs the previous release, or has the setting ``rollback_to``."""
-    level, cause = needed_level(state.topology)
+    level, cause = needed_level(state.ring.topology)
     is_open = level <= PREVIOUS_LEVEL
     named = [state.named_level, *state.features.last_levels.values()]
     return {

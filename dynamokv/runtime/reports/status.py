@@ -27,7 +27,6 @@ from dynamokv.protocol.membership.health import alerts, judgement
 from dynamokv.protocol.membership.health.regions import region_healths, region_title
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
-from dynamokv.protocol.replica.eligibility import standing_status
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.runtime.commits.commit_queue import EngineFailure, lacks_space
@@ -46,17 +45,17 @@ if TYPE_CHECKING:
 def members(reach: Reachability) -> dict[str, dict[str, Any]]:
     """Every member by its id, with its state in this process's failure detector."""
     state = reach.state
-    if state.topology is None:
+    if state.ring.topology is None:
         return {}
-    moving = newcomers(state.topology)
-    joining = _joining(state.topology, moving)
+    moving = newcomers(state.ring.topology)
+    joining = _joining(state.ring.topology, moving)
     return {
         member.node_id.hex(): {
             **_member(reach, member),
             "filling": member.node_id in moving,
             "joining": member.node_id in joining,
         }
-        for member in state.topology.members
+        for member in state.ring.topology.members
     }
 
 
@@ -65,7 +64,7 @@ def _with_vitals(core: MemberNode) -> dict[str, dict[str, Any]]:
     state, vitals = core.state, core.reach.vitals
     levels = {**state.features.levels, state.node_id: state.named_level}
     ahead_ms = {**vitals.ahead_ms, state.node_id: vitals.own_lead_ms}
-    full = {**vitals.full, state.node_id: state.memory_full is not None}
+    full = {**vitals.full, state.node_id: state.health.memory_full is not None}
     found = members(core.reach)
     for key, member in found.items():
         node_id = bytes.fromhex(key)
@@ -92,7 +91,7 @@ def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
 def _member(reach: Reachability, member: RingMember) -> dict[str, Any]:
     state = reach.state
     verdict, why, since = reach.member_status(member.node_id)
-    if member.node_id in state.displaced:
+    if member.node_id in state.peers.displaced:
         verdict, why = MemberVerdict.DOWN, "another process has answered at its address"
     return {
         "address": member.address,
@@ -106,11 +105,11 @@ def _member(reach: Reachability, member: RingMember) -> dict[str, Any]:
         "loop_lag": reach.loop_lag_of(member.node_id),
         "membership": member.state.name.lower(),
         "durable": member.durable,
-        "disk_full": member.node_id in state.full,
-        "in_doubt": bool(state.doubt.partitions)
+        "disk_full": member.node_id in state.peers.full,
+        "in_doubt": bool(state.health.doubt.partitions)
         if member.node_id == state.node_id
-        else member.node_id in state.peers_in_doubt,
-        "voter": state.topology is not None and member.node_id in state.topology.voters,
+        else member.node_id in state.peers.in_doubt,
+        "voter": state.ring.topology is not None and member.node_id in state.ring.topology.voters,
     }
 
 
@@ -194,8 +193,8 @@ def status_of(
     """The status of a member whose figures are passed in, and the consistency levels that it can
     reach now. A client checks its own default level against these, which may differ from this
     member's."""
-    state, topology = core.state, core.state.topology
-    full = refusal.text if (refusal := state.memory_full) else ""
+    state, topology = core.state, core.state.ring.topology
+    full = refusal.text if (refusal := state.health.memory_full) else ""
     if full and isinstance(disk_error, EngineFailure) and disk_error.at_bound:
         disk_error = ""  # The member still serves reads and deletes, so it stays ready.
     verdict = _judge(core, config.consistency, sound, disk_error, storage)
@@ -218,15 +217,15 @@ def status_of(
         "majority_lost": alerts.why_no_majority(state),
         "disk_error": str(disk_error),
         "in_doubt": doubt_status(state),
-        "standing": standing_status(state),
+        "standing": state.health.status(),
         "full": full,
         "memory_full": bool(full) and not state.settings.durable,
         **core.eviction.status(),
         "data_dir": data_dir_of(config),
         "durability": config.durability.value,
         "encrypted": config.has_keys,
-        "epoch": state.epoch,
-        "clear_marks": len(state.clears),
+        "epoch": state.ring.epoch,
+        "clear_marks": len(state.ring.clears),
         "rollback": rollback(state),
         "recoveries": topology.recoveries if topology else 0,
         "partitions": topology.partitions if topology else state.settings.partitions,
@@ -235,7 +234,7 @@ def status_of(
         "write_copies": alerts.write_copies(state),
         "lacks_copies": alerts.lacks_copies(state),
         "members": _with_vitals(core),
-        "region": state.region,
+        "region": state.ring.region,
         "regions": regions(core),
         "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
         "horizons": horizons(state),
@@ -255,7 +254,7 @@ def status_of(
 
 def why_alone(state: NodeState) -> str:
     """A notice for the only member of a ring, if it has no seeds; empty for any other."""
-    if state.seeds or len(state.member_ids) != 1:
+    if state.seeds or len(state.ring.member_ids) != 1:
         return ""
     return (
         "this member has no seeds, so it is a ring of its own, and other hosts do not see its "

@@ -103,7 +103,7 @@ class DirectWorker(DirectRuntime):
             self.core.note_receipt(reply)
         elif type(reply) is m.Failed and is_lost_put(request, reply):
             return _unanswered(request, started, began_ms)
-        if getattr(reply, "epoch", 0) > self.state.epoch:
+        if getattr(reply, "epoch", 0) > self.state.ring.epoch:
             with ignoring(RuntimeError):  # the loop is closed
                 self.loop.call_soon_threadsafe(self._ask_topology)
         return reply
@@ -186,7 +186,7 @@ class DirectWorker(DirectRuntime):
             self._give_lost(_unanswered(*call), future)
             return
         future.set_result(reply)
-        if getattr(reply, "epoch", 0) > self.state.epoch:
+        if getattr(reply, "epoch", 0) > self.state.ring.epoch:
             self._ask_topology()
 
     def _give_lost(self, unanswered: Unanswered, future: ThreadFuture) -> None:

@@ -334,7 +334,7 @@ class Host:
             if self._directory.in_memory and not self._directory.is_last():
                 # It returns with its data, so it does not announce that it leaves.
                 state = member.state
-                state.settings = state.settings._replace(durable=True)
+                state.change_settings(durable=True)
             await member.close()
             self.member = self.workers = self._stop = None
 
@@ -354,7 +354,7 @@ class WorkerRuntime(DirectWorker):
 
     @property
     def address(self) -> str:
-        topology = self.state.topology
+        topology = self.state.ring.topology
         member = topology.member(self.core.member) if topology is not None else None
         return "" if member is None else member.address
 
@@ -489,7 +489,7 @@ async def open_shared(config: NodeConfig, timeout: float) -> Runtime:
             worker = _worker(config, directory, host)
             await arrived(worker, timeout)
             try:
-                compare(config, worker.state.topology)
+                compare(config, worker.state.ring.topology)
                 await worker.refresh()
                 if is_fixed(config.address) and not directory.attaches:
                     await _until_at_fixed_address(worker, timeout)

@@ -95,18 +95,18 @@ class Workers(Watched):
         self._config = directory.config
         self._settings = described(directory.config)
         self._runtime = runtime
-        self._announced = runtime.state.topology
+        self._announced = runtime.state.ring.topology
         self._path = directory.socket
         self._reader = frames.FrameReader()
-        assert runtime.state.topology is not None, "a member that serves has one"
-        tag = frames.tag_of(runtime.state.topology.cluster_id)
+        assert runtime.state.ring.topology is not None, "a member that serves has one"
+        tag = frames.tag_of(runtime.state.ring.topology.cluster_id)
         self._head = frames.head(tag, runtime.state.node_id)
         self._outbox: defaultdict[bytes, list[Any]] = defaultdict(list)
         self._closing = False
         # For each worker, the feature level that it has named. A reload may mix releases.
         self._routes: dict[bytes, int] = {}
         self._heard_at = 0.0
-        greeting = m.Identified(0, runtime.state.node_id, runtime.state.epoch)
+        greeting = m.Identified(0, runtime.state.node_id, runtime.state.ring.epoch)
         socket = runtime.transport.new_socket(zmq.ROUTER)
         socket.setsockopt(zmq.ZAP_DOMAIN, LOCAL_DOMAIN)
         try:
@@ -163,7 +163,7 @@ class Workers(Watched):
             self._send_topology(route, message.id)
         elif type(message) is m.Identify:
             state = runtime.state
-            self._send(route, m.Identified(message.id, state.node_id, state.epoch))
+            self._send(route, m.Identified(message.id, state.node_id, state.ring.epoch))
         elif isinstance(message, (ReadSample, SlowCall)):
             cast("MemberObserver", runtime.observer).on_report(route, message, self._send)
         elif type(message) not in _SERVED:
@@ -195,13 +195,13 @@ class Workers(Watched):
     def announce_topology(self) -> None:
         """Send a new topology to all workers. An idle one learns of no change by itself: its
         ``ring()`` would be stale, and it may find no member to ask when it exits."""
-        if self._announced is not (topology := self._runtime.state.topology):
+        if self._announced is not (topology := self._runtime.state.ring.topology):
             self._announced = topology
             for route in self._routes:
                 self._send_topology(route, 0)
 
     def _send_topology(self, route: bytes, id: int) -> None:
-        if self._runtime.state.topology is not None and not self._closing:
+        if self._runtime.state.ring.topology is not None and not self._closing:
             gossip = cast("MemberNode", self._runtime.core).life.gossip
             self._send(route, m.TopologyReply(id, gossip.topology_for(route, self._routes[route])))
 

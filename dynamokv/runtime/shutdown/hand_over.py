@@ -21,11 +21,11 @@ IsGuess: TypeAlias = Callable[[], bool]
 def is_needed(runtime: Runtime, *, for_good: bool) -> bool:
     """Whether ``hand_over`` may have something to do. The last member of a ring may have to wait
     for a host that has left by mistake."""
-    state, record = runtime.state, runtime.state.topology
-    if record is None or not state.is_member(runtime.node_id):
+    state, record = runtime.state, runtime.state.ring.topology
+    if record is None or not state.ring.is_member(runtime.node_id):
         return False
     if for_good:
-        return len(state.member_ids) > 1 or record.epoch > 1
+        return len(state.ring.member_ids) > 1 or record.epoch > 1
     return depends_on(record, runtime.node_id, or_soon=True)
 
 

@@ -98,7 +98,7 @@ class MemberStop:
         self._was_called_off = self._mark is not None and owner_of(self._mark) is not None
         if self._was_called_off:
             # As under that setting, it takes its departure back, or joins as a new member.
-            member.state.settings = member.state.settings._replace(leave_on_exit=True)
+            member.state.change_settings(leave_on_exit=True)
         member.member.state.topology_listeners.append(self._note_company)
         member.after_failed_start = self._after_failed_start
         member.background.every("stop", POLL_SECONDS, self._poll)
@@ -159,7 +159,7 @@ class MemberStop:
         if self._is_needed():
             if await self._hand_over(is_guess=bool):
                 result = "left" if self._for_good else "stepped_aside"
-            elif len(self._member.state.member_ids) > 1:
+            elif len(self._member.state.ring.member_ids) > 1:
                 result = "failed"
             self._end_join()
         self._request.answer(result)
@@ -204,7 +204,7 @@ class MemberStop:
     async def _await_admission(self) -> None:
         member = self._member
         until = member.loop.time() + ADMISSION_SECONDS
-        while member.state.topology is None and member.transport.has_link():
+        while member.state.ring.topology is None and member.transport.has_link():
             if member.startup.done or member.loop.time() > until:
                 return
             await asyncio.sleep(ADMISSION_SECONDS / 10)
@@ -220,7 +220,7 @@ class MemberStop:
 
     def _note_company(self, _: frozenset[int]) -> None:
         """Remember that others have joined or left during this member's first join."""
-        member, record = self._member, self._member.state.topology
+        member, record = self._member, self._member.state.ring.topology
         if record is not None and self._was_new and not member.startup.over:
             self._has_company |= is_joining_beside_others(record, member.node_id)
 

@@ -45,7 +45,7 @@ async def open_client(config: ClientConfig, timeout: float) -> Runtime:
         forked.watch(transport)
         runtime = ClientRuntime(loop, core, transport)
         runtime.table = table and table.reader()
-        runtime.observer = CallReporter(runtime, lambda: core.state.up)
+        runtime.observer = CallReporter(runtime, lambda: core.state.peers.up)
         if keys is not None:
             keys.follow(runtime)
         return await arrived(runtime, timeout)

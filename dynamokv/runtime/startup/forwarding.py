@@ -49,7 +49,10 @@ def _forward(member: Runtime, config: NodeConfig, call: e.Forward) -> None:
 def _answer(member: Runtime, ticket: int, reply: asyncio.Future[Any]) -> None:
     if reply.exception() is not None or member.closed:
         return  # the member has failed its calls when it closed
-    theirs, ours = member.client.state.topology if member.client else None, member.state.topology
+    theirs, ours = (
+        member.client.state.ring.topology if member.client else None,
+        member.state.ring.topology,
+    )
     if theirs and ours and theirs.epoch > ours.epoch and theirs.cluster_id == ours.cluster_id:
         member.member.state.adopt(theirs)
     member.on_reply(ticket, reply.result()._replace(id=ticket))
@@ -58,13 +61,13 @@ def _answer(member: Runtime, ticket: int, reply: asyncio.Future[Any]) -> None:
 
 def _client_of(member: Runtime, config: NodeConfig) -> Runtime:
     """A client of the member's ring. Raises ``ResourceExhausted``."""
-    topology = member.state.topology
+    topology = member.state.ring.topology
     assert topology is not None
     seeds = dict.fromkeys([*config.seeds, *(other.address for other in topology.members)])
     seeds.pop(member.address, None)
     settings = core_settings(config, seeds=tuple(seeds))
     core = client_core(settings, clock=SystemClock(), rng=SystemRng())
-    core.state.message_numbers = member.state.message_numbers
+    core.state.requests.message_numbers = member.state.requests.message_numbers
     with resources.explained():
         transport = ClientTransport(member.loop, keyring=member.transport.keyring)
     forked.watch(transport)

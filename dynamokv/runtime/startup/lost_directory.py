@@ -43,7 +43,7 @@ def replacement_of(member: MemberNode) -> Replacement | None:
     """How this member is replaced; None if its peers cannot give its data back."""
     state = member.state
     has_only_copy = any(
-        {*owners} & {*state.member_ids} == {state.node_id} for owners in state.owners
+        {*owners} & {*state.ring.member_ids} == {state.node_id} for owners in state.ring.owners
     )
     if has_only_copy or member.life.phase in ENDED:
         return None

@@ -241,7 +241,7 @@ def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> No
     def on_full(bound: Bound | None) -> None:
         if (member := reference()) is not None:
             state, startup = member.member.state, member.startup
-            state.memory_full = full = memory_full(state.settings.address, bound) if bound else None
+            state.health.on_bound(full := bound and memory_full(state.settings.address, bound))
             if full and is_new and not startup.done:
                 _soon(member, partial(startup.out_of_memory, full.text))
 

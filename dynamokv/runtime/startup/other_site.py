@@ -125,7 +125,7 @@ async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
 
 async def _status_at(client: Runtime, address: str) -> dict[str, Any]:
     """A client asks the members in turn. If the ring has none at this address, any will do."""
-    is_listed = address in addresses_of(client.state.topology).values()
+    is_listed = address in addresses_of(client.state.ring.topology).values()
     async with asyncio.timeout(STATUS_SECONDS):
         while True:
             answer = client.loop.create_future()

@@ -158,11 +158,11 @@ class Process:
         if self.committer is not None:
             self.member_state = cast("NodeState", core.state)
             self.committer.change_listener = self.member_state.trees
-            self.committer.watched = self.member_state.watched
+            self.committer.watched = self.member_state.store.watched
         if self.bounded is not None:
             self.bounded.watch_bound(self._on_full)
         self.endpoint = endpoint
-        self.state.link_has_failed = endpoint.has_failed
+        self.state.peers.link_has_failed = endpoint.has_failed
         listener = _ProcessListener(self)
         self.watched = _WatchedCore(self, core)
         self.executor = Executor(self.watched, endpoint, self.committer, listener, on_bug=raised)
@@ -293,7 +293,7 @@ class Process:
         self.executor.perform([e.answer(asked.origin, reply)])
 
     def _on_full(self, bound: Bound | None) -> None:
-        self.state.memory_full = bound and memory_full(self.address, bound)
+        cast("NodeState", self.state).health.on_bound(bound and memory_full(self.address, bound))
 
     def _release(self, released: list[After]) -> None:
         if self.bounded is not None:

@@ -68,7 +68,7 @@ def test_explain_shows_hints_and_needs_no_majority(ring):
 def test_explain_shows_a_difference_and_repairs_nothing(ring):
     ring[0].put("k", 1, consistency="all")
     process = ring[1].session.process
-    process.engine.apply([(process.state.locate(b"\0k")[0], None)], sync=True)
+    process.engine.apply([(process.state.ring.locate(b"\0k")[0], None)], sync=True)
     for member in ring:
         found = member.explain("k")
         assert (states(found), found["agree"]) == (["missing", "value", "value"], False)
@@ -143,7 +143,7 @@ def test_looking_is_no_use_of_a_key(monkeypatch):
         cache.put("k", "v")
         core = runtime_of(kv).member
         monkeypatch.setattr(core.eviction.uses, "note", used.extend)
-        monkeypatch.setattr(core.state, "note_reads", used.extend)
+        monkeypatch.setattr(core.state.store, "note_reads", used.extend)
         monkeypatch.setattr(core.state.leases.copies.table, "get", used.append)
         assert counted(kv)["buckets"][0]["keys"] == len(cache.explain("k")["owners"]) == 1
         assert not used

@@ -363,7 +363,7 @@ def test_a_closing_member_refuses_requests_at_once(tmp_path: Path, monkeypatch) 
         thread = threading.Thread(target=closing.close)
         thread.start()
         # Until it stops, it still takes the records of others.
-        until(lambda: state.closing, "it stops")
+        until(lambda: state.health.closing, "it stops")
         assert SlowEngine.waits.wait(5.0)
         # A refusal ends the put, and not a connection that breaks at the end of the close.
         with pytest.raises(dynamokv.QuorumError, match="closing"):

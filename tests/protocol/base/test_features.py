@@ -22,7 +22,7 @@ def test_a_member_asks_at_each_connection_until_it_is_answered():
     peer = lone.peers[0]
     for level in (3, FEATURE_LEVEL):
         assert asked(lone.step(e.PeerUp(peer))) == [peer]
-        assert peer in lone.state.up, "the peer may have no way back yet"
+        assert peer in lone.state.peers.up, "the peer may have no way back yet"
         assert asked(lone.receive(peer, m.Identify(0))) == asked(lone.after(1.0)) == [peer]
         lone.receive(peer, m.Features(level))
         assert lone.state.features.levels == {peer: level}

@@ -70,7 +70,7 @@ def test_a_write_counts_while_it_is_under_way():
 def test_a_lost_write_counts_until_all_owners_have_it(link_breaks):
     ring = FarRing("eu", "us")
     writer, abroad = ring["eu2"], ring.at("us")
-    lose_messages(ring, lambda _, peer: peer in writer.state.abroad)
+    lose_messages(ring, lambda _, peer: peer in writer.state.ring.abroad)
     ring.put(writer, [KEY])
     for owner in abroad if link_breaks else ():
         ring.network.break_links("eu2:1", f"{owner.name}:1")

@@ -28,7 +28,7 @@ FIVE = with_all_voters(ring_record(5, partitions=8))
 
 def write(lone, names, record=OLD):
     """Queue a write of these keys. Returns their rows."""
-    keys = sorted(lone.state.locate(name)[0] for name in names)
+    keys = sorted(lone.state.ring.locate(name)[0] for name in names)
     lone.store.write(e.Write(lone.store.stage([(key, record) for key in keys])))
     return keys
 

@@ -28,7 +28,7 @@ def test_names_of_the_same_owners_travel_together() -> None:
     names = names_of(200)
     groups = group(lone.state, names, [1] * 200)
     assert sorted(position for members in groups for position in members) == list(range(200))
-    owners = [{lone.state.locate(names[at])[1] for at in members} for members in groups]
+    owners = [{lone.state.ring.locate(names[at])[1] for at in members} for members in groups]
     assert all(len(shared) == 1 for shared in owners)
     assert len(groups) == len(set.union(*owners)), "no group more than there are sets of owners"
 
@@ -44,7 +44,7 @@ def test_writes_that_are_passed_on_travel_with_those_of_the_same_first_owner() -
     assert sorted(position for members in groups for position in members) == list(range(200))
     served = []
     for members in groups:
-        (owners,) = {lone.state.locate(names[at])[1] for at in members}
+        (owners,) = {lone.state.ring.locate(names[at])[1] for at in members}
         firsts = {first_owner(lone.state, names[at]) for at in members}
         assert len(firsts) == 1 or lone.state.node_id in owners
         served.append((owners, *firsts))
@@ -57,21 +57,22 @@ def test_names_of_a_partition_that_moves_travel_by_themselves() -> None:
     """Even if the owners are the same: a request for both would count only one quorum."""
     lone = SingleNode(5)
     names = names_of(200)
-    first = lone.state.locate(names[0])[1]
-    alike = [name for name in names if lone.state.locate(name)[1] == first]
+    first = lone.state.ring.locate(names[0])[1]
+    alike = [name for name in names if lone.state.ring.locate(name)[1] == first]
     alike = [
         one for one in alike if first_owner(lone.state, one) == first_owner(lone.state, alike[0])
     ]
     joint = JointOwners(first, (first[0], NodeId(b"newcomer")))
 
     class State:
-        node_id, owners, shared_owners = NodeId(b"client"), lone.state.owners, None
+        node_id, owners, shared_owners = NodeId(b"client"), lone.state.ring.owners, None
         owns_all = False
 
         def locate(self, name: bytes) -> tuple[bytes, tuple[NodeId, ...]]:
-            return lone.state.locate(name)[0], joint if name == alike[0] else first
+            return lone.state.ring.locate(name)[0], joint if name == alike[0] else first
 
     state: Any = State()
+    state.ring = state
     for writes in (False, True):
         groups = group(state, alike, [0] * len(alike), writes=writes)
         assert groups == [[0], [*range(1, len(alike))]]
@@ -143,7 +144,7 @@ def test_a_batch_goes_on_under_a_new_topology() -> None:
 
 def test_names_with_the_same_owners_in_another_order_are_one_request() -> None:
     lone = SingleNode()
-    assert len(set(lone.state.owners)) > 1, "one order only: shows nothing"
+    assert len(set(lone.state.ring.owners)) > 1, "one order only: shows nothing"
     lone.get(*names_of(50))
     assert len(sent(m.Fetch, lone.last)) == 1
     assert of(type(lone.last[0]), lone.last)

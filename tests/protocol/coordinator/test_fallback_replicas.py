@@ -41,7 +41,7 @@ class Away(SingleNode):
     def __init__(
         self, unreachable: int, count: int = 6, strangers: int = 9, **settings: Any
     ) -> None:
-        owners = SingleNode(count).state.locate(NAME)[1]
+        owners = SingleNode(count).state.ring.locate(NAME)[1]
         number = next(at for at in range(count) if rings.node_id(at) in owners)
         super().__init__(count, number=number, up=(), **settings)
         self.others = [owner for owner in owners if owner != self.me]
@@ -127,7 +127,7 @@ def test_owners_of_the_partitions_that_follow_stand_in() -> None:
     """So the hints of a member are spread over the ring."""
     lone = Away(2)
     partition = row_keys.partition_of(lone.row)
-    following = (*lone.state.owners[partition + 1 :], *lone.state.owners[:partition])
+    following = (*lone.state.ring.owners[partition + 1 :], *lone.state.ring.owners[:partition])
     able = dict.fromkeys(o for owners in following for o in owners if o in lone.strangers)
     assert list(sent(m.Hint, lone.begin())) == list(able)[:2]
     lone.step(e.PeerDown(next(iter(able))))
@@ -141,7 +141,7 @@ def test_a_next_owner_is_no_fallback_replica(joint: bool) -> None:
     ((fallback, _),) = sent(m.Hint, lone.begin()).items()
     partition = row_keys.partition_of(lone.row)
     owners = lone.topology.owners[partition]
-    leaves = next(it for it in owners if it != lone.state.node_id and it in lone.state.up)
+    leaves = next(it for it in owners if it != lone.state.node_id and it in lone.state.peers.up)
     staying = [owner for owner in owners if owner != leaves]
     record = lone.topology.begun({partition: (NodeId(fallback), *staying)})
     lone.learn(record.joint([partition]) if joint else record)

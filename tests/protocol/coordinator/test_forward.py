@@ -43,7 +43,7 @@ class Passing:
     def __init__(self, lone: SingleNode | None = None, **fields: Any) -> None:
         self.lone = lone or SingleNode(5)
         name = self.lone.name(mine=False)
-        self.owners = self.lone.state.locate(name)[1]
+        self.owners = self.lone.state.ring.locate(name)[1]
         self.start = self.lone.put(names=[name], **fields)
         ((self.target, self.request),) = sent(m.PutRequest, self.start).items()
         self.id = self.request.id
@@ -94,7 +94,7 @@ def test_reads_spread_over_the_owners() -> None:
     targets = [
         next(iter(sent(m.GetRequest, operation(lone, get_request(name))[1]))) for _ in range(90)
     ]
-    assert set(targets) == set(lone.state.locate(name)[1])
+    assert set(targets) == set(lone.state.ring.locate(name)[1])
 
 
 def test_the_budget_shrinks_on_the_way() -> None:
@@ -175,7 +175,7 @@ def test_names_of_different_owners_have_to_be_grouped_again() -> None:
 
 
 def refresh(passing: Passing, peer: bytes, epochs: int = 1) -> list[e.Effect]:
-    topology = passing.lone.state.topology
+    topology = passing.lone.state.ring.topology
     assert topology is not None
     for _ in range(epochs):
         topology = renewed(topology)
@@ -421,11 +421,11 @@ def test_puts_of_many_keys_are_spread_over_the_members() -> None:
     members = cluster.ring(3, partitions=64)
     client = cluster.client("c1", *(member.machine.address for member in members))
     cluster.run(1.0)
-    actors = {member.state.actor: member.machine.name for member in members}
+    actors = {member.state.dots.actor: member.machine.name for member in members}
     coordinated = Counter[str]()
     for number in range(KEYS):
         put(cluster, client, f"k{number}", "v")
-        key, _ = members[0].state.locate(put_of(f"k{number}", "v").names[0])
+        key, _ = members[0].state.ring.locate(put_of(f"k{number}", "v").names[0])
         record = next(filter(None, (member.engine.get(key) for member in members)))
         coordinated[actors[records.dots_of(record)[0].actor]] += 1
     assert min(coordinated.values()) > KEYS / len(members) / 2, coordinated

@@ -169,7 +169,7 @@ def test_the_context_of_a_read_is_sealed_for_its_key_when_asked_for() -> None:
     other = name_of(b"", b"absent")
     done = reply(lone.get(NAME, other, level=ONE))
     tokens = [token_of(found, seal) for found, seal in zip(done.records, done.seals, strict=True)]
-    rows = [lone.row, lone.state.locate(other)[0]]
+    rows = [lone.row, lone.state.ring.locate(other)[0]]
     contexts = [open_token(t, row, rings.CONTEXT_KEY) for t, row in zip(tokens, rows, strict=True)]
     assert contexts == [records.context_of(MINE), {}]
     assert reply(lone.get(ticket=2, level=ONE, sealed=False)).seals == []
@@ -399,7 +399,7 @@ def test_an_owner_with_a_lost_answer_is_asked_before_a_slow_one() -> None:
         lone.receive(peer, m.Fetched(message.id, [b""]))
     (other,) = set(lone.peers) - {lost[0], answering[0][0]}
     lone.after(1.0 + ANSWER_LOST_SECONDS)
-    lone.state.slow = {other}
+    lone.state.peers.slow = {other}
     assert set(sent(m.Fetch, lone.get(name, ticket=2))) == {lost[0], answering[0][0]}
 
 

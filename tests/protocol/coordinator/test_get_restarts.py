@@ -89,7 +89,7 @@ def test_in_a_joint_move_enough_owners_are_asked_whichever_are_slow() -> None:
         for slow in combinations_with_replacement(ids(1, 2, 3, 4), 2):
             lone = SingleNode(6)
             lone.learn(joint_with(owned_by(lone.topology, *ids(*old)), *ids(*new)))
-            lone.state.slow = set(slow)
+            lone.state.peers.slow = set(slow)
             effects = lone.get()
             for peer, asked in sent(m.Fetch, effects).items():
                 effects += lone.receive(peer, m.Fetched(asked.id, [MINE]))
@@ -126,7 +126,7 @@ def test_a_read_goes_on_through_a_whole_move() -> None:
     lone.learn(owned_by(lone.topology, *old))
     lone.hold(MINE)
     id = request_id(lone.get())
-    topology = lone.state.topology
+    topology = lone.state.ring.topology
     assert topology is not None
     joint = joint_with(topology, *new)
     id = request_id(lone.refresh(old[1], id, joint))
@@ -145,7 +145,7 @@ def test_names_of_different_owners_are_read_from_the_owners_of_each() -> None:
     names = [lone.name(mine=True), lone.name(mine=False)]
     lone.hold(MINE, names[0])
     effects = lone.get(*names)
-    first, second = (set(lone.state.locate(name)[1]) for name in names)
+    first, second = (set(lone.state.ring.locate(name)[1]) for name in names)
     assert set(sent(m.Fetch, effects)) <= first | second
     answered, id = {lone.me}, request_id(effects)
     for peer in sent(m.Fetch, effects):
@@ -164,7 +164,7 @@ def test_what_an_owner_still_has_of_a_partition_that_it_left_is_not_read() -> No
     lone.hold(MINE, names[0])
     lone.hold(BESIDE, names[1])
     id = request_id(lone.get(*names, level=ALL))
-    first, second = (set(lone.state.locate(name)[1]) for name in names)
+    first, second = (set(lone.state.ring.locate(name)[1]) for name in names)
     for peer in (first | second) - {lone.me}:
         shown = [MINE if peer in first else BESIDE, b"" if peer in second else BESIDE]
         effects = lone.receive(peer, m.Fetched(id, shown))

@@ -37,8 +37,8 @@ def large(size: int, time: int = NOW) -> bytes:
 def names_of_one_group(lone: SingleNode, count: int) -> list[bytes]:
     """Names that share their owners, and so may share a request."""
     every = [name_of(b"", b"%d" % number) for number in range(1000)]
-    owners = lone.state.locate(every[0])[1]
-    return [name for name in every if lone.state.locate(name)[1] == owners][:count]
+    owners = lone.state.ring.locate(every[0])[1]
+    return [name for name in every if lone.state.ring.locate(name)[1] == owners][:count]
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_an_owner_shows_another_coordinator_the_first_ones() -> None:
     names = names_of_one_group(lone, 3)
     for name in names:
         lone.hold(large(BIG), name)
-    keys = [lone.state.locate(name)[0] for name in names]
+    keys = [lone.state.ring.locate(name)[0] for name in names]
     answer = only(m.Fetched, lone.receive(lone.peers[0], m.Fetch(7, 1, 1000, keys, [])))
     assert answer.records == [large(BIG)]
     digests = [records.digest(large(BIG))] * 3

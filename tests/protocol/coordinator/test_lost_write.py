@@ -112,7 +112,7 @@ def test_a_put_is_repeated_if_no_owner_knows_a_later_write(put, held):
     worker = Takeover(put)
     read, barrier = worker.asked, worker.shows(held).asked
     assert read.level == barrier.level == Consistency.ALL
-    rows = [worker.node.state.locate(name)[0] for name in (A, *barrier.names)]
+    rows = [worker.node.state.ring.locate(name)[0] for name in (A, *barrier.names)]
     assert partition_of(rows[0]) == partition_of(rows[1])
     assert is_sent_again(worker.passes_barrier().shows(held), put)
     assert worker.done(b"context").reply.contexts == [b"context"]
@@ -256,7 +256,7 @@ def test_a_put_outlives_a_coordinator_that_stops():
     cluster = plain_cluster()
     members = cluster.ring(4)
     by_id = {it.state.node_id: it for it in members}
-    owners = [by_id[it] for it in members[0].state.locate(A)[1]]
+    owners = [by_id[it] for it in members[0].state.ring.locate(A)[1]]
     (host,) = (it for it in members if it not in owners)
     LocalSocket(cluster.local, host)
     worker = cluster.worker("worker", host.machine)

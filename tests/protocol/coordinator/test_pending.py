@@ -55,7 +55,7 @@ class Slow:
         self.log: list[str] = []
 
     def start(self, state: NodeState) -> list[Effect]:
-        self.epoch = state.epoch
+        self.epoch = state.ring.epoch
         self.log.append("start")
         return []
 
@@ -251,8 +251,8 @@ def test_a_read_that_is_answered_repairs_nothing_after_a_round() -> None:
     """Its answers may show what was deleted since. An owner without a horizon would take it in."""
     lone = SingleNode(5)
     name = lone.name(mine=False)
-    lone.step(e.PeerDown(lone.state.locate(name)[1][0]))
-    lone.step(e.PeerUp(lone.state.locate(name)[1][0]))
+    lone.step(e.PeerDown(lone.state.ring.locate(name)[1][0]))
+    lone.step(e.PeerUp(lone.state.ring.locate(name)[1][0]))
     asked = sent(m.Fetch, lone.get(name, level=Consistency.ONE))
     (first, *_, last), id = asked, request_id(lone.last)
     old = record((ELSE, NOW, b"deleted since"))
@@ -314,8 +314,8 @@ def test_a_request_does_not_wait_for_a_member_that_has_left(write: bool) -> None
     lone = SingleNode(4)
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put(level=ALL) if write else lone.get(level=ALL))
-    assert lone.state.topology is not None
-    effects = lone.learn(without(lone.state.topology, node_id(1)))
+    assert lone.state.ring.topology is not None
+    effects = lone.learn(without(lone.state.ring.topology, node_id(1)))
     asked = sent(m.Replicate, effects) if write else sent(m.Fetch, effects)
     assert set(asked) == set(ids(2, 3))
     assert request_id(effects) != id

@@ -227,7 +227,7 @@ def test_several_names_travel_together_and_each_gets_its_context() -> None:
     lone = SingleNode()
     names = [name_of(b"", b"a"), name_of(b"b", b"b"), name_of(b"", b"c")]
     effects = lone.put(names=names, values=[b"1", b"2", b"3"])
-    rows = [lone.state.locate(name)[0] for name in names]
+    rows = [lone.state.ring.locate(name)[0] for name in names]
     assert sent(m.Replicate, effects)[lone.peers[0]].keys == rows
     acknowledge(lone, request_id(effects), 0)
     done = reply(lone.durable())
@@ -246,8 +246,10 @@ def test_names_of_different_owners_have_to_be_grouped_again() -> None:
 
 def test_keys_of_the_same_owners_are_one_write_for_any_primary() -> None:
     lone = SingleNode()
-    first, *_ = lone.state.owners
-    assert any(owners != first for owners in lone.state.owners), "one primary only: shows nothing"
+    first, *_ = lone.state.ring.owners
+    assert any(owners != first for owners in lone.state.ring.owners), (
+        "one primary only: shows nothing"
+    )
     assert len(only_replicate(lone.put(names=names_of(40))).keys) == 40
 
 
@@ -280,7 +282,7 @@ def test_times_of_one_actor_only_grow() -> None:
     times = []
     for ticket in range(3):
         lone.put(ticket=ticket)
-        times.append(lone.held().context[lone.state.actor])
+        times.append(lone.held().context[lone.state.dots.actor])
     assert NOW <= times[0] < times[1] < times[2]
 
 

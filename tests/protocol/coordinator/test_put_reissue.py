@@ -64,7 +64,7 @@ def test_it_is_not_made_again_on_a_disk_that_refuses_writes() -> None:
     lone = SingleNode()
     first = lone.put(b"new")
     lone.durable()
-    lone.state.writable = False
+    lone.state.health.on_disk(takes_writes=False)
     effects = lone.receive(lone.peers[0], siblings(request_id(first), ELSEWHERE))
     assert failed(effects) == FailedCode.INDETERMINATE
     assert of(e.Write, effects) == []
@@ -121,7 +121,7 @@ def test_with_a_stand_in_it_is_sloppy_and_not_made_again() -> None:
     sloppy any more, and would not cover that."""
     lone = SingleNode(count=6, n=5, up=())
     name = lone.name(mine=True)
-    unreachable, near, *failing = (one for one in lone.state.locate(name)[1] if one != lone.me)
+    unreachable, near, *failing = (one for one in lone.state.ring.locate(name)[1] if one != lone.me)
     for peer in set(lone.peers) - {unreachable}:
         lone.step(e.PeerUp(peer))
     first = lone.put(names=[name])
@@ -157,7 +157,9 @@ def test_of_a_batch_only_the_names_that_missed_something_are_made_again() -> Non
     # The refused name is not among the records, so the third one is that of the last name.
     again = shown(lone, first, ELSEWHERE, ELSEWHERE, ELSEWHERE)
     (write,) = of(e.Write, again)
-    assert [key for key, _ in write.rows] == [lone.state.locate(n)[0] for n in (names[0], names[3])]
+    assert [key for key, _ in write.rows] == [
+        lone.state.ring.locate(n)[0] for n in (names[0], names[3])
+    ]
     after = [lone.held(name) for name in (names[0], names[1], names[3])]
     assert [a == b for a, b in zip(after, before, strict=True)] == [False, True, False]
     lone.durable()
@@ -202,7 +204,7 @@ def test_an_owner_that_shows_a_write_of_this_node_that_its_store_lacks_proves_am
     lone = SingleNode()
     shown(lone, lone.put(), record((ACTOR, LATER, b"forgotten")))
     (version,) = lone.held().versions
-    assert version.dot.actor == lone.state.actor != ACTOR
+    assert version.dot.actor == lone.state.dots.actor != ACTOR
 
 
 def test_without_its_level_the_second_time_it_is_indeterminate() -> None:

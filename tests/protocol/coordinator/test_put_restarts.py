@@ -38,7 +38,7 @@ NAMES = [name_of(b"", b"%d" % number) for number in range(20)]
 
 def rows_of(lone: SingleNode, effects: list[e.Effect]) -> list[bytes]:
     """The rows of ``NAME`` and ``NAMES`` that are written."""
-    rows = {lone.row, *(lone.state.locate(name)[0] for name in NAMES)}
+    rows = {lone.row, *(lone.state.ring.locate(name)[0] for name in NAMES)}
     return [key for write in of(e.Write, effects) for key, _ in write.rows if key in rows]
 
 
@@ -106,8 +106,8 @@ def test_a_restart_that_finds_too_few_owners_up_is_indeterminate_at_once() -> No
         lone = SingleNode(5, up=[0, 1])
         lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
         id = request_id(lone.put())
-        assert lone.state.topology is not None
-        effects = lone.refresh(lone.peers[0], id, owned_by(lone.state.topology, *owners))
+        assert lone.state.ring.topology is not None
+        effects = lone.refresh(lone.peers[0], id, owned_by(lone.state.ring.topology, *owners))
         assert failed(effects) == FailedCode.INDETERMINATE
 
 
@@ -138,8 +138,8 @@ def test_a_write_that_moved_away_from_its_coordinator_goes_on() -> None:
     id = request_id(lone.put())
     lone.durable()
     owners = ids(1, 3, 4)
-    assert lone.state.topology is not None
-    effects = lone.refresh(lone.peers[0], id, owned_by(lone.state.topology, *owners))
+    assert lone.state.ring.topology is not None
+    effects = lone.refresh(lone.peers[0], id, owned_by(lone.state.ring.topology, *owners))
     assert set(sent(m.Replicate, effects)) == set(owners)
     assert rows_of(lone, effects) == []
     id = request_id(effects)
@@ -155,7 +155,7 @@ def test_a_write_that_moved_away_from_its_coordinator_is_not_made_again(returns:
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
     lone.durable()
-    moved = owned_by(lone.state.topology, *ids(1, 2, 3))
+    moved = owned_by(lone.state.ring.topology, *ids(1, 2, 3))
     if returns:
         moved = joint_with(moved, *ids(0, 1, 2))
     effects = lone.refresh(lone.peers[0], id, moved)
@@ -198,7 +198,7 @@ def test_a_next_owner_takes_writes_and_coordinates_none() -> None:
     old = ids(1, 2, 3)
     copying = owned_by(lone.topology, *old).begun(dict.fromkeys(range(8), ids(0, 1, 2)))
     lone.learn(copying)
-    while not all(map(lone.state.holds, range(8))):
+    while not all(map(lone.state.ring.holds, range(8))):
         lone.after(limits.TREE_STEP_SECONDS)
         lone.durable()
     lone.learn(copying.joint(range(8)))
@@ -206,7 +206,7 @@ def test_a_next_owner_takes_writes_and_coordinates_none() -> None:
     assert of(e.Write, effects) == []
     ((target, _),) = sent(m.PutRequest, effects).items()
     assert target in old
-    lone.receive(old[0], m.Replicate(7, lone.state.version, 5_000, [lone.row], [ELSEWHERE]))
+    lone.receive(old[0], m.Replicate(7, lone.state.ring.version, 5_000, [lone.row], [ELSEWHERE]))
     assert sent(m.Replicated, lone.durable()) == {old[0]: m.Replicated(7)}
 
 
@@ -216,13 +216,13 @@ def test_a_next_owner_without_a_copy_takes_no_write() -> None:
     lone.state.features.levels.update(dict.fromkeys(lone.peers, Feature.INVALIDATION - 1))
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
-    assert lone.state.topology is not None
-    without = owned_by(lone.state.topology, *ids(1, 2, 3))
+    assert lone.state.ring.topology is not None
+    without = owned_by(lone.state.ring.topology, *ids(1, 2, 3))
     effects = lone.refresh(lone.peers[0], id, joint_with(without, *ids(0, 1, 2)))
     assert (rows_of(lone, effects), set(sent(m.Replicate, effects))) == ([], set(ids(1, 2, 3)))
     assert failed(effects) == FailedCode.INDETERMINATE
     refused = lone.receive(
-        node_id(1), m.Replicate(7, lone.state.version, 5_000, [lone.row], [ELSEWHERE])
+        node_id(1), m.Replicate(7, lone.state.ring.version, 5_000, [lone.row], [ELSEWHERE])
     )
     assert only(m.Refused, refused).reason == m.RefusedReason.NOT_READY
 
@@ -241,7 +241,7 @@ class Parted:
     def __init__(self, *, durable: bool = True) -> None:
         self.lone = lone = SingleNode(5)
         lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
-        topology = lone.state.topology
+        topology = lone.state.ring.topology
         assert topology is not None
         effects = lone.put(names=NAMES)
         if durable:
@@ -254,7 +254,7 @@ class Parted:
         self.parts = sent(m.Replicate, self.start)
         self.groups: dict[frozenset[NodeId], list[bytes]] = {}
         for name in NAMES:
-            row = lone.state.locate(name)[0]
+            row = lone.state.ring.locate(name)[0]
             self.groups.setdefault(frozenset(owners[partition_of(row)]), []).append(row)
         assert len(self.groups) == 2
 
@@ -312,7 +312,7 @@ def test_an_owner_that_is_down_when_names_part_has_no_stand_in() -> None:
     lone = SingleNode(5, up=[0, 1, 2])
     down = lone.peers[3]
     lone.learn(owned_by(lone.topology, *(lone.me, *lone.peers[:2])))
-    topology = lone.state.topology
+    topology = lone.state.ring.topology
     assert topology is not None
     id = request_id(lone.put(names=NAMES))
     lone.durable()

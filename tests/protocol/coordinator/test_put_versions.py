@@ -147,7 +147,7 @@ def test_a_name_that_is_refused_fails_alone() -> None:
     lone = SingleNode()
     names = [name_of(b"", b"a"), name_of(b"", b"b"), name_of(b"", b"c")]
     effects = lone.put(names=names, contexts=[b"", b"forged", b""], level=ONE)
-    rows = [lone.state.locate(name)[0] for name in names]
+    rows = [lone.state.ring.locate(name)[0] for name in names]
     for message in sent(m.Replicate, effects).values():
         assert message.keys == [rows[0], rows[2]]
     done = reply(lone.durable())
@@ -205,8 +205,8 @@ def test_a_context_that_knows_more_of_this_node_than_its_store_proves_amnesia() 
     effects = lone.put(b"new", contexts=[lone.token(record((ACTOR, NOW - 5, b"forgotten")))])
     key_state = lone.held()
     assert key_state.context[ACTOR] == NOW - 5
-    assert lone.state.actor != ACTOR
-    assert [version.dot.actor for version in key_state.versions] == [lone.state.actor]
+    assert lone.state.dots.actor != ACTOR
+    assert [version.dot.actor for version in key_state.versions] == [lone.state.dots.actor]
     assert lone.state.counters["amnesia"] == 1
     assert of(e.Report, effects)
 
@@ -216,7 +216,7 @@ def test_a_context_that_knows_as_much_as_the_store_proves_nothing() -> None:
     held = record((ACTOR, NOW - 5, b"old"))
     lone.hold(held)
     lone.put(b"new", contexts=[lone.token(held)])
-    assert lone.state.actor == ACTOR
+    assert lone.state.dots.actor == ACTOR
 
 
 def test_a_read_and_a_write_of_a_name_agree_on_its_row() -> None:
@@ -251,7 +251,7 @@ def test_a_write_that_only_the_coordinator_lost_becomes_a_sibling() -> None:
     assert type(done) is m.PutDone
     cluster.run(0.1)
     for other in (second, third):
-        row = other.state.locate(put_request().names[0])[0]
+        row = other.state.ring.locate(put_request().names[0])[0]
         values = {version.value for version in records.decode(disk_of(other).rows[row]).versions}
         assert values == {b"refused here", b"later"}
 
@@ -270,7 +270,7 @@ def test_a_receipt_of_a_forgotten_write_renews_the_actor() -> None:
     lone.hold(read)
     receipt = token_after(lone.token(read), Dot(ACTOR, NOW - 3), lone.row, rings.CONTEXT_KEY)
     lone.put(b"after", contexts=[receipt])
-    assert lone.state.actor != ACTOR
+    assert lone.state.dots.actor != ACTOR
     assert lone.state.counters["amnesia"] == 1
 
     elsewhere = record((ACTOR, NOW - 5, b"sibling"), (ACTOR, NOW - 3, b"before"))
@@ -286,5 +286,5 @@ def test_a_receipt_of_a_held_write_keeps_the_actor() -> None:
         lone.token(records.ABSENT), Dot(ACTOR, NOW - 3), lone.row, rings.CONTEXT_KEY
     )
     lone.put(b"after", contexts=[receipt])
-    assert lone.state.actor == ACTOR
+    assert lone.state.dots.actor == ACTOR
     assert [version.value for version in lone.held().versions] == [b"after"]

@@ -116,7 +116,7 @@ def regional_sends(ring, call, is_lost):
     def watch(process, event, effects):
         for effect in [*effects] if process is coordinator else ():
             is_write = type(effect) is e.Send and type(effect.message) in (Relay, m.Replicate)
-            if is_write and effect.message.id and effect.peer not in process.state.abroad:
+            if is_write and effect.message.id and effect.peer not in process.state.ring.abroad:
                 found.append(effect.message)
                 if is_lost(len(found)):
                     effects.remove(effect)
@@ -138,7 +138,7 @@ def test_a_regional_write_whose_keys_have_come_apart_is_still_regional(ring):
     """A batch that a move has split is sent in parts, which were plain writes."""
     state = state_of(ring[0])
     request = put_request(names=[scope_of(ring[0]).name("key")], level=Consistency.LOCAL_QUORUM)
-    owners = state.locate(request.names[0])[1]
+    owners = state.ring.locate(request.names[0])[1]
     operation = PutOp(7, e.Origin(e.LOCAL, 7), request, state.clock.monotonic() + 1)
     operation.start(state)
     effects = operation._replicate(state, operation.keys, (owners, owners[::-1]), [])
@@ -194,7 +194,7 @@ def test_a_relay_waits_like_a_write_until_its_sender_has_been_heard_as_a_witness
     relay, sender = ring[3].session.process, state_of(ring[0]).node_id
     write = m.Replicate(7, 1, 1000, [b"\0\0\0key"], [b"record"])
     message = relay_of(write, sender, [state_of(ring[4]).node_id])
-    relay.state.unheard.add(sender)
+    relay.state.peers.unheard.add(sender)
     assert relay.core.receive(sender, message) == []
 
 
@@ -215,8 +215,8 @@ def test_a_far_client_asks_each_member_for_its_status(ring):
     ring.advance(1)
     state = state_of(client)
     request = m.StatusRequest(0, 0, 1000)
-    asked = {route(state, request, state.member_ids, id, 0.0)[0][0] for id in range(6)}
-    assert asked == set(state.member_ids)
+    asked = {route(state, request, state.ring.member_ids, id, 0.0)[0][0] for id in range(6)}
+    assert asked == set(state.ring.member_ids)
 
 
 @pytest.mark.slow

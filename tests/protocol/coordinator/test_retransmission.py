@@ -29,7 +29,7 @@ from tests.ring.records import ids, owned_by
 def upkeep(lone: SingleNode, *, are_slow: bool = False) -> list[Effect]:
     """A second passes."""
     lone.wait(1)
-    lone.state.slow = set(lone.peers if are_slow else ())
+    lone.state.peers.slow = set(lone.peers if are_slow else ())
     return lone.node.retransmission.upkeep(lone.state.clock.monotonic())
 
 

@@ -55,7 +55,7 @@ def ask(lone: SingleNode, *arguments: Any, ticket: int = 1, **fields: Any) -> li
 
 
 def rows_of(lone: SingleNode, names: list[bytes]) -> list[bytes]:
-    return sorted(lone.state.locate(name)[0] for name in names)
+    return sorted(lone.state.ring.locate(name)[0] for name in names)
 
 
 def bare(*found: bytes) -> list[bytes]:
@@ -176,7 +176,7 @@ def test_without_a_quorum_it_fails_at_once() -> None:
 def test_an_owner_with_a_damaged_partition_asks_the_others() -> None:
     lone = SingleNode()
     lone.hold(OLD, NAMES[0])
-    key = lone.state.locate(NAMES[0])[0]
+    key = lone.state.ring.locate(NAMES[0])[0]
     lone.store.disk.damaged.add(key)
     effects = ask(lone)
     assert no_reply(answered(lone, effects, []))

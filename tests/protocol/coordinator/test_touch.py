@@ -176,7 +176,7 @@ def test_a_client_is_answered_by_its_route() -> None:
 
 
 def take(lone: SingleNode, incoming: bytes) -> Any:
-    return lone.state.take_in(lone.row, incoming)
+    return lone.state.store.merge_valid(lone.row, incoming, lone.state.store.validate(incoming))
 
 
 def test_the_later_expiry_wins() -> None:

@@ -31,14 +31,16 @@ class AtomicTwins(Twins):
         buckets = (b"", b"", b"", LEASE_BUCKET.encode())
         names = [atomic_name(buckets[number % 4], b"%d" % number) for number in range(99)]
         state = self.short.state
-        first = {name: state.owners[partition_of(state.locate(name)[0])][0] for name in names}
+        first = {
+            name: state.ring.owners[partition_of(state.ring.locate(name)[0])][0] for name in names
+        }
         own = [name for name in names if first[name] == state.node_id]
         self.names = [*self.random.sample(own, 2), self.random.choice(names)]
         self.tokens = []
 
     def call(self):
         random, name = self.random, self.random.choice(self.names)
-        held = latest(self.short.store.rows.get(self.short.state.locate(name)[0], b""))
+        held = latest(self.short.store.rows.get(self.short.state.ring.locate(name)[0], b""))
         request = random.choice(
             (
                 *(requests.read(), requests.read(), requests.read(), requests.touch()),
@@ -76,7 +78,7 @@ class AtomicTwins(Twins):
 
     def grant(self):
         self.tickets += 1
-        request = LeaseRequest(7, self.tickets, self.short.state.epoch, 1, 500)
+        request = LeaseRequest(7, self.tickets, self.short.state.ring.epoch, 1, 500)
         for peer in self.short.peers:
             self.do(lambda lone, peer=peer: lone.receive(peer, request))
 
@@ -101,7 +103,7 @@ def test_both_ways_do_the_same(first):
 def test_a_row_that_breaks_during_a_clients_read_is_not_shown(quarantines):
     one = Coordinator()
     one.put()
-    request = requests.read(id=9, version=one.state.version, names=[one.name_])
+    request = requests.read(id=9, version=one.state.ring.version, names=[one.name_])
     [(peer, claim)] = sent(atomic.Claim, one.receive(CLIENT, request)).items()
     assert type(one.node.pending.operations[claim.id]) is FastRead
     one.store.disk.quarantines = quarantines
@@ -124,8 +126,8 @@ def test_a_member_whose_disk_refuses_forwards_on_the_general_path(writable):
     one = Coordinator()
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     one.name_ = next(name for name in names if one.owners_of(name)[0] != one.me)
-    one.state.slow.clear()
-    one.state.writable = writable
+    one.state.peers.slow.clear()
+    one.state.health.on_disk(takes_writes=writable)
     one.state.features.levels.update(dict.fromkeys(one.peers, FEATURE_LEVEL))
     [question] = of(e.Send, one.ask(requests.write()))
     assert type(question.message) is (Submit if writable else m.AtomicRequest)
@@ -134,6 +136,6 @@ def test_a_member_whose_disk_refuses_forwards_on_the_general_path(writable):
 @pytest.mark.parametrize("fast_path", [False, True])
 def test_a_request_that_arrives_twice_begins_once(fast_path):
     one = Coordinator(fast_path=fast_path)
-    request = requests.write()._replace(id=9, version=one.state.version, names=[one.name_])
+    request = requests.write()._replace(id=9, version=one.state.ring.version, names=[one.name_])
     assert sent(atomic.Claim, one.receive(CLIENT, request))
     assert one.receive(CLIENT, request) == []

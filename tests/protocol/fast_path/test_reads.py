@@ -46,7 +46,7 @@ class Twins:
             SingleNode(count, n=n, fast_path=short, **settings) for short in (True, False)
         )
         for lone in (self.short, self.long):
-            lone.state.slow.clear()
+            lone.state.peers.slow.clear()
         self.questions: list[tuple[bytes, Any]] = []
         self.tickets = 0
         self.usual: Counter[type[Any]] = Counter()
@@ -68,7 +68,7 @@ class Twins:
         if asker == LOCAL:
             self.do(lambda lone: lone.step(e.Request(self.tickets, request)))
             return
-        epoch = self.random.choice((0, *[self.short.state.epoch] * 9))
+        epoch = self.random.choice((0, *[self.short.state.ring.epoch] * 9))
         request = request._replace(id=self.tickets, version=epoch)
         self.do(lambda lone: lone.receive(asker, request))
 
@@ -137,12 +137,12 @@ class Twins:
         self.do(lambda lone: lone.step(e.Forget(ticket)))
 
     def horizon(self) -> None:
-        partition = partition_of(self.short.state.locate(self.random.choice(self.names))[0])
+        partition = partition_of(self.short.state.ring.locate(self.random.choice(self.names))[0])
         for lone in (self.short, self.long):
             lone.state.horizons.adopt(partition, NOW)
 
     def damage(self) -> None:
-        key = self.short.state.locate(self.random.choice(self.names))[0]
+        key = self.short.state.ring.locate(self.random.choice(self.names))[0]
         for lone in (self.short, self.long):
             lone.store.disk.damaged ^= {key}
 
@@ -151,17 +151,19 @@ def phase_of(lone: SingleNode) -> tuple[Any, ...]:
     """What later decisions depend on."""
     state, pending = lone.state, lone.node.pending
     load = state.load
-    assert state.idle_until <= lone.node.next_deadline(), "the runtime would miss a deadline"
+    assert state.deadlines.idle_until <= lone.node.next_deadline(), (
+        "the runtime would miss a deadline"
+    )
     return (
         *(state.counters, load.figures(), load.counters(), load.admission.requests),
         *([load.credit.outstanding(peer) for peer in lone.peers], load.credit.short),
         *(
             list(pending.operations),
             pending.by_ticket,
-            pending.state.last_id,
+            pending.state.requests.last_id,
             lone.node.next_deadline(),
         ),
-        *(state.hybrid.last, state.actor, lone.store.rows),
+        *(state.hybrid.last, state.dots.actor, lone.store.rows),
     )
 
 
@@ -190,10 +192,10 @@ def test_a_deadline_on_the_fast_path_ends_the_idle_time() -> None:
     """Otherwise the runtime leaves its timer as it is, and the call outlasts its timeout."""
     for call, kind in ((SingleNode.get, FastGet), (SingleNode.put, ShortWrite)):
         lone = SingleNode(fast_path=True)
-        lone.state.slow.clear()
-        lone.state.returned.clear()
-        lone.state.idle_until = lone.state.clock.monotonic() + 1
+        lone.state.peers.slow.clear()
+        lone.state.peers.returned.clear()
+        lone.state.deadlines.idle_until = lone.state.clock.monotonic() + 1
         call(lone, budget_ms=500)
         [operation] = lone.node.pending.operations.values()
         assert type(operation) is kind
-        assert lone.state.idle_until == operation.turn
+        assert lone.state.deadlines.idle_until == operation.turn

@@ -36,8 +36,8 @@ class Trio:
         self.members = [SingleNode(number=number, **settings) for number in range(3)]
         self.coordinator, self.caller, self.third = self.members
         for number, member in enumerate(self.members):
-            member.state.actor = b"actor %2d" % number
-            member.state.slow.clear()
+            member.state.dots.actor = b"actor %2d" % number
+            member.state.peers.slow.clear()
             member.state.features.levels.update(dict.fromkeys(member.peers, FEATURE_LEVEL))
         self.frames, self.replies, self.delivered = [], {}, Counter()
         self.tickets = 0
@@ -49,7 +49,9 @@ class Trio:
 
     def _names(self, bucket):
         state, names = self.coordinator.state, (atomic_name(bucket, b"%d" % n) for n in range(99))
-        first = {name: state.owners[partition_of(state.locate(name)[0])][0] for name in names}
+        first = {
+            name: state.ring.owners[partition_of(state.ring.locate(name)[0])][0] for name in names
+        }
         return [name for name in first if first[name] == state.node_id]
 
     def take(self, member, effects):
@@ -112,7 +114,7 @@ class Trio:
         return self.replies.get(self.tickets)
 
     def records(self):
-        keys = [self.caller.state.locate(name)[0] for name in self.names]
+        keys = [self.caller.state.ring.locate(name)[0] for name in self.names]
         return [[member.store.rows.get(key) for key in keys] for member in self.members]
 
     def credit_taken(self):
@@ -279,7 +281,7 @@ def test_a_read_of_an_unreadable_copy_leaves_the_fast_path():
     trio = Trio()
     disk, name = trio.coordinator.store.disk, trio.names[0]
     disk.quarantines = False
-    disk.damaged.add(trio.coordinator.state.locate(name)[0])
+    disk.damaged.add(trio.coordinator.state.ring.locate(name)[0])
     assert type(trio.call(requests.read(names=[name]), trio.coordinator)) is m.Failed
 
 
@@ -320,7 +322,7 @@ def test_the_caller_repeats_a_write_that_the_coordinator_cannot_store():
     trio.propose(request)
     trio.store(trio.coordinator, failing="broken")
     assert trio.reply.code == m.FailedCode.REPEAT
-    assert not trio.coordinator.state.writable
+    assert not trio.coordinator.state.health.writable
     trio.settle()
     done = trio.call(request._replace(again=True))
     assert atomic.integer_in(done.content) == 1
@@ -384,8 +386,8 @@ def test_a_refusal_after_the_proposal_does_not_mean_that_nothing_was_applied():
 def restarts(trio, sender, id):
     """The messages of the caller's member, when it hears of other owners."""
     trio.frames.clear()
-    trio.caller.state.epoch += 1
-    trio.tell_caller(sender, m.Refresh(id, trio.caller.state.epoch))
+    trio.caller.state.ring.epoch += 1
+    trio.tell_caller(sender, m.Refresh(id, trio.caller.state.ring.epoch))
     return [message for _, _, message in trio.frames]
 
 
@@ -423,9 +425,9 @@ def test_a_slow_write_is_waited_for_and_its_lost_proposal_is_sent_again():
 @pytest.mark.parametrize("fast_path", [True, False])
 def test_a_forwarded_read_that_is_lost_is_sent_again(fast_path):
     lone = SingleNode(4, fast_path=fast_path)
-    lone.state.slow.clear()
+    lone.state.peers.slow.clear()
     names = (atomic_name(b"", b"%d" % n) for n in range(99))
-    name = next(it for it in names if not lone.state.owns(it))
+    name = next(it for it in names if not lone.state.ring.owns(it))
     [first] = lone.step(e.Request(1, requests.read(names=[name])._replace(version=1)))
     assert not lone.node.retransmission.upkeep(0.0)
     [again] = lone.node.retransmission.upkeep(0.0)
@@ -475,7 +477,7 @@ def test_an_owner_that_is_down_is_not_waited_for():
 
 def test_a_proposal_waits_until_its_sender_has_been_heard_as_a_witness():
     trio = Trio()
-    trio.third.state.unheard.add(trio.coordinator.me)
+    trio.third.state.peers.unheard.add(trio.coordinator.me)
     trio.propose()
     trio.store(trio.third)
     assert trio.records()[2] == trio.records()[1]
@@ -504,7 +506,7 @@ def test_a_call_that_was_cancelled_is_still_stored():
 
 
 def grant(grantor, holder, kind=LeaseRequest, *more):
-    grantor.receive(holder.me, kind(7, 1, grantor.state.epoch, 0, 500, *more))
+    grantor.receive(holder.me, kind(7, 1, grantor.state.ring.epoch, 0, 500, *more))
     grantor.durable()
 
 

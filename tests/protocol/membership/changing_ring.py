@@ -25,7 +25,7 @@ KEYS = 30
 
 def record_of(process: Process) -> RingRecord:
     """The topology that a member knows."""
-    topology = process.state.topology
+    topology = process.state.ring.topology
     assert topology is not None
     return topology
 
@@ -38,7 +38,7 @@ def core_of(process: Process) -> MemberNode:
 
 def phases(process: Process) -> set[MovePhase]:
     """The phases of the moves that a process knows."""
-    topology = process.state.topology
+    topology = process.state.ring.topology
     return {move.phase for move in topology.moves if move} if topology is not None else set()
 
 

@@ -50,7 +50,7 @@ def test_few_partitions_are_joint_at_once() -> None:
     state = ring.members[0].state
 
     def count(_: frozenset[int]) -> None:
-        joint.append(sum(len(state.groups(partition)) > 1 for partition in range(256)))
+        joint.append(sum(len(state.ring.groups(partition)) > 1 for partition in range(256)))
 
     state.topology_listeners.append(count)
     ring.join("n4")
@@ -88,10 +88,10 @@ def test_a_member_that_has_left_forwards_its_calls_if_its_runtime_can() -> None:
 def test_a_member_that_has_left_tells_an_outdated_client_to_refresh() -> None:
     ring = ChangingRing(2)
     stays, leaving = ring.members
-    request = GetRequest(5, leaving.state.version, 1000, 1, False, [b"key"])
+    request = GetRequest(5, leaving.state.ring.version, 1000, 1, False, [b"key"])
     leave_and_keep_running(ring, leaving)
     receive, client = core_of(leaving).receive, bytes(5)
-    assert receive(client, request) == [Send(client, Refresh(5, leaving.state.epoch))]
+    assert receive(client, request) == [Send(client, Refresh(5, leaving.state.ring.epoch))]
     assert type(receive(stays.state.node_id, request)[0].message) is Refused
 
 
@@ -101,7 +101,7 @@ def test_a_member_that_has_left_says_so_and_needs_an_empty_directory() -> None:
     leaving = ring.members[1]
     ring.leave(leaving)
     assert leaving.refused == []
-    assert "this member has left the ring" in core_of(leaving).state.refusal
+    assert "this member has left the ring" in core_of(leaving).state.health.refusal
     again = ring.back(leaving)
     ring.cluster.run(2.0)
     assert not again.ready

@@ -162,7 +162,7 @@ def test_a_disk_that_refused_a_write_takes_puts_again_once_it_took_the_identity(
     assert refused.reason == m.RefusedReason.NOT_READY
     assert sent(m.GetDone, lone.receive(CLIENT, m.GetRequest(9, 1, 5000, 1, False, [b"\0key"])))
     (identity,) = identities(lone.after(UPKEEP_SECONDS))
-    assert identity.actor == lone.state.actor != ACTOR
+    assert identity.actor == lone.state.dots.actor != ACTOR
     lone.durable()
     assert sent(m.Replicate, lone.receive(CLIENT, put_of_client()))
 
@@ -180,7 +180,7 @@ def test_a_newer_topology_is_stored_and_followed() -> None:
     (write,) = of(e.Write, effects)
     assert (write.rows[0][0], write.synced) == (row_keys.TOPOLOGY_ROW, True)
     assert of(e.Connect, effects) == [e.Connect(rings.node_id(1), "moved:1")]
-    assert lone.state.epoch == 2
+    assert lone.state.ring.epoch == 2
 
 
 def test_the_same_is_not_taken_twice() -> None:
@@ -189,7 +189,7 @@ def test_the_same_is_not_taken_twice() -> None:
     announce(lone, moved())
     assert announce(lone, moved()) == []
     assert announce(lone, RING) == [], "nor an older one"
-    assert lone.state.epoch == 2
+    assert lone.state.ring.epoch == 2
 
 
 def test_a_topology_that_the_disk_refused_is_written_again() -> None:
@@ -197,10 +197,10 @@ def test_a_topology_that_the_disk_refused_is_written_again() -> None:
     announce(lone, moved())
     lone.durable(failing="DiskFull")
     assert [report.level for report in of(e.Report, lone.last)] == ["ERROR", "WARNING"]
-    assert lone.state.stored_epoch == 1
+    assert lone.state.ring.stored_epoch == 1
     lone.after(UPKEEP_SECONDS)
     lone.durable()
-    assert lone.state.stored_epoch == 2
+    assert lone.state.ring.stored_epoch == 2
 
 
 def test_a_peer_with_an_older_epoch_is_sent_the_newer_topology() -> None:
@@ -227,7 +227,7 @@ def test_a_peer_with_an_older_epoch_is_sent_the_newer_topology() -> None:
 def test_what_is_another_rings_or_without_secrets_is_not_taken(other: RingRecord) -> None:
     lone = SingleNode()
     assert announce(lone, other) == []
-    assert lone.state.epoch == 1
+    assert lone.state.ring.epoch == 1
 
 
 def test_a_damaged_topology_is_reported() -> None:
@@ -292,7 +292,10 @@ def test_the_application_of_who_was_replaced_is_told() -> None:
     lone = SingleNode()
     announce(lone, REPLACED)
     answer = reply(lone.get())
-    assert (answer.code, answer.detail) == (m.FailedCode.UNAVAILABLE, lone.node.state.refusal)
+    assert (answer.code, answer.detail) == (
+        m.FailedCode.UNAVAILABLE,
+        lone.node.state.health.refusal,
+    )
 
 
 def test_a_write_under_way_when_its_coordinator_was_replaced_is_made_by_the_others() -> None:
@@ -341,7 +344,7 @@ def test_a_newcomer_that_lost_its_place_looks_for_one_again() -> None:
     bench.durable()
     lost = joining().aborted([0]).marked(rings.node_id(3), MemberState.LOST)
     effects = announce(bench, lost.without_member(rings.node_id(3)))
-    assert bench.state.topology is None
+    assert bench.state.ring.topology is None
     assert of(e.Disconnect, effects) == [e.Disconnect(rings.node_id(n)) for n in range(3)]
     assert {connect.address for connect in of(e.Connect, effects)} == {
         rings.member(number).address for number in range(3)
@@ -392,7 +395,7 @@ def test_a_member_names_its_epoch_now_and_then() -> None:
         for _ in range(60)
         for peer, message in sent(m.KnownEpoch, lone.after(1.0)).items()
     ]
-    assert {peer for peer, _ in told} == lone.state.linked - {lone.state.node_id}
+    assert {peer for peer, _ in told} == lone.state.peers.linked - {lone.state.node_id}
     assert all(message.epoch == RING.epoch for _, message in told)
     assert 60 / GOSSIP_SECONDS - 2 <= len(told) <= 60 / GOSSIP_SECONDS
 
@@ -412,7 +415,7 @@ def test_an_earlier_record_is_ignored() -> None:
     later = renewed(lone.topology)
     lone.learn(later)
     assert lone.learn(lone.topology) == []
-    assert lone.state.epoch == later.epoch > lone.topology.epoch
+    assert lone.state.ring.epoch == later.epoch > lone.topology.epoch
 
 
 # --- A process asks for a place only after its identity is durable. After a crash it came back

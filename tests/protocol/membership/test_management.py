@@ -41,7 +41,7 @@ def follower() -> SingleNode:
     number = next(n for n in range(3) if rings.node_id(n) != RING.voters[0])
     lone = SingleNode(number=number, topology=RING)
     for peer in lone.peers:
-        lone.state.slow.discard(peer)
+        lone.state.peers.slow.discard(peer)
     return lone
 
 
@@ -150,7 +150,7 @@ def test_a_removal_that_found_too_few_voters_continues_unless_its_member_returns
         ring.kill(lost)
     ring.back(voter)
     ring.cluster.run(6.0)
-    assert asked.state.is_member(lost.state.node_id) == returns
+    assert asked.state.ring.is_member(lost.state.node_id) == returns
 
 
 def test_a_member_that_has_left_serves_no_call() -> None:
@@ -187,7 +187,7 @@ def test_a_plan_counts_copies_and_changes_nothing() -> None:
     assert 0 < plan["moving"] == plan["copies"]["newcomer 1"]
     alone = planned(manage(lone, Management.PLAN, RING.members[0].address))
     assert alone["moving"] == 0, "the others have everything"
-    assert lone.state.topology == RING
+    assert lone.state.ring.topology == RING
 
 
 def test_a_plan_ends_though_more_would_move(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -230,7 +230,7 @@ def test_newcomers_and_what_they_wait_for() -> None:
     }
     owner = Copying(node_id=copying.owners[0])
     owner.step(e.PeerDown(NEW))
-    address = owner.state.address_of(NEW)
+    address = owner.state.ring.address_of(NEW)
     assert (
         changes(owner)[NEW.hex()]["blocked_by"] == f"waits for {address}, which cannot be reached"
     )
@@ -261,7 +261,7 @@ def test_too_few_owners_are_left() -> None:
 
 def test_nobody_decides() -> None:
     copying = Copying()
-    for member in copying.state.member_ids:
+    for member in copying.state.ring.member_ids:
         if member != NEW:
             copying.step(e.PeerDown(member))
     text = changes(copying)[NEW.hex()]["blocked_by"]
@@ -321,7 +321,7 @@ def test_a_member_that_leaves_during_its_join_knows_that_it_has_left(wait: bool)
     for a place again."""
     ring = ChangingRing()
     newcomer = ring.start("n4", wait=wait)
-    ring.cluster.run_until(lambda: newcomer.state.topology is not None)
+    ring.cluster.run_until(lambda: newcomer.state.ring.topology is not None)
     assert ring.result(newcomer, ring.call(newcomer, Management.LEAVE, newcomer.address)) == {}
     ring.cluster.run(2.0)
     assert core_of(newcomer).life.phase is Phase.LEFT

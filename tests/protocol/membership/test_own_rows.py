@@ -112,7 +112,7 @@ def test_only_partitions_that_are_held_wait_for_other_owners():
     member.after(1.0)
     member.store.quarantined = lambda: [(b"", row_keys.TERMS)]
     [lift] = of(e.LiftQuarantine, repair(member))
-    held = set(filter(member.state.holds, range(8)))
+    held = set(filter(member.state.ring.holds, range(8)))
     assert 0 < len(held) < 8
     for partition in range(8):
         key = row_keys.row_key(partition, b"\0k")
@@ -136,9 +136,9 @@ def test_a_voter_that_lost_its_votes_has_none_until_the_others_end_the_epoch():
     member.receive(one, Accepted(1, ballot))
     member.durable()
     assert member.store.disk.damaged == {row_keys.VOTES_ROW}, "a restart must find the loss"
-    assert member.state.epoch == 1
+    assert member.state.ring.epoch == 1
     member.receive(other, Accepted(1, ballot))
-    assert member.state.topology == RING.batched()
+    assert member.state.ring.topology == RING.batched()
     member.durable()
     repair(member)
     assert not member.store.quarantined()
@@ -167,7 +167,7 @@ def test_a_lost_topology_is_fetched_and_no_ring_is_founded():
     member.durable()
     assert sent(m.TopologyRequest, member.after(60.0)).keys() == {seed.encode()}
     member.durable()
-    assert member.state.topology is None
+    assert member.state.ring.topology is None
     assert "topology is damaged" in member.node.why_not_ready()
     assert of(e.Ready, member.learn(RING, seed.encode()))
     member.durable()

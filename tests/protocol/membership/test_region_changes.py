@@ -52,7 +52,9 @@ class Site:
 
     @property
     def record(self):
-        running = [it.state.topology for it in self.members if it.alive and it.state.topology]
+        running = [
+            it.state.ring.topology for it in self.members if it.alive and it.state.ring.topology
+        ]
         return max(running, key=lambda it: it.epoch)
 
     def region_of(self, member):
@@ -183,14 +185,16 @@ def test_local_quorum_says_why_a_new_region_does_not_serve_yet():
 
     def assert_refused(cause):
         for request in (get_request, put_request):
-            failed = cluster.ask(us, request(level=LOCAL_QUORUM, version=us.state.version))
+            failed = cluster.ask(us, request(level=LOCAL_QUORUM, version=us.state.ring.version))
             assert failed.got < failed.needed
             assert cause in failed.detail
-        assert type(cluster.ask(us, put_request(version=us.state.version))) is m.PutDone
+        assert type(cluster.ask(us, put_request(version=us.state.ring.version))) is m.PutDone
 
     assert_refused("start n=2 members")
     cluster.member("n4", region="us", **site.settings)
-    cluster.run_until(lambda: all(us.state.node_id in us.state.replicas(it) for it in (0, 1)), 10)
+    cluster.run_until(
+        lambda: all(us.state.node_id in us.state.ring.replicas(it) for it in (0, 1)), 10
+    )
     assert_refused("still copying")
 
 
@@ -273,7 +277,7 @@ def test_a_region_that_was_lost_a_moment_ago_is_given_up_too(name, caller):
     assert first.code == m.FailedCode.INDETERMINATE, "a refusal would deny the drop that has begun"
     assert site.drop(site.members[caller], name, accept_loss=True) == ""
     site.cluster.run(10)
-    assert name not in site.members[caller].state.topology.regions
+    assert name not in site.members[caller].state.ring.topology.regions
     assert type(site.cluster.ask(site.members[caller], put_request(level=255))) is m.PutDone
 
 
@@ -312,12 +316,12 @@ def test_a_drop_that_a_cut_interrupts_ends_after_it():
     caller, cluster = site.members[0], site.cluster
     request = m.ManageRequest(0, 0, 60_000, m.Management.DROP_REGION, ["us"])
     caller.do(lambda: caller.executor.step(e.Manage(7, request)))
-    cluster.run_until(lambda: caller.state.topology.is_dropping("us"))
+    cluster.run_until(lambda: caller.state.ring.topology.is_dropping("us"))
     site.cut(*site.members[2:])
     assert (7 in caller.replies, site.record.regions) == (False, ("eu", "us"))
     cluster.network.heal()
     cluster.run_until(lambda: 7 in caller.replies)
-    assert (type(caller.replies[7]), caller.state.topology.regions) == (m.StatusReply, ("eu",))
+    assert (type(caller.replies[7]), caller.state.ring.topology.regions) == (m.StatusReply, ("eu",))
 
 
 def test_a_process_without_a_place_has_no_entry_to_correct():

@@ -49,7 +49,7 @@ def state_of(record: RingRecord) -> NodeState:
     """A node that knows this record, and has it on the disk."""
     state = Bench(node_id(0), None).state
     state.adopt(record)
-    state.stored_epoch = record.epoch
+    state.ring.stored_epoch = record.epoch
     return state
 
 
@@ -98,7 +98,7 @@ def test_the_partitions_of_a_request(message: Any, partitions: list[int]) -> Non
 @pytest.mark.parametrize("message", [put_request(names=NAMES), get_request(*NAMES)])
 def test_names_are_in_the_partitions_of_their_rows(message: Any) -> None:
     state = state_of(settled_record(3))
-    rows = [partition_of(state.locate(name)[0]) for name in NAMES]
+    rows = [partition_of(state.ring.locate(name)[0]) for name in NAMES]
     assert list(partitions_of(state, message)) == rows
 
 
@@ -134,13 +134,13 @@ def test_a_peer_is_asked_once_for_a_topology_that_several_requests_wait_for() ->
 
 def test_a_request_that_waits_for_the_local_disk_sends_nothing() -> None:
     state, parked = state_of(settled_record(3)), Parked()
-    state.stored_epoch = 0
+    state.ring.stored_epoch = 0
     compare = CompareRoot(7, 1, 5, bytes(16))
     assert not has_to_wait(state, fetch(1))
     assert has_to_wait(state, compare)
     assert park(state, parked, PEER, compare) == []
     assert take_due(state, parked) == []
-    state.stored_epoch = 1
+    state.ring.stored_epoch = 1
     assert take_due(state, parked) == [e.Requeue(e.Received(PEER, compare))]
     assert parked == []
 
@@ -148,7 +148,7 @@ def test_a_request_that_waits_for_the_local_disk_sends_nothing() -> None:
 def test_a_comparison_waits_for_the_latest_topology_on_the_disk() -> None:
     """Its sender may know an older one, under which this node took writes a moment ago."""
     state = state_of(replace(settled_record(3), epoch=3))
-    state.stored_epoch = 2
+    state.ring.stored_epoch = 2
     assert has_to_wait(state, CompareRoot(7, 1, 5, bytes(16)))
 
 
@@ -159,7 +159,7 @@ def test_a_request_waits_as_long_as_its_sender() -> None:
     for message in (fetch(2, 500), fetch(2, 5000), report):
         park(state, parked, PEER, message)
     lone.wait(0.5)
-    state.epoch = 2
+    state.ring.epoch = 2
     assert [effect.event.message for effect in take_due(state, parked[:])] == [fetch(2), report]
     lone.wait(FOUND_GRACE_SECONDS)
     assert [effect.event.message for effect in take_due(state, parked)] == [fetch(2)]
@@ -179,8 +179,8 @@ def test_without_a_ring_there_are_no_votes() -> None:
 
 def test_a_partition_that_this_node_does_not_know_is_not_agreed_on() -> None:
     state = state_of(settled_record(3))
-    assert state.agrees(0, 1)
-    assert not state.agrees(99, 1)
+    assert state.ring.agrees(0, 1)
+    assert not state.ring.agrees(99, 1)
 
 
 # --- Requests that ask one more owner after the owners have changed: those of the old ones that
@@ -191,7 +191,7 @@ def keys_without(ring: ChangingRing, reader: Process, former: Process) -> list[s
     """The keys that the reader still owns, and this member does not any more."""
     found, after = [], record_of(former)
     for key in ring.written:
-        owners = after.owners[partition_of(former.state.locate(name_of(b"", key.encode()))[0])]
+        owners = after.owners[partition_of(former.state.ring.locate(name_of(b"", key.encode()))[0])]
         if reader.state.node_id in owners and former.state.node_id not in owners:
             found.append(key)
     return found
@@ -216,7 +216,7 @@ def test_a_read_that_began_before_it_heard_of_a_move_misses_no_write() -> None:
     for key in keys:
         put(ring.cluster, leader, key, "newest")
 
-    assert reader.state.epoch == 1
+    assert reader.state.ring.epoch == 1
     ring.cluster.network.cut_one_way(reader.machine.address, leader.machine.address)
     tickets = [reader.request(get_of(key)) for key in keys]
     handlers.update(told)
@@ -233,7 +233,7 @@ def test_a_read_that_began_before_it_heard_of_a_move_misses_no_write() -> None:
 def test_a_hedge_names_the_version_under_which_the_read_began(fast_path: bool) -> None:
     lone = SingleNode(4, fast_path=fast_path)
     name = lone.name(mine=True)
-    owners = lone.state.locate(name)[1]
+    owners = lone.state.ring.locate(name)[1]
     ((asked, first),) = sent(m.Fetch, lone.get(name)).items()
     lone.learn(owned_by(lone.topology, lone.me, NodeId(asked)))
     ((former, again),) = sent(m.Fetch, lone.after(1.0)).items()

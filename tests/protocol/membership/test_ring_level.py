@@ -29,14 +29,14 @@ def restart(ring, member, **settings):
 
 
 def levels_after_a_wish(ring, member):
-    member.state.may_use(Feature.FLOORS)
+    member.state.ring.may_use(Feature.FLOORS)
     ring.cluster.run(2.5)
     return {record_of(it).level for it in ring.members}
 
 
 def with_level(level=FEATURE_LEVEL, **settings):
     lone = SingleNode(**settings)
-    lone.learn(lone.state.topology.needing(int(level)))
+    lone.learn(lone.state.ring.topology.needing(int(level)))
     return lone
 
 
@@ -53,8 +53,8 @@ def test_the_level_rises_only_when_a_member_needs_that(asker):
     assert rollback_text(rollback(member.state)).endswith("rollback_to keeps it so")
     assert levels_after_a_wish(ring, member) == {FEATURE_LEVEL}
     assert record_of(member).versions == (before.epoch + 1,) * 2
-    assert member.state.may_use(Feature.FLOORS)
-    assert not member.state.wants_level
+    assert member.state.ring.may_use(Feature.FLOORS)
+    assert not member.state.ring.wants_level
     assert "not possible, because the ring has floors" in rollback_text(rollback(member.state))
     ring.check()
 
@@ -86,7 +86,7 @@ def test_rollback_to_comes_too_late_for_a_member_and_keeps_a_newcomer_out():
     ring, refusals = ChangingRing(partitions=2), []
     levels_after_a_wish(ring, ring.members[0])
     back = restart(ring, ring.members[0], **KEEP)
-    assert all(back.state.node_id in it.state.up for it in ring.members)
+    assert all(back.state.node_id in it.state.peers.up for it in ring.members)
     ring.cluster.watchers.append(
         lambda _, __, effects: refusals.extend(it for it in effects if type(it) is e.JoinFailed)
     )
@@ -116,11 +116,11 @@ def test_a_member_below_the_level_is_told_why_and_counts_as_down():
     refusal = only(m.JoinAnswer, connect(lone, peer, Feature.INSPECTION))
     assert "0.4.0" in refusal.detail
     lone.after(1.0)
-    assert peer not in lone.state.up
+    assert peer not in lone.state.peers.up
     assert lone.state.features.refused == {peer: refusal.detail}
     lone.step(e.PeerDown(peer))
     assert not sent(m.JoinAnswer, connect(lone, peer, FEATURE_LEVEL))
-    assert peer in lone.state.linked
+    assert peer in lone.state.peers.linked
     assert not lone.state.features.refused
 
 
@@ -136,14 +136,14 @@ def test_a_refused_member_gets_no_answer_to_its_probes():
 
 def test_a_member_that_a_clear_mark_keeps_out_is_taken_back_when_the_mark_goes():
     lone = SingleNode()
-    lone.learn(cleared := lone.state.topology.cleared([(b"cache", ())], []))
+    lone.learn(cleared := lone.state.ring.topology.cleared([(b"cache", ())], []))
     assert not sent(m.JoinAnswer, connect(lone, lone.peers[1], Feature.CLEARS))
     assert "0.3.0" in only(m.JoinAnswer, connect(lone, lone.peers[0], Feature.USE_TIMES)).detail
     lone.learn(cleared.swept())
     lone.after(1.0)
     assert not sent(m.JoinAnswer, lone.receive(lone.peers[0], m.Features(Feature.USE_TIMES)))
     assert lone.state.features.levels[lone.peers[0]] == Feature.USE_TIMES
-    assert lone.peers[0] in lone.state.linked
+    assert lone.peers[0] in lone.state.peers.linked
     assert not lone.state.features.refused
 
 
@@ -166,11 +166,11 @@ def test_a_client_passes_over_a_member_for_as_long_as_the_ring_refuses_it():
     needy = RING.needing(int(Feature.CLEARS))
     for record in (needy, needy.batched()):
         client.receive(MEMBERS[1], m.TopologyReply(0, shown(record)))
-        assert old not in client.client.state.up
+        assert old not in client.client.state.peers.up
     client.step(e.PeerDown(old))
     client.link(old, Feature.USE_TIMES)
-    assert old not in client.client.state.up
+    assert old not in client.client.state.peers.up
     effects = client.receive(MEMBERS[1], m.TopologyReply(0, shown(record.needing(0))))
     assert sent(m.TopologyRequest, effects)[old].id == ASKS_FEATURES
     client.receive(old, m.Features(Feature.USE_TIMES))
-    assert old in client.client.state.up
+    assert old in client.client.state.peers.up

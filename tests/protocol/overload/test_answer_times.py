@@ -37,7 +37,9 @@ class Member:
         self.lone = SingleNode(count, **options)
         self.name = self.lone.name(mine=count == 3)
         self.load = self.lone.state.load
-        self.peers = [one for one in self.lone.state.locate(self.name)[1] if one != self.lone.me]
+        self.peers = [
+            one for one in self.lone.state.ring.locate(self.name)[1] if one != self.lone.me
+        ]
         self.seconds = dict.fromkeys(self.peers, FAST)
 
     def answer(self, asked, kind):

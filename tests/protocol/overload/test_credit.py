@@ -320,7 +320,9 @@ def test_every_way_to_answer_gives_it_back() -> None:
 def test_what_an_owner_without_any_misses_is_kept_by_a_member_that_has_some() -> None:
     lone = SingleNode(5, credit_messages=1)
     lone.step(e.Tick())
-    owners = [owner for owner in lone.state.locate(lone.name(mine=True))[1] if owner != lone.me]
+    owners = [
+        owner for owner in lone.state.ring.locate(lone.name(mine=True))[1] if owner != lone.me
+    ]
     others = [peer for peer in lone.peers if peer not in owners]
     name = lone.name(mine=True)
     lone.put(names=[name], level=ONE, ticket=1)

@@ -44,7 +44,7 @@ KEY, LOCK = atomic_name(b"", b"key"), atomic_name(LEASE_BUCKET.encode(), b"key")
 
 def full(*count, **settings):
     member = SingleNode(*count, **settings)
-    member.state.memory_full = memory_full("a:1", BOUND)
+    member.state.health.on_bound(memory_full("a:1", BOUND))
     return member
 
 
@@ -54,7 +54,7 @@ def test_a_put_is_refused_before_anything_is_written_or_sent():
     assert (len(effects), failed(effects)) == (1, m.FailedCode.OVERLOADED)
     assert "memory_bytes_max=1,048,576" in reply(effects).detail
     assert member.state.counters["overloaded_memory"] == 1
-    assert member.state.writable
+    assert member.state.health.writable
 
 
 def atomic(name, content, action=Action.WRITE):
@@ -138,7 +138,7 @@ def test_a_replica_refuses_only_new_writes_that_grow(held, purpose, is_stored):
     member = full()
     if held:
         member.hold(record((ELSE, NOW - 9, bytes(held))))
-    key, written = member.state.locate(NAME)[0], record((ELSE, NOW - 5, bytes(1000)))
+    key, written = member.state.ring.locate(NAME)[0], record((ELSE, NOW - 5, bytes(1000)))
     effects = member.receive(member.peers[0], m.Replicate(7, 1, 5000, [key], [written], purpose))
     assert bool(of(e.Write, effects)) is is_stored
     assert is_stored or only(m.Refused, effects)[2:] == (FULL.text, True)
@@ -164,13 +164,13 @@ def test_an_atomic_batch_is_taken_apart_if_it_adds_data(content):
 
 def test_a_newcomer_says_that_its_partitions_wait_for_memory():
     newcomer = Copying()
-    newcomer.state.memory_full = FULL
+    newcomer.state.health.on_bound(FULL)
     assert progress.changes(newcomer.node.life)[NEW.hex()]["blocked_by"] == FULL.text
 
 
 def writes_that_grow(member):
     """Of a coordinator, of a coordinator of atomic keys, and of a replica."""
-    key, written = member.state.locate(NAME)[0], record((ELSE, NOW - 5, bytes(1000)))
+    key, written = member.state.ring.locate(NAME)[0], record((ELSE, NOW - 5, bytes(1000)))
     yield e.Request(1, put_request(level=1))
     yield e.Request(2, atomic(KEY, b"1"))
     yield e.Received(CLIENT, m.Replicate(7, 1, 5000, [key], [written]))
@@ -186,16 +186,18 @@ def test_a_write_over_an_unreadable_row_is_refused_like_any_other(monkeypatch):
     monkeypatch.setattr(member.store, "newest", newest)
     for event in writes_that_grow(member):
         member.step(event)
-    assert (member.state.counters["overloaded_memory"], member.state.actor) == (3, ACTOR)
+    assert (member.state.counters["overloaded_memory"], member.state.dots.actor) == (3, ACTOR)
 
 
 def test_the_store_may_report_room_in_the_middle_of_a_refusal(monkeypatch):
     """It does so on a thread of its own."""
     member = full(1, n=1)
     state = member.state
-    monkeypatch.setattr(member.store, "newest", lambda key: setattr(state, "memory_full", None))
+    monkeypatch.setattr(
+        member.store, "newest", lambda key: setattr(state.health, "memory_full", None)
+    )
     for event in writes_that_grow(member):
-        state.memory_full = FULL
+        state.health.on_bound(FULL)
         member.step(event)
     assert state.counters["overloaded_memory"] == 3
 

@@ -35,7 +35,7 @@ class Damaged(Store):
 
 def damaged(count: int = 3) -> SingleNode:
     lone = SingleNode(count)
-    lone.store = lone.state.reader = Damaged()
+    lone.store = lone.state.reader = lone.state.store._reader = Damaged()
     return lone
 
 
@@ -43,7 +43,7 @@ def test_what_is_on_its_way_into_damage_is_written_with_each_promise() -> None:
     lone = damaged()
     for id in (7, 8):
         effects = lone.receive(
-            lone.peers[0], m.Replicate(id, lone.state.epoch, 0, [lone.row], [THEIRS], m.REPAIR)
+            lone.peers[0], m.Replicate(id, lone.state.ring.epoch, 0, [lone.row], [THEIRS], m.REPAIR)
         )
         writes = [effect for effect in effects if type(effect) is e.Write]
         [write] = [write for write in writes if type(write.then) is e.Send]

@@ -9,13 +9,15 @@ from tests.protocol.single_node import SingleNode
 
 EVENTS = {
     "healthy": lambda *_: None,
-    "started": lambda lone, _: setattr(lone.state, "in_grace", True),
-    "read-only": lambda lone, _: setattr(lone.state, "writable", False),
-    "doubt": lambda lone, at: lone.state.doubt.begin([at], Cause.DAMAGE),
-    "unprepared": lambda lone, at: lone.state.unprepared.add(at),
-    "moving": lambda lone, at: setattr(lone.state, "is_moving", at.__eq__),
+    "started": lambda lone, _: lone.state.health.on_grace(begins=True),
+    "read-only": lambda lone, _: lone.state.health.on_disk(takes_writes=False),
+    "doubt": lambda lone, at: lone.state.health.on_lost_writes([at], Cause.DAMAGE),
+    "unprepared": lambda lone, at: (
+        lone.state.ring.unprepared.add(at) or lone.state.health._review()
+    ),
+    "moving": lambda lone, at: setattr(lone.state.ring, "is_moving", at.__eq__),
     "quarantine": lambda lone, _: lone.store.disk.damaged.add(lone.row),
-    "failed-read": lambda lone, at: lone.state.damaged_read([at]),
+    "failed-read": lambda lone, at: lone.state.health.on_failed_read([at]),
 }
 
 TABLE = """
@@ -43,11 +45,11 @@ def test_each_cell(event):
     EVENTS[event](lone, partition)
     meaning = {"-": [], "one": [partition], "all": list(range(8))}
     unfit = {
-        name: [it for it in range(8) if eligibility.why_not(lone.state, use, iter([it]))]
+        name: [it for it in range(8) if lone.state.health.why_not(use, iter([it]))]
         for name, use in eligibility.USES.items()
     }
     assert unfit == {row[0]: meaning[row[HEAD.index(event)]] for row in ROWS}
-    assert list(eligibility.standing_status(lone.state)) == [name for name in unfit if unfit[name]]
+    assert list(lone.state.health.status()) == [name for name in unfit if unfit[name]]
     lone.node._after_event([])
     assert not (unfit["count"] and lone.node._steady), "the fast path does not ask"
 
@@ -55,4 +57,4 @@ def test_each_cell(event):
 def test_an_only_owner_waits_for_no_repair():
     lone = SingleNode(1)
     lone.store.disk.damaged.add(lone.row)
-    assert eligibility.standing_status(lone.state) == {}
+    assert lone.state.health.status() == {}

@@ -54,7 +54,7 @@ class Member(SingleNode):
 
     def elsewhere(self) -> bytes:
         """A row of another partition."""
-        keys = (self.state.locate(b"\0%d" % number)[0] for number in range(99))
+        keys = (self.state.ring.locate(b"\0%d" % number)[0] for number in range(99))
         return next(key for key in keys if row_keys.partition_of(key) != self.partition)
 
     def replicate(self, record: bytes, id: int = 7) -> list[e.Effect]:
@@ -167,7 +167,7 @@ def test_own_old_writes_that_are_gone_are_no_amnesia() -> None:
     mine = record(tombstone(ACTOR, HORIZON - 3))
     member.replicate(mine)
     member.put(b"again", contexts=[member.token(mine)])
-    assert member.state.actor == ACTOR
+    assert member.state.dots.actor == ACTOR
     assert member.state.counters["amnesia"] == 0
 
 
@@ -179,7 +179,7 @@ def test_own_new_writes_that_are_gone_are(how: str) -> None:
         member.put(b"again", contexts=[member.token(mine)])
     else:
         member.replicate(mine)
-    assert member.state.actor != ACTOR
+    assert member.state.dots.actor != ACTOR
 
 
 # --- what is lost ---------------------------------------------------------------------------------
@@ -261,7 +261,7 @@ def test_no_write_is_made_below_the_floor_after_a_restart() -> None:
     member.store.rows.update(dict(member.state.horizons.promise(far)))  # type: ignore[arg-type]
     again = Bench(member.me, member.topology, store=member.store)
     assert again.state.clock.wall_ms() == START_MS
-    assert again.state.mint() > far
+    assert again.state.dots.mint() > far
 
 
 def test_rows_of_another_version_are_none() -> None:
@@ -295,7 +295,7 @@ def test_a_collected_time_is_never_above_the_horizon_and_never_goes_back() -> No
 
 
 def test_a_partition_that_does_not_exist_has_no_owners() -> None:
-    assert SingleNode().state.owners_of(99_999) == ()
+    assert SingleNode().state.ring.owners_of(99_999) == ()
 
 
 def test_a_doubt_is_written_at_once_and_then_with_whatever_else_is() -> None:

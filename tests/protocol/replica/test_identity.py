@@ -87,13 +87,13 @@ def test_names_over_clean_stops_and_crashes() -> None:
     cluster = plain_cluster()
     member = cluster.member("n1")
     cluster.run(2.0)
-    first = member.state.actor
+    first = member.state.dots.actor
     member = cluster.start(cluster.stop(member))
     cluster.run(1.0)
-    assert member.state.actor == first
+    assert member.state.dots.actor == first
     member = cluster.start(cluster.power_cut(member))
     cluster.run(1.0)
-    assert member.state.actor != first, "the row was made unclean before the first write"
+    assert member.state.dots.actor != first, "the row was made unclean before the first write"
 
 
 @pytest.mark.parametrize("clean", [True, False])
@@ -101,10 +101,10 @@ def test_a_new_life_starts_above_every_time_of_the_last_one(clean: bool) -> None
     cluster = plain_cluster()
     member = cluster.start(cluster.machine("n1", offset_ms=60_000))
     cluster.run(2.0)
-    used = member.state.mint()
+    used = member.state.dots.mint()
     machine = cluster.stop(member) if clean else cluster.power_cut(member)
     machine.clock.jump(-60_000)
-    assert cluster.start(machine).state.mint() > used, "although its clock went back"
+    assert cluster.start(machine).state.dots.mint() > used, "although its clock went back"
 
 
 @pytest.mark.slow
@@ -126,7 +126,7 @@ def test_time_does_not_go_back_behind_the_first_write_after_a_pause(
     assert wall_ms_of(written) - wall_ms_of(before) >= 20_000
     for machine in [cluster.power_cut(member) for member in members]:
         machine.clock.jump(-3_600_000)
-        assert cluster.start(machine).state.mint() > written
+        assert cluster.start(machine).state.dots.mint() > written
 
 
 @pytest.mark.slow
@@ -138,8 +138,8 @@ def test_an_idle_member_that_crashes_refuses_all_earlier_terms() -> None:
     for _ in range(2):
         busy = cluster.start(cluster.kill(busy))
         cluster.run(0.1)
-    version = busy.state.topology.versions[0]
-    term = busy.state.terms.own(0, version, busy.state.actor)
+    version = busy.state.ring.topology.versions[0]
+    term = busy.state.terms.own(0, version, busy.state.dots.actor)
     idle = cluster.start(cluster.power_cut(idle))
     assert idle.state.terms.promised_in(0, version) > term
 
@@ -167,7 +167,7 @@ def stopped(cluster: Cluster) -> tuple[Machine, Actor]:
         (p, x.find(b"this row")) for p, x in disk.contents().items() if b"this row" in x
     ]
     disk.flip(path, 8 * at)
-    return machine, third.state.actor
+    return machine, third.state.dots.actor
 
 
 @pytest.mark.slow
@@ -182,11 +182,11 @@ def test_a_loss_is_reported_until_it_is_acknowledged() -> None:
     process = cluster.start(machine)
     cluster.run_until(lambda: process.ready)
     cluster.run(0.1)
-    assert process.state.actor != actor
+    assert process.state.dots.actor != actor
     assert not process.state.horizons.adopted
     engine, (identity, *_) = cluster.stop(process).open()
     assert not engine.forgot
-    assert identity.actor == process.state.actor
+    assert identity.actor == process.state.dots.actor
 
 
 @pytest.mark.parametrize("loss", [Kill(), PowerCut(contents=0.0, names=0.0)])

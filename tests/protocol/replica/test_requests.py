@@ -46,7 +46,7 @@ ABSENT = name_of(b"", b"absent")
 def replicate(
     lone: SingleNode, *held: bytes, id: int = 7, names: list[bytes] | None = None
 ) -> m.Message:
-    rows = [lone.state.locate(name)[0] for name in names or [NAME]]
+    rows = [lone.state.ring.locate(name)[0] for name in names or [NAME]]
     return m.Replicate(id, 1, 5000, rows, list(held))
 
 
@@ -170,7 +170,7 @@ def test_the_lag_of_what_is_applied_is_measured() -> None:
     lone = SingleNode()
     lone.wait(0.03)
     lone.receive(lone.peers[0], replicate(lone, record((ELSE, NOW + (10 << 20), b"x"))))
-    assert [age for _, age in lone.state.lags_ms] == [20]
+    assert [age for _, age in lone.state.store.lags_ms] == [20]
 
 
 @pytest.mark.parametrize("purpose", m.Purpose)
@@ -180,7 +180,7 @@ def test_only_writes_of_coordinators_count_as_lag(purpose: m.Purpose) -> None:
     for actor in (ELSE, bytes(reversed(ELSE))[:-1] + b"?"):  # the second is a sibling
         message = replicate(lone, record((actor, NOW, b"x")))
         lone.receive(lone.peers[0], message._replace(purpose=purpose))
-    assert len(lone.state.lags_ms) == (0 if purpose is m.REPAIR else 2)
+    assert len(lone.state.store.lags_ms) == (0 if purpose is m.REPAIR else 2)
 
 
 def test_a_later_expiry_of_a_known_write_is_no_lag() -> None:
@@ -241,7 +241,7 @@ def test_a_peer_that_knows_more_of_this_node_than_its_store_proves_amnesia() -> 
     lone = SingleNode()
     lone.hold(OLD)
     effects = lone.receive(lone.peers[0], replicate(lone, record((ACTOR, NOW - 3, b"forgotten"))))
-    assert lone.state.actor != ACTOR
+    assert lone.state.dots.actor != ACTOR
     assert lone.state.counters["amnesia"] == 1
     (report,) = of(e.Report, effects)
     assert report.level == "WARNING"
@@ -249,14 +249,14 @@ def test_a_peer_that_knows_more_of_this_node_than_its_store_proves_amnesia() -> 
     assert identity.rows[0][0] == row_keys.IDENTITY_ROW
     lone.put(b"next")
     assert lone.held().context[ACTOR] == NOW - 3
-    assert lone.held().versions[0].dot.actor == lone.state.actor
+    assert lone.held().versions[0].dot.actor == lone.state.dots.actor
 
 
 def test_what_is_written_and_not_durable_yet_is_not_forgotten() -> None:
     lone = SingleNode()
     message = next(iter(sent(m.Replicate, lone.put()).values()))
     lone.receive(lone.peers[0], m.Replicate(8, 1, 5000, message.keys, message.records))
-    assert lone.state.actor == ACTOR
+    assert lone.state.dots.actor == ACTOR
 
 
 def test_a_write_that_the_disk_refused_is_forgotten() -> None:
@@ -265,7 +265,7 @@ def test_a_write_that_the_disk_refused_is_forgotten() -> None:
     lone.put(b"lost here")
     lone.put(b"lost here too", ticket=2)
     lone.durable(failing="DiskFull")
-    actor = lone.state.actor
+    actor = lone.state.dots.actor
     assert actor != ACTOR
     assert lone.state.counters["amnesia"] == 1, "once for all writes that a bad disk refused"
     lone.after(1.0)
@@ -278,7 +278,7 @@ def test_a_write_that_the_disk_refused_is_forgotten() -> None:
 
 
 def fetch(lone: SingleNode, *digests: int) -> m.Message:
-    rows = [lone.row, lone.state.locate(ABSENT)[0]]
+    rows = [lone.row, lone.state.ring.locate(ABSENT)[0]]
     return m.Fetch(7, 1, 5000, rows, list(digests))
 
 
@@ -329,7 +329,7 @@ def test_a_duplicate_is_refused_with_the_write_it_waits_for() -> None:
     request = m.PutRequest(0, 0, 1_000, Consistency.ALL, True, False, 0, [name], [b"v"], [])
     assert type(cluster.ask(asked, request)) is m.Failed
     cluster.run(1.0)
-    assert full.engine.get(asked.state.locate(name)[0]) is None
+    assert full.engine.get(asked.state.ring.locate(name)[0]) is None
     assert m.Refused in answers
     assert m.Replicated not in answers
 
@@ -371,7 +371,7 @@ def outcome(serve: Callable[..., list[e.Effect]], case: dict[str, Any]) -> tuple
     """Effects, and what later decisions depend on."""
     lone = SingleNode()
     state = lone.state
-    keys = [state.locate(name)[0] for name in case["names"]]
+    keys = [state.ring.locate(name)[0] for name in case["names"]]
     for name, held in case["held"].items():
         lone.hold(held, name)
     for partition in {row_keys.partition_of(key) for key in keys}:
@@ -381,7 +381,7 @@ def outcome(serve: Callable[..., list[e.Effect]], case: dict[str, Any]) -> tuple
             state.horizons.fence(partition, NOW - 4, b"a member")
     message = m.Replicate(case["id"], 1, 5000, keys, case["records"])
     effects = serve(state, lone.peers[0], message)
-    return effects, state.hybrid.last, state.actor, state.amnesia, +state.counters
+    return effects, state.hybrid.last, state.dots.actor, state.dots.has_new_actor, +state.counters
 
 
 @pytest.mark.slow
@@ -410,8 +410,8 @@ def test_a_usual_write_is_taken_in_as_any_other(seed: int) -> None:
 def test_the_sender_of_an_outdated_hint_is_not_sent_a_key_that_it_does_not_own() -> None:
     lone = SingleNode(5)
     name = lone.name(mine=True)
-    key, owners = lone.state.locate(name)
+    key, owners = lone.state.ring.locate(name)
     lone.hold(NEW, name)
     for peer in lone.peers:
-        effects = lone.receive(peer, m.Replicate(7, lone.state.version, 0, [key], [OLD]))
+        effects = lone.receive(peer, m.Replicate(7, lone.state.ring.version, 0, [key], [OLD]))
         assert (peer in sent(m.Replicate, effects)) == (peer in owners)

@@ -594,7 +594,7 @@ def test_the_first_write_after_a_clean_stop_invalidates_the_stored_trees() -> No
     put(cluster, asked, "k", "old", level=3)
     cluster.stop(late)
     put(cluster, asked, "k", "new")
-    row = asked.state.locate(name_of(b"", b"k"))[0]
+    row = asked.state.ring.locate(name_of(b"", b"k"))[0]
     new = asked.engine.get(row)
     assert new is not None
     disk = late.machine.disk
@@ -604,7 +604,7 @@ def test_the_first_write_after_a_clean_stop_invalidates_the_stored_trees() -> No
     cluster.run(0.005)
     disk.capacity_bytes = None
     late.feed(
-        e.Received(asked.state.node_id, m.Replicate(7, asked.state.epoch, 5000, [row], [new]))
+        e.Received(asked.state.node_id, m.Replicate(7, asked.state.ring.epoch, 5000, [row], [new]))
     )
     cluster.run(0.005)
     assert held(late, "k") == ["new"]

@@ -224,7 +224,7 @@ def test_a_batch_shares_its_owners() -> None:
     calls.batcher.flush()
     assert len(calls.begun) > 2
     for _, request in calls.begun:
-        _, owners = calls.lone.state.locate_all(request.names)
+        _, owners = calls.lone.state.ring.locate_all(request.names)
         assert owners is not None
 
 
@@ -232,22 +232,24 @@ def test_writes_that_are_passed_on_share_the_owner_they_go_to() -> None:
     calls = Calls(count=6)
     state = calls.lone.state
     strange = [
-        number for number in range(200) if state.node_id not in state.locate(name(str(number)))[1]
+        number
+        for number in range(200)
+        if state.node_id not in state.ring.locate(name(str(number)))[1]
     ]
     for number in strange:
         calls.put(number, str(number))
     calls.batcher.flush()
     for _, request in calls.begun:
-        partitions = {state.locate(one)[0][:2] for one in request.names}
-        assert len({state.owners_of(int.from_bytes(one))[0] for one in partitions}) == 1
+        partitions = {state.ring.locate(one)[0][:2] for one in request.names}
+        assert len({state.ring.owners_of(int.from_bytes(one))[0] for one in partitions}) == 1
 
 
 def behind_forwarded_puts(count: int) -> tuple[Calls, str]:
     """A batch of this size is under way, and a round has ended with one more put, of this key."""
     calls = Calls(4)
     state = calls.lone.state
-    owners = state.locate(calls.lone.name(mine=False))[1]
-    keys = (key for key in map(str, range(9999)) if state.locate(name(key))[1] == owners)
+    owners = state.ring.locate(calls.lone.name(mine=False))[1]
+    keys = (key for key in map(str, range(9999)) if state.ring.locate(name(key))[1] == owners)
     first = first_owner(state, calls.lone.name(mine=False))
     keys = (key for key in keys if first_owner(state, name(key)) == first)
     for ticket in range(1, count + 1):
@@ -464,7 +466,7 @@ def test_atomic_keys_with_other_first_owners_travel_apart() -> None:
     assert len(batches) > 1
     for batch in batches:
         assert len({first_owner(state, key) for key in batch.names}) == 1
-        assert state.locate_all(batch.names)[1] is not None
+        assert state.ring.locate_all(batch.names)[1] is not None
 
 
 def test_requests_for_atomic_keys_wait_for_the_batch_before_them() -> None:

@@ -267,7 +267,7 @@ def test_lines_are_encrypted_and_follow_a_new_secret(tmp_path, monkeypatch):
         secret_file(file, new)
         until(lambda: not any(line.is_open for line in before), "the old key is not used")
         secret_file(file, new, old)
-        until(lambda: runtime_of(client).state.up, "the link works again")
+        until(lambda: runtime_of(client).state.peers.up, "the link works again")
         open_lines(client)
 
 

@@ -293,7 +293,7 @@ async def test_a_clean_stop_is_written_down(tmp_path: Path) -> None:
     assert row is not None
     identity = Identity.decode(row)
     assert identity.clean
-    assert identity.actor == runtime.state.actor
+    assert identity.actor == runtime.state.dots.actor
 
 
 @pytest.mark.parametrize("error", [StorageError("broken"), ValueError("foreign")])

@@ -10,7 +10,9 @@ from dynamokv.wire.messages import Failed, FailedCode, Management
 
 
 def test_the_refusal_of_a_retry_does_not_claim_that_nothing_has_changed():
-    caller = Mock(state=Mock(topology=None), time=float, own_view=lambda: RingView({"a": {}}, {}))
+    caller = Mock(
+        state=Mock(ring=Mock(topology=None)), time=float, own_view=lambda: RingView({"a": {}}, {})
+    )
     steps = change(caller, Management.RECOVER, ["a"], None)
     next(steps)
     steps.send(Failed.because(1, FailedCode.INDETERMINATE, "not agreed yet"))

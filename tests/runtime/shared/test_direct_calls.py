@@ -25,9 +25,9 @@ from tests.waiting import until
 def passes_the_core(kv, call):
     """Whether the call went through the worker's core."""
     core = runtime_of(kv).core
-    before = core.state.last_id
+    before = core.state.requests.last_id
     call()
-    return core.state.last_id != before
+    return core.state.requests.last_id != before
 
 
 def warm_up(kv):
@@ -244,7 +244,7 @@ def test_a_put_that_waits_for_an_owner_goes_on_at_the_next_shared_member(tmp_pat
         with dynamokv.join(seeds=[host.address], data_dir=theirs) as other:
             address = other.address
             runtime_of(other).before_close = None  # it keeps its vote, as when it is recycled
-        until(lambda: len(member.state.up) == 1, "the other owner is down")
+        until(lambda: len(member.state.peers.up) == 1, "the other owner is down")
         call = threads.submit(worker.put, "key", 1, timeout=60)
         until(lambda: member.pending.retries.waiting, "the put waits")
         host.close()
@@ -316,9 +316,9 @@ def test_the_blocking_view_calls_directly(host, folder):
 
 def test_a_worker_learns_a_new_topology_from_a_direct_reply(kv):
     runtime = runtime_of(kv)
-    epoch, runtime.state.epoch = runtime.state.epoch, 0
+    epoch, runtime.state.ring.epoch = runtime.state.ring.epoch, 0
     assert not passes_the_core(kv, lambda: kv.get("key"))
-    until(lambda: runtime.state.epoch == epoch, "it has asked the member")
+    until(lambda: runtime.state.ring.epoch == epoch, "it has asked the member")
 
 
 def test_the_socket_is_private_and_is_created_again(host, folder):

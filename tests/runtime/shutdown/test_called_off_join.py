@@ -117,7 +117,7 @@ def test_a_newcomer_leaves_whose_fellow_has_just_finished(first, new, monkeypatc
 
     def check(copies, partition, *more, check=PartitionCopies._check_done):
         """The first newcomer finishes once there is a second, which stands still half-way."""
-        members, me = copies.state.member_ids, copies.state.node_id
+        members, me = copies.state.ring.member_ids, copies.state.node_id
         slow.update(members[2:])
         return (
             bool(slow)

@@ -86,7 +86,7 @@ def test_an_announcement_right_after_the_start_is_accepted() -> None:
     fake = FakeExecutor(core)
 
     def start() -> list[Effect]:
-        core.state.topology = TOPOLOGY
+        core.state.ring.topology = TOPOLOGY
         return [e.Connect(PEER, "127.0.0.1:2")]
 
     fake.executor.perform(start())

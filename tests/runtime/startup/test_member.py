@@ -106,7 +106,7 @@ async def test_a_join_that_copies_no_rows_makes_progress_too() -> None:
         on_equal = scheduler.on_equal
 
         def noting(peer: NodeId, partition: int) -> bool:
-            if not member.state.owns_data:
+            if not member.state.ring.owns_data:
                 seen[member.startup.progress()] = None
             return on_equal(peer, partition)
 

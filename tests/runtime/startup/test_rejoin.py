@@ -99,7 +99,7 @@ async def test_calls_wait_for_the_new_member_within_their_timeouts(rejoining):
 async def test_the_new_member_continues_the_chain_of_published_messages(rejoining):
     """It was a new publisher, so subscribers could not tell that the last ones were missing."""
     kv, begin, go_on = rejoining
-    numbers = runtime_of(kv).state.message_numbers
+    numbers = runtime_of(kv).state.requests.message_numbers
     await begin()
     go_on.set()
     await kv.publish("news", 1, timeout=60)
@@ -112,7 +112,7 @@ async def test_no_call_waits_after_a_close_or_once_the_join_has_lasted(rejoining
     kv, begin, _ = rejoining
     if has_lasted:
         state = runtime_of(kv).state
-        state.settings = state.settings._replace(restart_seconds=0)
+        state.change_settings(restart_seconds=0)
     await begin()
     get = asyncio.create_task(kv.get("key", timeout=600))
     if not has_lasted:

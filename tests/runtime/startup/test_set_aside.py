@@ -119,7 +119,11 @@ def test_a_custom_engine_owns_all_but_the_files_of_the_member(tmp_path):
         (tmp_path / name).touch()
     config = NodeConfig(data_dir=tmp_path, engine=LSMEngine, secret_file=tmp_path / "secret")
     set_aside(config, [])
-    assert {path.name for path in (tmp_path / "removed").iterdir()} == {"000003.sst", "ADDRESSES"}
+    assert {path.name for path in (tmp_path / "removed").iterdir()} == {
+        "000003.sst",
+        "ADDRESSES",
+        "HANDED_OVER",
+    }
 
 
 @pytest.fixture

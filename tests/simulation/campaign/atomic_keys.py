@@ -118,11 +118,11 @@ class AtomicUsers:
         When the member is back, that makes it survey the partition. Then come the counters that
         were created without it, which it must not take for new ones."""
         user = self._user()
-        if user is None or user.state.topology is None:
+        if user is None or user.state.ring.topology is None:
             return
         for key in COUNTERS:
             partition = _partition(user, key)
-            if user.state.owners[partition][0] == member:
+            if user.state.ring.owners[partition][0] == member:
                 self._count_all([key] * calls, user)
                 new = next(it for it in self._new_keys if _partition(user, it) == partition)
                 self._count_all([new])
@@ -317,7 +317,7 @@ class Shared:
 
 
 def _partition(user: Process, key: str) -> int:
-    return partition_of(user.state.locate(atomic_name(b"", key.encode()))[0])
+    return partition_of(user.state.ring.locate(atomic_name(b"", key.encode()))[0])
 
 
 def _alike(calls: list[Call]) -> list[Call]:

@@ -41,6 +41,6 @@ class _EagerDemand(Demand):
         """With a span of zero, a key is lent however recently it was written."""
         process, wanted = self._process, self._wanted
         for name in wanted:
-            if not process.state.owns(name) and process.table.get(name) is None:
+            if not process.state.ring.owns(name) and process.table.get(name) is None:
                 super().note([name] * READS_MIN)
         return ((name, 0 if wanted else span) for name, span in super().frequent(now))

@@ -105,7 +105,7 @@ class CacheUsers(Application):
             it
             for row in member.engine.scan(bytes(3), END_OF_DATA)
             if (it := candidate_of(*row)) and b"cached" not in it.name
-            if (it.is_marked or it.has_expired(wall_ms)) and member.state.owns(it.name)
+            if (it.is_marked or it.has_expired(wall_ms)) and member.state.ring.owns(it.name)
         ]
 
         def hand_over() -> None:

@@ -148,9 +148,9 @@ class ClearUsers(Application):
     def _await_sweep(self, host: Host) -> None:
         world = self.world
         world.cluster.wait(
-            lambda: not any(it.state.clears for it in world.members()), SWEEP_SECONDS
+            lambda: not any(it.state.ring.clears for it in world.members()), SWEEP_SECONDS
         )
-        if any(it.state.clears for it in world.members()):
+        if any(it.state.ring.clears for it in world.members()):
             world.history.report(Rule.LIVENESS, b"", "all is healed, and a clear mark stays")
         for key in KEYS:
             self._call(host, key, "get")

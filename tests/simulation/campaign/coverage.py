@@ -131,7 +131,7 @@ class Coverage:
     def watch(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         """One step."""
         happened = self.happened
-        self._look(process.state.topology)
+        self._look(process.state.ring.topology)
         kind = type(event)
         if kind is e.Received:
             self._received(process, event)  # type: ignore[arg-type]
@@ -142,7 +142,11 @@ class Coverage:
         elif kind is e.WriteFailed:
             happened["refused by a disk"] += 1
             self._unwritable.add(process)
-        elif kind is e.IdentityStored and process in self._unwritable and process.state.writable:
+        elif (
+            kind is e.IdentityStored
+            and process in self._unwritable
+            and process.state.health.writable
+        ):
             self._unwritable.remove(process)
             happened["writable again"] += 1
         elif kind is e.Stop:
@@ -192,7 +196,7 @@ class Coverage:
     def _received(self, process: Process, event: e.Received) -> None:
         message = event.message
         is_request = hasattr(message, "epoch") or hasattr(message, "budget_ms")
-        if is_request and version_of(message) > process.state.epoch > 0:
+        if is_request and version_of(message) > process.state.ring.epoch > 0:
             self.happened["parked"] += not isinstance(message, BEFORE_THE_RING)
         if type(message) is m.Refresh:
             self.happened["restarted"] += 1
@@ -203,7 +207,7 @@ class Coverage:
         if process in self._began_with_hints:
             gone = sum(row is None and key.startswith(HINTS) for key, row in write.rows)
             self.happened["hint of a restarted holder"] += gone
-        topology = process.state.topology
+        topology = process.state.ring.topology
         if type(write.then) is e.Written and topology is not None:
             for key, _ in write.rows:
                 move = topology.moves[partition_of(key)] if is_data_row(key) else None

@@ -83,7 +83,7 @@ def _doubt(one: Process, other: Process) -> str:
     if not reach.is_probing or id not in reach.detector.member_table.peers:
         return "knows no such member"
     why = reach.member_status(id).why
-    if id not in state.up or id in state.slow:
+    if id not in state.peers.up or id in state.peers.slow:
         return why
     news = reach.detector.member_table.peers[id].update
     return "" if news.state == ProbedState.ALIVE else f"says it is {ProbedState(news.state).name}"

@@ -40,7 +40,7 @@ class _Amnesia(Family):
             return False
         if not world.may_lose(process):
             return False
-        self.is_busy, self.machine, self.epoch = True, process.machine, process.state.epoch
+        self.is_busy, self.machine, self.epoch = True, process.machine, process.state.ring.epoch
         self.votes = _votes(process)
         world.stop(process)
         self._begin()
@@ -55,7 +55,7 @@ class _Amnesia(Family):
 
     def _is_calm(self) -> bool:
         states = [member.state for member in self.world.members()]
-        has_doubt = any(state.doubt.partitions or state.unheard for state in states)
+        has_doubt = any(state.health.doubt.partitions or state.peers.unheard for state in states)
         return self.world.all_whole() and not has_doubt
 
     def _when(self, is_due: Callable[[], bool], action: Callable[[], None], looks: int) -> None:
@@ -77,7 +77,7 @@ class _Amnesia(Family):
             self.is_busy = False
             process = world.process_on(self.machine)
             # A lost vote, or a lost topology, is another fault.
-            if process is None or (process.state.epoch, _votes(process)) != (
+            if process is None or (process.state.ring.epoch, _votes(process)) != (
                 self.epoch,
                 self.votes,
             ):
@@ -161,7 +161,9 @@ class OlderCopy(_Amnesia):
         found, me = {}, process.state.node_id
         for other in self.world.members():
             peer = other.state.node_id
-            if peer != me and any({me, peer} <= set(owners) for owners in process.state.owners):
+            if peer != me and any(
+                {me, peer} <= set(owners) for owners in process.state.ring.owners
+            ):
                 row = _row(other, marks_row(me)) if of_others else _row(process, marks_row(peer))
                 found[other.machine] = row[9:] if of_others else row[1:9]
         return found

@@ -298,7 +298,7 @@ class WipedDisk(Family):
     def _take_a_source(self, machine: Machine, behind: Machine, looks: int) -> None:
         """As soon as its new member is being filled, a member that it reads from ends."""
         process = self.world.process_on(machine)
-        if process is not None and process.state.topology is not None and not process.ready:
+        if process is not None and process.state.ring.topology is not None and not process.ready:
             spared = (machine, behind)
             others = [one for one in self.world.members() if one.machine not in spared]
             if others:
@@ -314,7 +314,7 @@ class WipedDisk(Family):
         """Start what was there before, and then again what has taken its place, which may still be
         copying."""
         process = self.world.process_on(machine)
-        if process is None or process.state.topology is None or machine in self.world.lent:
+        if process is None or process.state.ring.topology is None or machine in self.world.lent:
             self.world.during_chaos(FIND_SECONDS, lambda: self._find(machine, old))
             return
         self.world.kill(process)

@@ -180,13 +180,13 @@ def remembered(process: Process) -> int:
 def subscribed(process: Process) -> bool:
     """Whether a member has sessions of any feed, or watched rows."""
     core = process.core
-    return isinstance(core, MemberNode) and (core.feeds.active or bool(core.state.watched))
+    return isinstance(core, MemberNode) and (core.feeds.active or bool(core.state.store.watched))
 
 
 def local_copy(process: Process, name: bytes) -> bytes | None:
     """What a read finds in the table, or else in a member's store. It adds nothing to the table."""
     is_armed = getattr(process.machine.disk, "crash_at", None) is not None
-    if process.committer is None or not (process.alive and process.state.owners) or is_armed:
+    if process.committer is None or not (process.alive and process.state.ring.owners) or is_armed:
         return process.table.get(name)
     copies = process.state.leases.copies
     allowance, copies.allowance = copies.allowance, 0

@@ -184,14 +184,14 @@ class LeaseReaders:
     def _look_for(self, process: Process, name: bytes) -> bool:
         """Judge the local copy of a key. Returns whether there is one."""
         world, state = self.world, process.state
-        if state.topology is None or not (copy := local_copy(process, name)):
+        if state.ring.topology is None or not (copy := local_copy(process, name)):
             return False
         key = COUNTER_NAMES.get(name)
         case = copy, self._told[key] if key else world.history.writes
         if self._judged.get((process, name)) == case:
             return True
         self._judged[process, name] = case
-        is_owner = state.owns(name)
+        is_owner = state.ring.owns(name)
         world.happened["reads from a loan"] += not is_owner
         world.happened["reads from a store"] += name not in process.table.copies
         world.happened["reads with an owner away"] += bool(is_owner and state.leases.copies.without)
@@ -221,7 +221,7 @@ class LeaseReaders:
                     term = max(term, limits.READ_LEASE_SECONDS)
                 # After a restart, it honours long leases before it has measured any distance.
                 is_far = member.state.round_trips.distances or world.cluster.network.round_trips_ns
-                if is_far or member.state.store_damaged:
+                if is_far or member.state.health.store_damaged:
                     term = member.state.patience(term * limits.READ_LEASE_STRETCH_MAX)
                 seconds = member.clock.monotonic() - held.since
                 renewed = MARGIN if (member, held.operation.id) in self._excused else 0
@@ -239,7 +239,11 @@ class LeaseReaders:
         while remote := self._read_where_not_local():
             if world.now_ns >= ends_ns:
                 user, name = remote[0]
-                part = user.core.read_leases.holder if user.state.owns(name) else borrower_of(user)
+                part = (
+                    user.core.read_leases.holder
+                    if user.state.ring.owns(name)
+                    else borrower_of(user)
+                )
                 self._report(f"{user.name} does not read {name!r} locally: {part.why_not}")
                 return
             world.cluster.run(PACE_SECONDS)
@@ -252,7 +256,8 @@ class LeaseReaders:
             (user, name)
             for user in self.world.users()
             for name in ALL_NAMES
-            if (self.world.plan.read_loans or user.state.owns(name)) and not self._get(user, name)
+            if (self.world.plan.read_loans or user.state.ring.owns(name))
+            and not self._get(user, name)
         ]
 
     def _get(self, user: Process, name: bytes) -> bool:

@@ -73,7 +73,7 @@ class Machines:
     def all_ready(self) -> bool:
         """Whether all members are there, and count."""
         running = self.cluster.running
-        if any(member.state.doubt.partitions for member in self.members()):
+        if any(member.state.health.doubt.partitions for member in self.members()):
             return False
         return all(
             machine.name in running and running[machine.name].ready for machine in self.machines
@@ -103,12 +103,12 @@ class Machines:
 
     def record(self) -> RingRecord | None:
         """The newest one that a running member knows."""
-        known = [m.state.topology for m in self.members() if m.state.topology is not None]
+        known = [m.state.ring.topology for m in self.members() if m.state.ring.topology is not None]
         return max(known, key=lambda record: record.epoch, default=None)
 
     def is_settled(self) -> bool:
         """Whether every member has a place, no partition moves, and no member is to go."""
-        return all(is_at_rest(member.state.topology) for member in self.members())
+        return all(is_at_rest(member.state.ring.topology) for member in self.members())
 
     def all_whole(self) -> bool:
         """Whether all members run, in one ring in which nothing changes."""
@@ -116,9 +116,9 @@ class Machines:
         return (
             len(members) == len(self.machines)
             and all(member.ready for member in members)
-            and len({member.state.epoch for member in members}) == 1
+            and len({member.state.ring.epoch for member in members}) == 1
             and self.is_settled()
-            and {m.state.node_id for m in members} == set(members[0].state.member_ids)
+            and {m.state.node_id for m in members} == set(members[0].state.ring.member_ids)
         )
 
     def everybody_knows(self) -> bool:
@@ -126,10 +126,10 @@ class Machines:
         users, members = self.users(), self.members()
         if len(members) < len(self.machines):
             return False
-        known = members[0].state.topology
+        known = members[0].state.ring.topology
         return (
             known is not None
-            and all(user.state.epoch == known.epoch for user in users)
+            and all(user.state.ring.epoch == known.epoch for user in users)
             and {mb.node_id: mb.address for mb in known.members}
             == {member.state.node_id: member.address for member in members}
         )

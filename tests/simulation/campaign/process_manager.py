@@ -184,9 +184,13 @@ class ProcessManager(Machines):
             return
         stranger = self.process_on(machine)
         if stranger is not None:
-            topology, core = stranger.state.topology, stranger.core
+            topology, core = stranger.state.ring.topology, stranger.core
             assert isinstance(core, MemberNode)
-            if core.ready and topology and not stranger.state.is_member(stranger.state.node_id):
+            if (
+                core.ready
+                and topology
+                and not stranger.state.ring.is_member(stranger.state.node_id)
+            ):
                 text = f"{machine.name} serves, and knows that it is no member any more"
                 self.history.report(Rule.LIVENESS, b"", text)
             self.kill(stranger)

@@ -73,7 +73,7 @@ class QuietPhase:
     def without_one(self) -> bool:
         """The same while a member is away that comes back then; False when a quorum needs it."""
         world = self.world
-        topology = world.members()[0].state.topology
+        topology = world.members()[0].state.ring.topology
         if topology is None or topology.replicas < 3 or not world.is_settled():
             return False
         away = self.random.choice(world.members())
@@ -87,7 +87,7 @@ class QuietPhase:
         """Each member sends requests to each other one, and says so."""
         members = self.world.members()
         # A member counts as slow for a while after its disk has refused a write.
-        was_full = any(member.state.node_id in member.state.full for member in members)
+        was_full = any(member.state.node_id in member.state.peers.full for member in members)
         seconds = BELIEF_SECONDS + FULL_SECONDS * was_full
         try:
             self.world.cluster.run_until(lambda: not doubts(members), seconds)
@@ -105,8 +105,8 @@ class QuietPhase:
         world.cluster.pause(held, frozen=False)
         world.cluster.run(NOTICE_SECONDS)
         for member in others:
-            if held.state.node_id not in member.state.slow | (
-                member.state.linked - member.state.up
+            if held.state.node_id not in member.state.peers.slow | (
+                member.state.peers.linked - member.state.peers.up
             ):
                 self._failed(b"", f"{member.name} has not noticed that {held.name} does not answer")
         for member in others:
@@ -123,7 +123,7 @@ class QuietPhase:
             self._failed(b"", "a verdict changed the ring, or moved data")
 
     def _ring(self, members: list[Process]) -> list[tuple[int, int]]:
-        return [(one.state.epoch, one.state.counters["filled_rows"]) for one in members]
+        return [(one.state.ring.epoch, one.state.counters["filled_rows"]) for one in members]
 
     def _promptly(self, user: Process) -> None:
         """A write, and reads that ask each owner in turn if they ask all alike."""

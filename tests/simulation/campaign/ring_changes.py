@@ -309,7 +309,7 @@ class RingChanges(ProcessManager):
         asked_ns = self._asked_ns.get(node_id)
         if asked_ns is not None and self.now_ns - asked_ns < CALL_SECONDS * 1e9:
             return
-        if user is None or user.paused or user.state.topology is None:
+        if user is None or user.paused or user.state.ring.topology is None:
             return
         self._asked_ns[node_id] = self.now_ns
         self.happened[f"asked to {action.name.lower()}"] += 1

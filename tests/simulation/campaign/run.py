@@ -230,7 +230,7 @@ class _Run:
             world.lock_users.check()
             return
         for member in world.members():
-            if not member.state.writable:
+            if not member.state.health.writable:
                 self._report(Rule.LIVENESS, f"{member.name} still takes no writes")
         for text in world.workload.still_open():
             self._report(Rule.LIVENESS, text)
@@ -357,7 +357,7 @@ class _Run:
         world.cluster.wait(lambda: not unanswered, world.plan.budget_ms / 1_000 + 1.0)
 
     def _read(self, user: Process, name: bytes, unanswered: set[bytes]) -> None:
-        row = user.state.locate(name)[0]
+        row = user.state.ring.locate(name)[0]
         read = self.history.read_begins(row, Consistency.ALL)
 
         def done(reply: Message) -> None:

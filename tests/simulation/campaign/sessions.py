@@ -132,7 +132,7 @@ class Session:
         level = self.random.choice(LEVELS)
         if level != ANY_MAJORITY:
             return level
-        return replicas_needed(Consistency.QUORUM, len(user.state.locate(self.names[0])[1]))
+        return replicas_needed(Consistency.QUORUM, len(user.state.ring.locate(self.names[0])[1]))
 
     def _value(self) -> bytes:
         """Like no other."""

@@ -164,7 +164,7 @@ class Subscribers(Application):
 
     def may_be_alone(self, process: Process) -> bool:
         """Whether a channel may have no other owner."""
-        return min(map(len, process.state.owners)) == 1
+        return min(map(len, process.state.ring.owners)) == 1
 
     def _on_step(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         if type(event) is Received and type(event.message) is m.News:

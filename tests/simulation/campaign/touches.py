@@ -63,7 +63,7 @@ class Toucher:
         if not users:
             return
         user = self.random.choice(users)
-        history = self.workload.history.of(user.state.locate(name)[0])
+        history = self.workload.history.of(user.state.ring.locate(name)[0])
         history.begin_touch()
         budget_ms = self.world.plan.budget_ms
         request = m.Touch(0, 0, budget_ms, Consistency.QUORUM, ttl_ms, name)

@@ -114,10 +114,10 @@ class Trace:
         state = process.state
         if state.node_id:
             self._names.setdefault(state.node_id, process.name)
-            if state.actor not in self._actors:
+            if state.dots.actor not in self._actors:
                 name = self._names[state.node_id]
                 process_manager = sum(other.rstrip("'") == name for other in self._actors.values())
-                self._actors[state.actor] = name + "'" * process_manager
+                self._actors[state.dots.actor] = name + "'" * process_manager
 
     def actor(self, actor: Actor, name: str) -> None:
         """What to call an actor that is no process's."""

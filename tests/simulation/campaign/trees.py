@@ -29,11 +29,11 @@ def rebuilt(engine: StorageEngine, seed: int, partition: int) -> PartitionTree:
 
 def differing_owners(members: list[Process]) -> Iterator[str]:
     """Partitions whose owners do not hold the same, or do not know what they hold."""
-    for partition in range(max(len(member.state.owners) for member in members)):
+    for partition in range(max(len(member.state.ring.owners) for member in members)):
         roots = {
             member.name: member.state.trees.root(partition)
             for member in members
-            if member.state.node_id in member.state.owners[partition]
+            if member.state.node_id in member.state.ring.owners[partition]
         }
         if len(set(roots.values())) > 1 or None in roots.values():
             shown = ", ".join(

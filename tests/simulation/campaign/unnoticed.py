@@ -41,7 +41,7 @@ class UnnoticedCopies:
         if type(event) is e.Received and type(event.message) is Marked:
             self._told.add(process)
         if process in self._told:
-            if not state.unheard and not state.doubt.partitions:
+            if not state.peers.unheard and not state.health.doubt.partitions:
                 self.restored.remove(process.machine)
         elif now >= started + WAIT_SECONDS:
             for effect in effects:

@@ -346,7 +346,7 @@ class Watchers(Application):
         """Whether polls were answered as a majority needs it: to this process, and by an owner to
         another member. A key with one owner needs neither."""
         heard = [one for one, at_ns in self._heard_ns.items() if at_ns >= since_ns]
-        if min(map(len, process.state.owners), default=1) == 1:
+        if min(map(len, process.state.ring.owners), default=1) == 1:
             return True
         return process in heard and any(one.committer is not None for one in heard)
 

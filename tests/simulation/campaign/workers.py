@@ -133,7 +133,7 @@ class Workers(Application):
                 application.change(self.host(worker))
 
     def _put(self, user: Process, name: bytes) -> None:
-        if user.state.topology is None:
+        if user.state.ring.topology is None:
             return  # a client that has just started again
         workload = self.world.workload
         workload.write(user, [name], [workload.value()], [b""], Consistency.QUORUM)

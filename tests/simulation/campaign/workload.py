@@ -161,7 +161,7 @@ class Workload(ClientOperations):
         """Write these, or delete them where the values are empty; ``then`` hears the answer, and
         ``dice`` decides what the caller left open, but for what ``options`` does."""
         delete = not values[0]
-        rows = [user.state.locate(name)[0] for name in names]
+        rows = [user.state.ring.locate(name)[0] for name in names]
         extras = options or dice or self._extras
         sloppy = extras.random() >= STRICT_SHARE
         asked = [
@@ -195,7 +195,7 @@ class Workload(ClientOperations):
         dice: Random | None = None,
     ) -> None:
         """Read these; ``then`` hears the answer."""
-        reads = [self.history.read_begins(user.state.locate(name)[0], level) for name in names]
+        reads = [self.history.read_begins(user.state.ring.locate(name)[0], level) for name in names]
         request = m.GetRequest(0, 0, self.world.plan.budget_ms, level, True, names)
 
         def done(reply: Message) -> None:
@@ -211,7 +211,7 @@ class Workload(ClientOperations):
         if kind not in (m.GetRequest, m.PutRequest):
             return lambda _: None
         names, level = request.names, request.level
-        rows = [user.state.locate(name)[0] for name in names]
+        rows = [user.state.ring.locate(name)[0] for name in names]
         if kind is m.GetRequest:
             reads = [self.history.read_begins(row, level) for row in rows]
         else:
@@ -282,9 +282,9 @@ class Workload(ClientOperations):
                 self.happened["puts coalesced"] += 1
                 self.history.coalesced(one)
                 continue
-            owners = user.state.locate(name)[1]
+            owners = user.state.ring.locate(name)[1]
             copies = _copies(self.world, one.key, done)
-            owners = owners if user.state.epoch == done.epoch else ()
+            owners = owners if user.state.ring.epoch == done.epoch else ()
             self.history.acknowledged(one, done, at, copies, owners)
             self._remember(user, name, one.key, done.contexts[at])
 
@@ -315,12 +315,12 @@ def _copies(world: ProcessManager, key: bytes, done: m.PutDone) -> list[tuple[st
     partition = partition_of(key)
     copies: list[tuple[str, bytes | None]] = []
     for member in members:
-        record = member.state.topology
+        record = member.state.ring.topology
         if member.state.node_id not in done.replicas or record is None:
             continue
         if record.versions[partition] > done.epoch:
             continue  # it may be no owner any more
-        there = member.state.replicas(partition)
+        there = member.state.ring.replicas(partition)
         if len(done.contexts) > 1 and not done.sloppy and member.state.node_id not in there:
             continue  # it owns others of these names, whose owners have parted meanwhile
         if not done.sloppy or member.state.node_id in there:

@@ -121,7 +121,7 @@ class World(RingChanges):
         machine = self.cluster.machine(f"stray{self.happened['strays']}")
         machine.settings = dict(process.machine.settings)
         stray = self.cluster.start(machine)
-        stray.state.settings = stray.state.settings._replace(address=process.address)
+        stray.state.change_settings(address=process.address)
         self.process_manager.append(stray)
         self.twins.append(stray)
 
@@ -199,7 +199,7 @@ class World(RingChanges):
         """If all members that a client has heard of are gone, its seed names the present ones."""
         present = self.seeds()
         for client in self.clients:
-            seeds, topology = client.state.settings.seeds, client.state.topology
+            seeds, topology = client.state.settings.seeds, client.state.ring.topology
             members = topology.members if topology else ()
             if {*seeds, *(member.address for member in members)}.isdisjoint(present):
                 self.happened["stranded clients"] += 1
@@ -216,7 +216,7 @@ class World(RingChanges):
         names = {member.state.node_id: member.name for member in members}
         others = [m.address for m in record.members if m.node_id not in names]
         moving = {p: (m.phase.name, m.began) for p, m in enumerate(record.moves) if m}
-        epochs = {member.name: member.state.epoch for member in members}
+        epochs = {member.name: member.state.ring.epoch for member in members}
         return (
             f"epochs {epochs}, moves {moving}, members without a process {others}, "
             f"leaving {[m.name for m in self.leaving]}, visitors {[m.name for m in self.visitors]}"
@@ -224,7 +224,7 @@ class World(RingChanges):
 
     def owners_of(self, name: bytes) -> tuple[bytes, list[Process]]:
         """The row of a name, and those of its owners that run."""
-        state = next(process.state for process in self.members() if process.state.topology)
-        row, owners = state.locate(name)
+        state = next(process.state for process in self.members() if process.state.ring.topology)
+        row, owners = state.ring.locate(name)
         by_id: dict[NodeId, Process] = {one.state.node_id: one for one in self.members()}
         return row, [by_id[owner] for owner in owners if owner in by_id]

@@ -72,7 +72,7 @@ class Writes:
         reader = process.state.reader
         if not isinstance(reader, Noted):
             # The first step of a member, which writes no data.
-            process.state.reader = Noted(process)
+            process.state.reader = process.state.store._reader = Noted(process)
             return
         if type(event) is e.Received and type(event.message) in RELAYS:
             event = e.Received(event.message.coordinator, write_of(event.message))
@@ -211,5 +211,5 @@ class Writes:
         wall_ms = process.clock.wall_ms() + self._ahead_ms
         for key, record in rows:
             # A former owner deletes its copy, dead or not.
-            if record is None and is_data_row(key) and process.state.holds(partition_of(key)):
+            if record is None and is_data_row(key) and process.state.ring.holds(partition_of(key)):
                 self.history.forgotten(key, replaced[key], wall_ms)

@@ -79,7 +79,7 @@ LOST_WRITES = (
         "a replica answers at once when nothing is new",
         Edit(
             "dynamokv.protocol.replica.requests:_join",
-            "joined = state.under_way(key)",
+            "joined = state.store.unsynced(key)",
             "return [Send(peer, Replicated(message.id))]",
         ),
         "protocol/replica/test_requests.py::test_what_is_known_already_is_acknowledged_by_the_log_as_well",
@@ -133,7 +133,8 @@ LOST_WRITES = (
         "what is fetched replaces what is held",
         Edit(
             "dynamokv.protocol.repair.anti_entropy.exchange:ExchangeSession._on_fetched",
-            "taken = state.take_in(key, record) if record else None",
+            "taken = state.store.merge_valid(key, record, state.store.validate(record)) if "
+            "record else None",
             "taken = record or None",
         ),
         "protocol/repair/anti_entropy/test_scheduler_damage.py::"
@@ -153,7 +154,7 @@ LOST_WRITES = (
         "one source is enough",
         Edit(
             "dynamokv.protocol.repair.range_transfer.copies:PartitionCopies._is_proved",
-            "have_all_writes(state.topology, state.owners[partition], sources)",
+            "have_all_writes(state.ring.topology, state.ring.owners[partition], sources)",
             "bool(sources)",
         ),
         "protocol/repair/range_transfer/test_copies.py::"
@@ -270,7 +271,7 @@ LOST_WRITES = (
     Mutant(
         "old writes come in after all",
         Edit(
-            "dynamokv.protocol.node_state:NodeState.join",
+            "dynamokv.protocol.replica.store:ReplicaStore.merge_valid",
             "admitted = self.horizons.admit(key, incoming, ours)",
             "admitted = incoming",
         ),

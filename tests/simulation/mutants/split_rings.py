@@ -59,7 +59,7 @@ SPLIT_RINGS = (
         "a record of another ring is adopted",
         Edit(
             "dynamokv.protocol.membership.lifecycle:Lifecycle.adopt",
-            "topology.cluster_id != state.topology.cluster_id or topology.epoch",
+            "topology.cluster_id != state.ring.topology.cluster_id or topology.epoch",
             "topology.epoch",
         ),
         "protocol/membership/test_lifecycle.py::"
@@ -151,7 +151,7 @@ SPLIT_RINGS = (
         "a clone takes the record of the original's ring",
         Edit(
             "dynamokv.protocol.membership.lifecycle:_is_of_a_copy",
-            "len(state.member_ids) == 1",
+            "len(state.ring.member_ids) == 1",
             "False",
         ),
         "protocol/membership/joining/test_rivals.py::"
@@ -207,7 +207,7 @@ SPLIT_RINGS = (
         "a newer voter votes",
         Edit(
             "dynamokv.protocol.membership.agreeing.paxos:Acceptor.receive",
-            "request.epoch < state.epoch",
+            "request.epoch < state.ring.epoch",
             "False",
         ),
         "protocol/membership/agreeing/test_paxos.py::test_an_epoch_has_one_value",

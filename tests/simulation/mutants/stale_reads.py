@@ -22,7 +22,7 @@ STALE_READS = (
         Edit(
             "dynamokv.protocol.coordinator.put:PutOp._replicate",
             "quorum_of(state, level, *owner_sets)",
-            "quorum_of(state, level, *[tuple(o for o in owners if o not in state.slow) for "
+            "quorum_of(state, level, *[tuple(o for o in owners if o not in state.peers.slow) for "
             "owners in owner_sets])",
         ),
         "protocol/coordinator/test_put.py::"
@@ -40,7 +40,9 @@ STALE_READS = (
     Mutant(
         "a coordinator ignores clear marks",
         Edit(
-            "dynamokv.protocol.extensions.paxos.operation:settle", "state.clears and ", "False and "
+            "dynamokv.protocol.extensions.paxos.operation:settle",
+            "state.ring.clears and ",
+            "False and ",
         ),
         "clears",
     ),

@@ -149,7 +149,7 @@ class SimulatedHosts:
         servers, record = [each for each in self.servers.values() if each.runs], self.trace.latest
         members = [each.member for each in servers if each.member and not each.why_not_ready()]
         assert record is not None
-        if len(members) < len(servers) or any(it.state.epoch < record.epoch for it in members):
+        if len(members) < len(servers) or any(it.state.ring.epoch < record.epoch for it in members):
             return "a host is not ready, or has an old record"
         wanted = sorted((member.state.node_id, MemberState.UP) for member in members)
         if wanted != sorted((member.node_id, member.state) for member in record.members):

@@ -147,7 +147,7 @@ class Server:
             yield host.PAUSE_SECONDS
 
     def _hand_over(self, member: Process) -> Steps:
-        yield from self._until(lambda: bool(member.state.topology), leaving.ADMISSION_SECONDS)
+        yield from self._until(lambda: bool(member.state.ring.topology), leaving.ADMISSION_SECONDS)
         node_id, for_good = member.state.node_id, self.hosts.plan.leaves
         runtime: Any = SimpleNamespace(state=member.state, node_id=node_id)
         action = m.Management.HAND_OVER if for_good else m.Management.STEP_ASIDE
@@ -156,7 +156,7 @@ class Server:
         if member.refused or not hand_over.is_needed(runtime, for_good=for_good):
             return
         self._log(f"asks for {action.name}" + ("" if self._terminated else ", by a wrong guess"))
-        while member.state.is_member(node_id):
+        while member.state.ring.is_member(node_id):
             request = m.ManageRequest(0, 0, NO_TIMEOUT_MS, action, [node_id.hex()])
             ticket = member.request(request, together=True)
             while (reply := member.replies.pop(ticket, None)) is None:

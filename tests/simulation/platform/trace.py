@@ -102,14 +102,14 @@ class Trace(Journal):
         if process.reports:
             for text in self.take_log(process):
                 self.advice_in(text)
-        record = process.state.topology
+        record = process.state.ring.topology
         if record is not None and record is not self._held.get(process):
             self._held[process] = record
             self._compare(process, record)
 
     def _watch_stranger(self, process: Process) -> None:
         self._hosts[process.address] = process.name
-        record = process.state.topology
+        record = process.state.ring.topology
         if record is not None and record is not self._held.get(process):
             self._held[process] = record
             if record.cluster != STRANGE_CLUSTER or len(record.members) > 1:

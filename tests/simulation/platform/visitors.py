@@ -200,7 +200,7 @@ class Visitors:
         scope = _cache(calls.Scope()) if is_atomic else calls.Scope()
         workers = (server.worker for server in self._hosts.servers.values())
         state = next(worker.state for worker in workers if worker.ready)
-        return f"{key} (partition {partition_of(state.locate(scope.name(key))[0])})"
+        return f"{key} (partition {partition_of(state.ring.locate(scope.name(key))[0])})"
 
     # --- requests ---------------------------------------------------------------------------------
 

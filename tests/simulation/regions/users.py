@@ -60,7 +60,7 @@ class RegionWorkload(Workload):
     ) -> None:
         """Write, and note what the receipt promises."""
         promises, write = self.world.promises, self.world.level_of(user, level)
-        rows = [user.state.locate(name)[0] for name in names]
+        rows = [user.state.ring.locate(name)[0] for name in names]
         before = [promises.due(row, write).known for row in rows]
         what = f"put {b' '.join(values).replace(b'.', b'').decode()}" if values[0] else "delete"
         ended = self._begin(user, rows, write, what + " with a context" * any(tokens))
@@ -86,7 +86,7 @@ class RegionWorkload(Workload):
     ) -> None:
         """Read, and demand what was promised."""
         promises, read = self.world.promises, self.world.level_of(user, level)
-        rows = [user.state.locate(name)[0] for name in names]
+        rows = [user.state.ring.locate(name)[0] for name in names]
         dues = [promises.due(row, read) for row in rows]
         ended = self._begin(user, rows, read, "get")
 
@@ -105,7 +105,9 @@ class RegionWorkload(Workload):
         is_protected = bool(level.region) and world.is_well(level.region)
         epochs = world.epochs(level.region)
         # With copies in one region only, the call is one at QUORUM, and waits for lease holders.
-        may_be_timed = sum(world.serves(site, user.state.topology) for site in world.regions) > 1
+        may_be_timed = (
+            sum(world.serves(site, user.state.ring.topology) for site in world.regions) > 1
+        )
 
         def ended(reply: Message) -> None:
             took_ns = world.now_ns - began_ns

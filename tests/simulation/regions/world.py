@@ -100,7 +100,7 @@ class RegionWorld(World):
 
     def epochs(self, site: str) -> list[int]:
         """Those that the processes of a site know."""
-        return [user.state.epoch for user in self.users() if user.name[0] == site]
+        return [user.state.ring.epoch for user in self.users() if user.name[0] == site]
 
     def serves(self, site: str, record: RingRecord | None) -> bool:
         """Whether a region has a copy of each partition in this record."""
@@ -117,7 +117,7 @@ class RegionWorld(World):
             self.plan.spares_links
             and all(map(self.process_on, self.machines_in(site)))
             and not any(machine.name[0] == site for machine in self.lost)
-            and all(self.serves(site, user.state.topology) for user in users)
+            and all(self.serves(site, user.state.ring.topology) for user in users)
         )
 
     def note(self, text: str, row: bytes = b"") -> None:
@@ -162,7 +162,7 @@ class RegionWorld(World):
     def _start_late_client(self, site: str) -> None:
         """While the first region has no name, a name that no member has means the first region. So
         the client waits until the ring knows its region."""
-        records = [member.state.topology for member in self.members()]
+        records = [member.state.ring.topology for member in self.members()]
         if all(it and site in map(self.region_of.get, it.region_of) for it in records):
             self.start_client(f"{site}-client")
         elif site not in self.dropped:
@@ -261,10 +261,12 @@ class RegionWorld(World):
         self.network.heal()
         for process in list(self.cluster.running.values()):
             self.resume(process)
-        present = {it.address for it in self.members() if it.state.topology is not None}
+        present = {it.address for it in self.members() if it.state.ring.topology is not None}
         for member in self.members():
             # All its seeds left while it was cut off, so the operator gives it the present ones.
-            if member.state.topology is None and present.isdisjoint(member.state.settings.seeds):
+            if member.state.ring.topology is None and present.isdisjoint(
+                member.state.settings.seeds
+            ):
                 self.kill(member)
         for machine in self._down():
             self.start(machine)

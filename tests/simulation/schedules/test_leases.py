@@ -112,9 +112,9 @@ def test_an_earlier_release_touches_a_key_that_it_does_not_own(answers_late: boo
     for held in answers:
         held.deliver()
     (record,) = ring.call(holder, ring.get_request()).records
-    row, now_ms = holder.state.locate(ring.name)[0], earlier.clock.wall_ms()
+    row, now_ms = holder.state.ring.locate(ring.name)[0], earlier.clock.wall_ms()
     touched = records.extended(record, now_ms, now_ms + 120_000)
-    touch = m.Replicate(0, earlier.state.version, 5_000, [row], [touched])
+    touch = m.Replicate(0, earlier.state.ring.version, 5_000, [row], [touched])
     for owner in majority:
         owner.feed(Received(earlier.state.node_id, touch))
     ring.run(MOMENT)
@@ -134,7 +134,7 @@ def test_a_worker_finds_its_lost_put() -> None:
     LocalSocket(ring.cluster.local, member)
     worker = ring.cluster.worker("worker", member.machine)
     ring.run_until(lambda: worker.ready)
-    row = holder.state.locate(ring.name)[0]
+    row = holder.state.ring.locate(ring.name)[0]
     ring.hold_if(member, holder, lambda it: type(it) is m.Replicate and row in it.keys)
     ring.hold(member, holder, DropCopies)
     ticket = ring.begin(worker, ring.put_request())
@@ -466,7 +466,7 @@ def test_a_holder_freezes_and_leaves() -> None:
     (successor,) = ring.others
     ring.cluster.pause(holder)
     ring.manage(leader, m.Management.LEAVE, holder)
-    ring.run_until(lambda: successor.state.owns(ring.name))
+    ring.run_until(lambda: successor.state.ring.owns(ring.name))
     ring.write(successor)
 
 
@@ -475,14 +475,14 @@ def test_a_holder_freezes_just_before_its_move_ends() -> None:
     ring, leader, _, holder = with_a_copy(4, read_lease=LONG_TERM)
     (successor,) = ring.others
     ring.manage(leader, m.Management.LEAVE, holder)
-    ring.run_until(lambda: type(holder.state.locate(ring.name)[1]) is JointOwners)
+    ring.run_until(lambda: type(holder.state.ring.locate(ring.name)[1]) is JointOwners)
     reports = [ring.hold(successor, owner, m.CopyReport) for owner in ring.owners]
     ring.ask_for_leases(holder)
     ring.call(holder, ring.get_request())
     ring.cluster.pause(holder)
     for report in reports:
         report.deliver()
-    ring.run_until(lambda: successor.state.owns(ring.name))
+    ring.run_until(lambda: successor.state.ring.owns(ring.name))
     ring.write(successor)
 
 
@@ -493,7 +493,7 @@ def test_a_holder_that_leaves_gets_nothing_but_its_leases() -> None:
     for member in (leader, other, successor):
         ring.hold(member, holder, but=(LeaseGranted,))
     ring.manage(leader, m.Management.LEAVE, holder)
-    ring.run_until(lambda: successor.state.owns(ring.name))
+    ring.run_until(lambda: successor.state.ring.owns(ring.name))
     ring.write(successor)
 
 
@@ -503,9 +503,9 @@ def test_a_holder_is_given_up_by_force() -> None:
     ring, writer, *lost = with_a_copy(read_lease=LONG_TERM)
     for member in lost:
         ring.cluster.pause(member)
-    ring.run_until(lambda: writer.state.up == {writer.state.node_id})
+    ring.run_until(lambda: writer.state.peers.up == {writer.state.node_id})
     ring.manage(writer, m.Management.RECOVER, *lost)
-    ring.run_until(lambda: len(writer.state.owners[0]) == 1)
+    ring.run_until(lambda: len(writer.state.ring.owners[0]) == 1)
     ring.write(writer)
 
 
@@ -514,7 +514,7 @@ def test_a_grantor_forgets_a_move() -> None:
     after a restart, a member knows whom it may have granted a lease."""
     ring, _, staying, holder = _while_the_key_moves()
     writer = next(it for it in staying if it.state.leader() != it.state.node_id)
-    ring.run_until(lambda: holder.state.node_id in writer.state.locate(ring.name)[1])
+    ring.run_until(lambda: holder.state.node_id in writer.state.ring.locate(ring.name)[1])
     writer.committer.abandon()
     ring.run(4 * MOMENT)
     ring.ask_for_leases(holder)
@@ -529,7 +529,7 @@ def test_a_put_outlasts_the_move_of_its_key() -> None:
     """Its coordinator is no owner any more when it hears of the move, and sends the put again.
     Rule: a coordinator that does not know the holders lets the owners wait for them."""
     ring, writer, staying, holder = _while_the_key_moves()
-    ring.run_until(lambda: type(writer.state.locate(ring.name)[1]) is JointOwners)
+    ring.run_until(lambda: type(writer.state.ring.locate(ring.name)[1]) is JointOwners)
     reports = [ring.hold(holder, owner, m.CopyReport) for owner in staying]
     ring.run(TERM)
     ways = [way for it in (*staying, holder) for way in ((writer, it), (it, writer))]
@@ -537,7 +537,7 @@ def test_a_put_outlasts_the_move_of_its_key() -> None:
     ticket = ring.begin(writer, ring.put_request())
     for report in reports:
         report.deliver()
-    ring.run_until(lambda: holder.state.owns(ring.name))
+    ring.run_until(lambda: holder.state.ring.owns(ring.name))
     # The holder would go without a member whose release it does not know.
     holder.state.features.levels[writer.state.node_id] = FEATURE_LEVEL
     ring.make_copy(holder)
@@ -552,9 +552,11 @@ def _while_the_key_moves() -> tuple[LeasedRing, Process, list[Process], Process]
     All stay members."""
     ring = LeasedRing(partitions=4)
     newcomer, state = ring.join(), ring.owners[0].state
-    ring.run_until(lambda: any(state.topology.moves))
+    ring.run_until(lambda: any(state.ring.topology.moves))
     names = (name_of(b"", b"%d" % number) for number in range(99))
-    moves = ((it, state.topology.moves[partition_of(state.locate(it)[0])]) for it in names)
+    moves = (
+        (it, state.ring.topology.moves[partition_of(state.ring.locate(it)[0])]) for it in names
+    )
     name, move = next(it for it in moves if it[1] and state.leader() in it[1].next_owners)
     ring.move_to(name)
     staying = [it for it in ring.owners if it.state.node_id in move.next_owners]

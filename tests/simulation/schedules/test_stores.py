@@ -147,7 +147,7 @@ def _with_an_outbid_value() -> tuple[LendingRing, Held, Process, Process, Proces
     ring.begin_write(first, budget_ms=20)
     proposal = ring.hold(second, third, Propose)
     promise = ring.hold(third, second)
-    refused = ring.put_request(id=1, version=second.state.version, expected=0)
+    refused = ring.put_request(id=1, version=second.state.ring.version, expected=0)
     second.feed(Received(b"a client", refused))
     ring.run(4 * MOMENT)
     ring.slow_disk(second, TERM)
@@ -161,8 +161,8 @@ def _with_an_outbid_value() -> tuple[LendingRing, Held, Process, Process, Proces
 
 
 def _repair(ring: LendingRing, source: Process, *targets: Process) -> None:
-    row = source.state.locate(ring.name)[0]
-    repair = m.Replicate(1, source.state.version, 5_000, [row], [source.engine.get(row)])
+    row = source.state.ring.locate(ring.name)[0]
+    repair = m.Replicate(1, source.state.ring.version, 5_000, [row], [source.engine.get(row)])
     for target in targets:
         target.feed(Received(source.state.node_id, repair._replace(purpose=m.REPAIR)))
     ring.run(MOMENT)

@@ -177,7 +177,7 @@ class Site:
 
     def _wait_until_whole(self) -> None:
         def is_whole() -> bool:
-            record = self.members[0].session.process.state.topology
+            record = self.members[0].session.process.state.ring.topology
             return (
                 all(member.session.linked for member in self.members)
                 and len(record.members) == len(self.members)

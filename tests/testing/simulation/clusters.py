@@ -35,7 +35,7 @@ def values(cluster: Cluster, process: Process, key: str, level: int = QUORUM) ->
 
 def held(process: Process, key: str) -> list[str]:
     """The values of a key in this member's own store."""
-    return values_in(process.engine.get(process.state.locate(name_of(b"", key.encode()))[0]))
+    return values_in(process.engine.get(process.state.ring.locate(name_of(b"", key.encode()))[0]))
 
 
 def values_in(record: bytes | None) -> list[str]:

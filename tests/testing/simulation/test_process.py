@@ -79,12 +79,12 @@ def test_a_power_cut_may_keep_what_was_not_synced() -> None:
 
 def test_only_a_clean_stop_keeps_the_name() -> None:
     cluster, member = lone()
-    name = member.state.actor
+    name = member.state.dots.actor
     assert cluster.stop(member) is member.machine
     member = back(cluster, member)
-    assert member.state.actor == name
+    assert member.state.dots.actor == name
     cluster.kill(member)
-    assert back(cluster, member).state.actor != name
+    assert back(cluster, member).state.dots.actor != name
 
 
 def test_a_stop_writes_and_sends_what_is_on_its_way() -> None:
@@ -129,7 +129,7 @@ def test_after_its_end_a_process_does_nothing() -> None:
     put(cluster, first, "key", "value")
     cluster.run(5.0)
     assert "n2" not in seen
-    assert second.state.node_id not in first.state.up
+    assert second.state.node_id not in first.state.peers.up
 
 
 # --- disks ----------------------------------------------------------------------------------------
@@ -268,7 +268,7 @@ def test_a_wiped_machine_is_somebody_new() -> None:
     machine.wipe()
     again = cluster.start(machine)
     assert again.state.node_id != third.state.node_id
-    assert again.state.topology is None
+    assert again.state.ring.topology is None
 
 
 def test_a_disk_can_be_rolled_back_more_than_once() -> None:
@@ -308,7 +308,7 @@ def test_a_machine_moves_to_another_address() -> None:
     cluster.run_until(lambda: again.ready)
     cluster.run(0.5)
     assert (again.name, again.address) == ("n3", "elsewhere:9")
-    assert third.state.node_id in first.state.up
+    assert third.state.node_id in first.state.peers.up
     put(cluster, first, "key", "value", Consistency.ALL)
 
 
@@ -323,12 +323,12 @@ def test_a_paused_process_gets_afterwards_what_was_sent_to_it() -> None:
     cluster.run(0.5)
     ticket = third.request(get_of("other"))
     assert held(third, "key") == []
-    assert third.state.node_id in first.state.up, "its links stand"
+    assert third.state.node_id in first.state.peers.up, "its links stand"
     cluster.resume(third)
     cluster.run(0.1)
     assert held(third, "key") == ["value"]
     assert ticket in third.replies
-    assert second.state.node_id in third.state.up
+    assert second.state.node_id in third.state.peers.up
 
 
 def test_the_peers_of_a_frozen_process_notice_after_a_while() -> None:
@@ -336,13 +336,13 @@ def test_the_peers_of_a_frozen_process_notice_after_a_while() -> None:
     first, _, third = cluster.ring(3)
     cluster.pause(third)
     cluster.run(0.9)
-    assert third.state.node_id in first.state.up
+    assert third.state.node_id in first.state.peers.up
     cluster.run(0.2)
-    assert third.state.node_id not in first.state.up
+    assert third.state.node_id not in first.state.peers.up
     put(cluster, first, "key", "value")
     cluster.resume(third)
     cluster.run(0.5)
-    assert third.state.node_id in first.state.up
+    assert third.state.node_id in first.state.peers.up
     put(cluster, third, "key", "of one that was away", Consistency.ALL)
 
 
@@ -354,7 +354,7 @@ def test_a_short_pause_is_not_noticed_though_another_one_follows() -> None:
         cluster.run(0.6)
         cluster.resume(third)
         cluster.run(0.1)
-        assert third.state.node_id in first.state.up
+        assert third.state.node_id in first.state.peers.up
 
 
 def test_timers_that_rang_during_a_pause_ring_late_and_once() -> None:
@@ -379,7 +379,7 @@ def test_a_process_that_dies_frozen_leaves_a_clean_address() -> None:
     cluster.kill(third)
     third = back(cluster, third)
     cluster.run(0.5)
-    assert third.state.node_id in first.state.up
+    assert third.state.node_id in first.state.peers.up
 
 
 def test_a_ring_of_wrong_clocks_serves() -> None:

@@ -105,77 +105,83 @@ class ClearCalls:
 
     def _outcome(self, call: _ClearCall, now: float) -> ClearReply | Failed | None:
         state, after = self._state, call.request.after
-        if now >= call.deadline or state.topology is None:
+        if now >= call.deadline or state.ring.topology is None:
             return Failed.because(0, FailedCode.INDETERMINATE, TOO_LATE)
-        if not (has_to_wait(state, AskVersion(0, 0)) or state.doubt.partitions):
-            call.versions[state.node_id] = state.version
+        if not (has_to_wait(state, AskVersion(0, 0)) or state.health.doubt.partitions):
+            call.versions[state.node_id] = state.ring.version
         if not after:
             return self._version(call)
         if call.mark is None and (mark := self._mark_for(call.request)) and mark.epoch > after:
             call.mark = mark
         if call.mark is not None:
             return self._barrier(call, call.mark, now)
-        return ClearReply(0, False, state.version) if state.version > after else None
+        return ClearReply(0, False, state.ring.version) if state.ring.version > after else None
 
     def _version(self, call: _ClearCall) -> ClearReply | Failed | None:
         state = self._state
         if obstacle := self._obstacle(call.request):
             return Failed.because(0, FailedCode.UNSUPPORTED, obstacle)
-        agree = [peer for peer, version in call.versions.items() if version <= state.version]
-        return ClearReply(0, False, state.version) if self._are_majorities(agree) else None
+        agree = [peer for peer, version in call.versions.items() if version <= state.ring.version]
+        return ClearReply(0, False, state.ring.version) if self._are_majorities(agree) else None
 
     def _barrier(self, call: _ClearCall, mark: ClearMark, now: float) -> ClearReply | None:
         state = self._state
         stored = [peer for peer, version in call.versions.items() if version >= mark.epoch]
         if not self._are_majorities(stored):
             return None
-        missing = set(state.member_ids).difference(stored, mark.absent)
+        missing = set(state.ring.member_ids).difference(stored, mark.absent)
         call.patient_until = min(call.patient_until, now + state.patience(PATIENCE_SECONDS))
         if missing and now < call.patient_until:
             return None
         self._silent |= missing
-        return ClearReply(0, not missing, state.version)
+        return ClearReply(0, not missing, state.ring.version)
 
     def _ask(self, id: int, call: _ClearCall, now: float) -> list[Effect]:
         state, request = self._state, call.request
-        if call.sent[0] == state.epoch and now < call.sent[1] + state.patience(RESEND_SECONDS):
+        if call.sent[0] == state.ring.epoch and now < call.sent[1] + state.patience(RESEND_SECONDS):
             return []
-        call.sent = state.epoch, now
+        call.sent = state.ring.epoch, now
         peers = sorted(state.member_ids_up() - {state.node_id})
         # This member may have missed a record.
-        effects: list[Effect] = [Send(peer, KnownEpoch(state.epoch)) for peer in peers]
+        effects: list[Effect] = [Send(peer, KnownEpoch(state.ring.epoch)) for peer in peers]
         if call.mark is not None or not request.after:
             able = [peer for peer in peers if state.features.supports(peer, Feature.CLEARS)]
-            effects += [Send(peer, AskVersion(id, state.epoch)) for peer in able]
-        elif state.version == request.after and not self._obstacle(request):
-            absent: list[bytes] = [*sorted(set(state.member_ids) - (self._fit() - self._silent))]
-            want = WantClear(state.epoch, request.prefix, request.lengths, absent)
+            effects += [Send(peer, AskVersion(id, state.ring.epoch)) for peer in able]
+        elif state.ring.version == request.after and not self._obstacle(request):
+            absent: list[bytes] = [
+                *sorted(set(state.ring.member_ids) - (self._fit() - self._silent))
+            ]
+            want = WantClear(state.ring.epoch, request.prefix, request.lengths, absent)
             effects += self._tell_leader(want)
         return effects
 
     def _mark_for(self, request: ClearRequest) -> ClearMark | None:
         wanted = request.prefix, tuple(request.lengths)
-        return next((mark for mark in self._state.clears if mark.selection == wanted), None)
+        return next((mark for mark in self._state.ring.clears if mark.selection == wanted), None)
 
     def _obstacle(self, request: ClearRequest) -> str:
         """Why no mark can be made now."""
         state, fit = self._state, self._fit()
-        assert state.topology is not None
-        for peer in state.member_ids:
+        assert state.ring.topology is not None
+        for peer in state.ring.member_ids:
             if peer != state.node_id and state.features.last_levels.get(peer, 0) < Feature.CLEARS:
-                return f"{state.address_of(peer)} may run an earlier release"
-        if not (self._are_majorities(fit) and is_majority(fit, (state.topology.voters,))):
+                return f"{state.ring.address_of(peer)} may run an earlier release"
+        if not (self._are_majorities(fit) and is_majority(fit, (state.ring.topology.voters,))):
             return "too few members can store a change of the ring"
-        if len(state.clears) >= limits.CLEAR_MARKS_MAX and not self._mark_for(request):
-            return f"{len(state.clears)} other caches are still being swept"
+        if len(state.ring.clears) >= limits.CLEAR_MARKS_MAX and not self._mark_for(request):
+            return f"{len(state.ring.clears)} other caches are still being swept"
         return ""
 
     def _fit(self) -> set[NodeId]:
         """The members that are expected to confirm a mark."""
         state = self._state
-        fit = state.member_ids_up() - state.full - state.peers_in_doubt
-        return fit if state.writable and not state.doubt.partitions else fit - {state.node_id}
+        fit = state.member_ids_up() - state.peers.full - state.peers.in_doubt
+        return (
+            fit
+            if state.health.writable and not state.health.doubt.partitions
+            else fit - {state.node_id}
+        )
 
     def _are_majorities(self, members: Collection[NodeId]) -> bool:
-        all_groups = set(map(self._state.groups, range(len(self._state.owners))))
+        all_groups = set(map(self._state.ring.groups, range(len(self._state.ring.owners))))
         return all(is_majority(members, groups) for groups in all_groups)

@@ -40,7 +40,7 @@ class Clearing(Mechanism):
         self._state, self._may_write = state, may_write
         self.calls = ClearCalls(state, self._tell_leader)
         self._sweep = ClearSweep(state, pending, coordinate, self._tell_leader)
-        self._proposals = ClearProposals(state, changes.wake)
+        self._proposals = ClearProposals(state.ring, changes.wake)
         changes.when_idle.append(self._proposals.next_record)
         self.handlers = {
             ClearRequest: gate.serve(lambda _, peer, it: coordinate(Origin(peer, it.id), it)),
@@ -59,7 +59,7 @@ class Clearing(Mechanism):
         effects = self.calls.tick(now)
         if now < self._sweep.due:
             return effects
-        if self._state.in_grace or not self._may_write():
+        if self._state.health.in_grace or not self._may_write():
             self._sweep.due = now + limits.UPKEEP_SECONDS
             return effects
         return effects + self._sweep.tick(now)
@@ -79,4 +79,8 @@ class Clearing(Mechanism):
 
 def _tell_version(state: NodeState, peer: bytes, question: AskVersion) -> list[Effect]:
     """A member that may have lost writes may have lost a topology too, and says nothing."""
-    return [] if state.doubt.partitions else [Send(peer, StoredVersion(question.id, state.version))]
+    return (
+        []
+        if state.health.doubt.partitions
+        else [Send(peer, StoredVersion(question.id, state.ring.version))]
+    )

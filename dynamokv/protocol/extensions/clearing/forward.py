@@ -23,4 +23,6 @@ class ClearForward(ForwardOp):
         return self._end(FailedCode.UNSUPPORTED, EARLIER_RELEASE)
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
-        return tuple([it for it in state.member_ids if state.features.supports(it, Feature.CLEARS)])
+        return tuple(
+            [it for it in state.ring.member_ids if state.features.supports(it, Feature.CLEARS)]
+        )

@@ -17,7 +17,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect
-from dynamokv.protocol.base.ring_map import Ownership
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.ring.record import RingRecord, Selection
 from dynamokv.wire.messages.clears import Swept, WantClear
 
@@ -28,7 +28,7 @@ CLEAN_ROUNDS: Final = 3
 class ClearProposals:
     """What one member has heard under the present epoch. ``wake`` has the next record proposed."""
 
-    def __init__(self, ring: Ownership, wake: Callable[[], None]) -> None:
+    def __init__(self, ring: RingMap, wake: Callable[[], None]) -> None:
         self._ring, self._wake = ring, wake
         self.reset()
 

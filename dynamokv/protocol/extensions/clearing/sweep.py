@@ -86,11 +86,11 @@ class ClearSweep:
     def on_topology_changed(self) -> None:
         """A pass goes on, or frequent clears would keep it from the last partitions."""
         self.due = self._watch_at = now = self._state.clock.monotonic()
-        if self._state.memory_full:
+        if self._state.health.memory_full:
             self._pass_at = now
         elif not now < self._pass_at < now + START_SECONDS:
             self._pass_at = now + START_SECONDS
-        if not self._state.clears:
+        if not self._state.ring.clears:
             self.due, self._ranges, self._deletes = inf, [], []
 
     def tick(self, now: float) -> list[Effect]:
@@ -100,7 +100,7 @@ class ClearSweep:
             return []
         if now >= self._watch_at and not self._deletes:
             self._watch_at = now + WATCH_SECONDS
-            keys = self._victims([*self._state.watched])
+            keys = self._victims([*self._state.store.watched])
             starts = range(0, len(keys), ROWS_AT_ONCE)
             self._deletes = [(keys[at : at + ROWS_AT_ONCE], False) for at in starts]
         while self._deletes:
@@ -119,9 +119,13 @@ class ClearSweep:
 
     def _begin_pass(self, now: float) -> None:
         state = self._state
-        held = filter(state.holds, range(len(state.owners)))
-        self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in state.clears]
-        self._epoch, self._is_clean, self._pass_at = state.stored_epoch, True, now + REST_SECONDS
+        held = filter(state.ring.holds, range(len(state.ring.owners)))
+        self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in state.ring.clears]
+        self._epoch, self._is_clean, self._pass_at = (
+            state.ring.stored_epoch,
+            True,
+            now + REST_SECONDS,
+        )
 
     def _scan(self, now: float) -> list[Effect]:
         state, rate = self._state, self._state.load.background_rate
@@ -132,17 +136,17 @@ class ClearSweep:
         try:
             keys = self._read(start, end)
         except StorageError:
-            state.damaged_read([partition_of(start)])
+            state.health.on_failed_read([partition_of(start)])
             keys, self._is_clean = [], False
         rate.spend(now, 0, 1 + len(keys))
-        if keys or eligibility.why_not(state, eligibility.LIST, [partition_of(start)]):
+        if keys or state.health.why_not(eligibility.LIST, [partition_of(start)]):
             self._is_clean = False
         # The first delete wins the term that a batch needs. A batch is refused as a whole.
         self._deletes = [(keys, False), (keys, True), (keys[:1], False)] if keys else []
         if self._ranges:
             return []
-        is_in_vain = self._is_clean and not state.up.issuperset(state.member_ids)
-        if self._epoch == state.epoch:
+        is_in_vain = self._is_clean and not state.peers.up.issuperset(state.ring.member_ids)
+        if self._epoch == state.ring.epoch:
             self._pass_at = now + (AWAY_SECONDS if is_in_vain else REST_SECONDS)
         return self._tell_leader(Swept(self._epoch, self._is_clean))
 
@@ -154,7 +158,7 @@ class ClearSweep:
                 self._ranges.append((key, end))
                 break
             size_bytes += len(record)
-            if has_cleared_value(self._state.clears, key, record):
+            if has_cleared_value(self._state.ring.clears, key, record):
                 keys.append(key)
         return keys
 
@@ -164,13 +168,13 @@ class ClearSweep:
         return [
             key
             for key in keys
-            if any(mark.covers(key[ROW_PREFIX_BYTES:]) for mark in state.clears)
+            if any(mark.covers(key[ROW_PREFIX_BYTES:]) for mark in state.ring.clears)
             and first_up(state, key[ROW_PREFIX_BYTES:]) == state.node_id
-            and has_cleared_value(state.clears, key, state.readable(key) or b"")
+            and has_cleared_value(state.ring.clears, key, state.store.peek(key) or b"")
         ]
 
     def _parts_of(self, key: bytes) -> list[bytes]:
-        return parts_of(self._state.readable(key) or b"")
+        return parts_of(self._state.store.peek(key) or b"")
 
     def _next_orphans(self) -> list[bytes]:
         """Take some parts whose heads have gone."""

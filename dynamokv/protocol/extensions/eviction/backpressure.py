@@ -173,7 +173,7 @@ class WaitingWrites:
         return share + (self._admitted_bytes + size_bytes) / self._store.limit_bytes
 
     def _has_to_wait(self, write: _Waiting, now: float) -> bool:
-        if self._state.closing:
+        if self._state.health.closing:
             return False
         if not write.size_bytes:
             return bool(self.writes)
@@ -186,7 +186,7 @@ class WaitingWrites:
     def _admit(self, write: _Waiting) -> list[Effect] | None:
         """The refusal of a marked write. ``None`` leaves it to the rules of a full member."""
         state, origin = self._state, write.origin
-        if not write.is_marked or self._store.used_share < MARKED_MAX or state.closing:
+        if not write.is_marked or self._store.used_share < MARKED_MAX or state.health.closing:
             self._admitted_bytes += write.size_bytes
             return None
         full = memory_full(state.settings.address, self._store.bound)
@@ -194,7 +194,7 @@ class WaitingWrites:
 
     def _refuse_oversized(self, origin: Origin, message: Any) -> list[Effect] | None:
         state, bound = self._state, self._store.bound
-        if isinstance(message, _OF_REPLICAS) or state.topology is None or state.closing:
+        if isinstance(message, _OF_REPLICAS) or state.ring.topology is None or state.health.closing:
             return None
         if not (size_bytes := self._oversize.refused_bytes(message)):
             return None

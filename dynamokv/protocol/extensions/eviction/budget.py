@@ -67,7 +67,7 @@ class EvictionBudget:
     @property
     def is_passed_over(self) -> bool:
         """Whether this member is full, and the other owners take the writes without it."""
-        if self._volume is None or not self._state.memory_full:
+        if self._volume is None or not self._state.health.memory_full:
             return False
         bound = self._volume.cache_bound
         return bound.is_crowded and self._majority_has_room(bound)
@@ -78,7 +78,9 @@ class EvictionBudget:
         return self._volume is not None and self._abstains(self._volume.cache_bound)
 
     def _abstains(self, bound: CacheBound) -> bool:
-        return bound.is_crowded and (not self._state.writable or self._majority_has_room(bound))
+        return bound.is_crowded and (
+            not self._state.health.writable or self._majority_has_room(bound)
+        )
 
     def _majority_has_room(self, bound: CacheBound) -> bool:
         self._follow_owners()
@@ -88,9 +90,9 @@ class EvictionBudget:
 
     def _follow_owners(self) -> None:
         state, me = self._state, self._state.node_id
-        if self._epoch != state.epoch:
-            own = [frozenset[bytes](owners) - {me} for owners in state.owners if me in owners]
-            self._others, self._partitions, self._epoch = set(own), len(own) or 1, state.epoch
+        if self._epoch != state.ring.epoch:
+            own = [frozenset[bytes](owners) - {me} for owners in state.ring.owners if me in owners]
+            self._others, self._partitions, self._epoch = set(own), len(own) or 1, state.ring.epoch
 
     def on_room(self, peer: bytes, message: CacheRoom) -> None:
         self._heard[peer] = message.partition_bytes, self._state.clock.monotonic()
@@ -101,7 +103,11 @@ class EvictionBudget:
             return []
         state, limit_bytes = self._state, self.limit_bytes
         self._heard, self._told = (
-            {peer: it for peer, it in known.items() if peer in state.up and now - it[1] < seconds}
+            {
+                peer: it
+                for peer, it in known.items()
+                if peer in state.peers.up and now - it[1] < seconds
+            }
             for known, seconds in ((self._heard, HEARD_SECONDS), (self._told, TELL_SECONDS))
         )
         if self._volume.data_bytes < limit_bytes * TELL_SHARE and not self._told:
@@ -110,7 +116,7 @@ class EvictionBudget:
         room = int(limit_bytes / self._partitions)
         peers = [
             peer
-            for peer in sorted(state.up & set[bytes]().union(*self._others))
+            for peer in sorted(state.peers.up & set[bytes]().union(*self._others))
             if abs(self._told.get(peer, (inf, now))[0] - room) > room * TELL_CHANGE
         ]
         able = [peer for peer in peers if state.features.supports(peer, Feature.CACHE_ROOM)]

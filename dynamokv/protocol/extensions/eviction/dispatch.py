@@ -62,7 +62,9 @@ class Eviction(Mechanism):
         self._state, self._pending, self._remover, self._on_due = state, pending, remover, on_due
         self._sweep = ExpirySweep(state, remover())
         self._shedding = Shedding(state, remover(), leaving_since)
-        self._budget = None if state.bounded is None else EvictionBudget(state, state.bounded)
+        self._budget = (
+            None if state.store.bounded is None else EvictionBudget(state, state.store.bounded)
+        )
         self._near: tuple[Evictor, WaitingWrites] | None = None
         self.uses: UseTimes | None = None
         self._greeted: set[bytes] = set()
@@ -83,7 +85,7 @@ class Eviction(Mechanism):
 
     def check_bound(self) -> None:
         """Make the evictor, if the store has come near its bound."""
-        state, store, budget = self._state, self._state.bounded, self._budget
+        state, store, budget = self._state, self._state.store.bounded, self._budget
         if self._near is not None or store is None or budget is None:
             return
         if (
@@ -209,5 +211,5 @@ class Eviction(Mechanism):
         if self.uses is None:
             slots = int(max(SLOTS_MIN, min(room_bytes / BYTES_PER_SLOT, SLOTS_MAX)))
             self.uses = UseTimes(state.clock, state.leases.table, slots)
-            state.note_reads = self.uses.note
+            state.store.note_reads = self.uses.note
         return self.uses

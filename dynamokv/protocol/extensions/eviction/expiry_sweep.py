@@ -55,7 +55,7 @@ class ExpirySweep:
     def upkeep(self, now: float) -> None:
         """Begin a sweep, if a member has been away for a while."""
         state = self._state
-        if state.up.issuperset(state.member_ids) or self._next_at == inf:
+        if state.peers.up.issuperset(state.ring.member_ids) or self._next_at == inf:
             self._next_at = now + limits.COLLECT_SECONDS
             self._read_up_to.clear()
         if self.due == inf and now >= self._next_at:
@@ -118,5 +118,5 @@ class ExpirySweep:
                 for span in spans:
                     yield from state.reader.scan(*span.within(partition))
             except StorageError:
-                state.damaged_read([partition])
+                state.health.on_failed_read([partition])
                 self._read_up_to.pop(partition, None)

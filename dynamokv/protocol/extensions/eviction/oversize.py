@@ -58,7 +58,7 @@ class Oversize:
         state, store = self._state, self._store
         for name, value_bytes, is_marked in _values_in(request):
             parts = parts_beside(name) or {name: value_bytes}
-            owned = {it: size for it, size in parts.items() if state.owns(it)}
+            owned = {it: size for it, size in parts.items() if state.ring.owns(it)}
             share = sum(owned.values()) / store.limit_bytes
             is_crowding = share >= LARGE_SHARE and store.used_share + share >= START
             if is_crowding and not self._fits(owned, is_marked=is_marked):

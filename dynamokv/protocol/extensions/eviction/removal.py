@@ -115,7 +115,7 @@ class Remover:
         state, groups = self._state, dict[object, list[Candidate]]()
         for it in victims:
             coordinator = first_up(state, it.name) if it.version else None
-            groups.setdefault((state.locate(it.name)[1], coordinator), []).append(it)
+            groups.setdefault((state.ring.locate(it.name)[1], coordinator), []).append(it)
         return [*groups.values()]
 
     def _origin(self, now: float) -> Origin:
@@ -132,12 +132,10 @@ class Remover:
 
     def _free(self, victims: list[Candidate], now: float) -> list[Effect]:
         state, names = self._state, [it.name for it in victims]
-        if eligibility.why_not(
-            state, eligibility.COORDINATE, [partition_of(it.key) for it in victims]
-        ):
+        if state.health.why_not(eligibility.COORDINATE, [partition_of(it.key) for it in victims]):
             return []
-        owners = state.locate(names[0])[1]
-        has_majority = 2 * len(state.up.intersection(owners)) > len(owners)
+        owners = state.ring.locate(names[0])[1]
+        has_majority = 2 * len(state.peers.up.intersection(owners)) > len(owners)
         level = Consistency.QUORUM if has_majority else Consistency.ONE
         request = PutRequest(0, 0, BUDGET_MS, level, True, True, 0, names, [b""] * len(names), [])
         operation = FreeOp(state.new_id(), self._origin(now), request, now)
@@ -153,13 +151,13 @@ class FreeOp(PutOp):
     def _mint(self, state: NodeState, keys: list[bytes]) -> list[Row]:
         for at, victim in enumerate(self.victims):
             if is_unchanged(state, victim):
-                held = state.held(victim.key) or records.ABSENT
+                held = state.store.read_for_write(victim.key) or records.ABSENT
                 versions, context = records.decode(held)
                 tombstones = tuple([_tombstone(it, is_marked=victim.is_marked) for it in versions])
-                time = state.mint(context)
+                time = state.dots.mint(context)
                 if (ends := collectable_at(held)) is not None:
                     time = min(time, ends - 1)
-                context = {**context, state.actor: time}
+                context = {**context, state.dots.actor: time}
                 self.keys.append(victim.key)
                 self.records.append(records.encode(KeyState(tombstones, context)))
                 self.indexes.append(at)
@@ -173,7 +171,7 @@ def _tombstone(version: Version, *, is_marked: bool) -> Version:
 
 
 def _has_no_value(state: NodeState, victim: Candidate) -> bool:
-    record = state.readable(victim.key)
+    record = state.store.peek(victim.key)
     if not record:
         return False
     if victim.version:

@@ -70,7 +70,7 @@ class RowScanner:
     def page(self) -> list[tuple[bytes, bytes]]:
         """The next rows. It may be empty."""
         state, rows = self._state, list[tuple[bytes, bytes]]()
-        first, count = partition_of(self._cursor), len(state.owners) or 1
+        first, count = partition_of(self._cursor), len(state.ring.owners) or 1
         last = min(first + self._span, count) - 1
         room = STEP_BYTES
         try:
@@ -89,10 +89,10 @@ class RowScanner:
             if first == last:
                 self._pass(last)
             return []
-        return [row for row in rows if state.node_id in state.owners_of(partition_of(row[0]))]
+        return [row for row in rows if state.node_id in state.ring.owners_of(partition_of(row[0]))]
 
     def _pass(self, partition: int) -> None:
-        is_last = partition + 1 >= len(self._state.owners)
+        is_last = partition + 1 >= len(self._state.ring.owners)
         self.turns += is_last
         self._cursor = partition_range(0 if is_last else partition + 1)[0]
 
@@ -110,7 +110,7 @@ class Sample:
         self.began = self._fresh_until = state.clock.monotonic()
         self.marked: dict[bytes, policy.Rated] = {}
         self._state, self._scanner, self._uses = state, scanner, uses
-        self._began_ms, self._clears = state.clock.wall_ms(), state.clears
+        self._began_ms, self._clears = state.clock.wall_ms(), state.ring.clears
         self._end = scanner.turns + 1, scanner.position[1]
         self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
         self._found: dict[bytes, Candidate] = {}
@@ -132,7 +132,7 @@ class Sample:
             self._fresh_until = now + max(FRESH_SECONDS, FRESH_SCANS * (now - self.began))
 
     def is_fresh(self, now: float) -> bool:
-        return now <= self._fresh_until and self._clears == self._state.clears
+        return now <= self._fresh_until and self._clears == self._state.ring.clears
 
     def _add(self, key: bytes, record: bytes) -> None:
         size_bytes = len(key) + len(record) + policy.ROW_BYTES
@@ -215,4 +215,4 @@ class Sample:
 
 def is_unchanged(state: NodeState, candidate: Candidate) -> bool:
     """Whether this member still holds the record that was judged."""
-    return records.digest(state.readable(candidate.key)) == candidate.digest
+    return records.digest(state.store.peek(candidate.key)) == candidate.digest

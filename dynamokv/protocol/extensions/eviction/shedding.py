@@ -84,9 +84,9 @@ class Shedding:
 
     def _orphans(self) -> set[int]:
         """Those that are still being copied, and for which this member is responsible."""
-        state, record = self._state, self._state.topology
+        state, record = self._state, self._state.ring.topology
         assert record is not None
-        staying = state.up & {m.node_id for m in record.members if m.state is MemberState.UP}
+        staying = state.peers.up & {m.node_id for m in record.members if m.state is MemberState.UP}
         return {
             partition
             for partition, (owners, move) in enumerate(
@@ -95,7 +95,7 @@ class Shedding:
             if move is not None
             and move.phase is MovePhase.COPYING
             and staying.isdisjoint(owners)
-            and next(filter(state.up.__contains__, owners), None) == state.node_id
+            and next(filter(state.peers.up.__contains__, owners), None) == state.node_id
         }
 
     def _next_victims(self) -> list[Candidate]:
@@ -113,5 +113,5 @@ class Shedding:
                 if found is not None and found.is_marked:
                     victims.append(found)
         except StorageError:
-            self._state.damaged_read([partition_of(start)])
+            self._state.health.on_failed_read([partition_of(start)])
         return victims

@@ -104,7 +104,7 @@ class OwnerPolls:
         for owner, link in list(self._links.items()):
             if min(link.deadlines.values(), default=inf) <= now:
                 self._fail(owner)
-            is_able = owner in state.up and state.features.supports(owner, Feature.POLLS)
+            is_able = owner in state.peers.up and state.features.supports(owner, Feature.POLLS)
             may_begin = is_able or owner == state.node_id
             may_poll = (may_begin or link.was_answered) and now >= link.retry_at
             if may_poll and (poll := link.poller.next_poll(now, hold)):
@@ -119,7 +119,7 @@ class OwnerPolls:
         return effects
 
     def _send(self, owner: NodeId, link: _Link, poll: Poll, now: float) -> Send:
-        poll = poll._replace(id=self._state.new_id(), version=self._state.version)
+        poll = poll._replace(id=self._state.new_id(), version=self._state.ring.version)
         link.deadlines[poll.id] = now + poll.budget_ms / 1000
         self._state.calls[poll.id] = partial(self._on_answer, owner, poll)
         return Send(owner, poll)

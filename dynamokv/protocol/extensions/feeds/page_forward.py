@@ -26,7 +26,7 @@ class PageForward(ForwardOp):
     request: Scan | ReadPage
 
     def _next(self, state: ProcessState, now: float) -> list[Effect]:
-        owners = state.owners_of(partition_of(self.request.start))
+        owners = state.ring.owners_of(partition_of(self.request.start))
         self.untried.sort(key=lambda member: member not in owners)
         return [
             Send(it.peer, _understood(state, it.peer, it.message)) if type(it) is Send else it

@@ -77,7 +77,7 @@ class FeedServer(Mechanism):
     def on_poll(self, origin: Origin, poll: Poll) -> list[Effect]:
         """A poll of this process, of one of its workers or clients, or of a member."""
         state = self._state
-        is_member = state.is_member(origin.peer)
+        is_member = state.ring.is_member(origin.peer)
         sessions = (self._for_members if is_member else self._for_applications).get(poll.feed)
         if sessions is None or self._why_not():
             text = self._why_not() or "this member does not serve that feed to the sender"
@@ -86,8 +86,8 @@ class FeedServer(Mechanism):
         if sessions not in self._in_use:
             self._in_use = [it for it in self._feeds.values() if it in (sessions, *self._in_use)]
         effects = sessions.on_poll(origin, poll)
-        if is_member and poll.version < state.version and origin.peer != state.node_id:
-            effects.append(Send(origin.peer, m.KnownEpoch(state.epoch)))
+        if is_member and poll.version < state.ring.version and origin.peer != state.node_id:
+            effects.append(Send(origin.peer, m.KnownEpoch(state.ring.epoch)))
         return effects
 
     def on_publish(self, origin: Origin, publish: m.Publish) -> list[Effect]:
@@ -138,8 +138,8 @@ class FeedServer(Mechanism):
         """The failure of every request, if a member is known to be of an earlier release."""
         state = self._state
         for member, level in state.features.levels.items():
-            if level < Feature.POLLS and state.is_member(member):
-                return unsupported(f"the member at {state.address_of(NodeId(member))}")
+            if level < Feature.POLLS and state.ring.is_member(member):
+                return unsupported(f"the member at {state.ring.address_of(NodeId(member))}")
         return None
 
     def _for_others(self, effects: list[Effect]) -> list[Effect]:

@@ -50,9 +50,9 @@ class Stakes(NamedTuple):
 def stakes_of(state: ProcessState, shares: Mapping[frozenset[NodeId], Sized]) -> Stakes:
     """The average over a holder's partitions. ``shares`` has these by their other owners."""
     trips, partitions = state.round_trips, sum(map(len, shares.values()))
-    if not (trips.distances and partitions and state.topology):
+    if not (trips.distances and partitions and state.ring.topology):
         return Stakes()
-    places = {it.node_id: (it.region, it.zone) for it in state.topology.members}
+    places = {it.node_id: (it.region, it.zone) for it in state.ring.topology.members}
     read = write = 0.0
     for others, shared in shares.items():
         saved = trips.to_majority([state.node_id, *others])

@@ -135,12 +135,12 @@ class Borrower:
         """Why a member lends nothing to this process; empty if it has the loans that it wants.
         Any thread may ask."""
         state, now = self._state, self._state.clock.monotonic()
-        for peer in state.member_ids:
+        for peer in state.ring.member_ids:
             until, reason = self._refusals.get(peer, (-inf, 0))
             if now < until + limits.UPKEEP_SECONDS:
-                return f"{state.address_of(peer)} {_REFUSALS.get(reason, 'refuses')}"
+                return f"{state.ring.address_of(peer)} {_REFUSALS.get(reason, 'refuses')}"
             if state.features.lacks(peer, Feature.LOANS):
-                return f"{state.address_of(peer)} runs an earlier release"
+                return f"{state.ring.address_of(peer)} runs an earlier release"
         return "" if any(loan.names for loan in self.loans.copy().values()) else TOO_FEW_READS
 
     def has(self, name: bytes) -> bool:
@@ -149,12 +149,12 @@ class Borrower:
 
     def tick(self, now: float) -> list[Effect]:
         """Begin and renew the loans that pay, and return the others."""
-        if self._state.topology is None:
+        if self._state.ring.topology is None:
             return self.return_all()
         if now < self._not_before:
             return []
         self._not_before = now + self._period
-        others = (it for it in self._state.member_ids if it != self._state.node_id)
+        others = (it for it in self._state.ring.member_ids if it != self._state.node_id)
         if any(self._may_ask(peer, now) for peer in others):
             for name, seconds in self.demand.frequent(now):
                 self._want(name, seconds, now)
@@ -166,7 +166,7 @@ class Borrower:
 
     def _want(self, name: bytes, seconds: float, now: float) -> None:
         state = self._state
-        owners = state.owners[partition_of(state.locate(name)[0])]
+        owners = state.ring.owners[partition_of(state.ring.locate(name)[0])]
         present = [it for it in owners if it in self.loans and name in self.loans[it].names]
         in_turn = sorted(state.nearest_first(owners), key=lambda it: self._late.left_ms(it, now))
         others = takewhile(lambda it: not self._refuses_newcomers(it, now), in_turn)
@@ -195,7 +195,7 @@ class Borrower:
 
     def _may_ask(self, peer: bytes, now: float) -> bool:
         state = self._state
-        if peer not in state.up or not state.features.supports(peer, Feature.LOANS):
+        if peer not in state.peers.up or not state.features.supports(peer, Feature.LOANS):
             return False
         is_paused = self._pauses.left_ms(peer, now) or now < self._refusals.get(peer, (now, 0))[0]
         return not is_paused and (peer in self.loans or len(self.loans) < LENDERS_MAX)
@@ -307,7 +307,9 @@ class Borrower:
     def on_topology_changed(self) -> None:
         """Keys may have other owners, and this member may be one of them."""
         self._estimates.clear()
-        self._refusals = {at: it for at, it in self._refusals.items() if self._state.is_member(at)}
+        self._refusals = {
+            at: it for at, it in self._refusals.items() if self._state.ring.is_member(at)
+        }
         for loan in self.loans.values():
             loan.wanted.clear()
             loan.asked.clear()

@@ -83,7 +83,9 @@ class Comparisons:
         groups: dict[frozenset[NodeId], list[int]] = {}
         for partition in sorted(state.leases.copies.partitions):
             if partition in lingering or not settled.is_whole(partition):
-                groups.setdefault(frozenset(state.owners[partition]) - absent, []).append(partition)
+                groups.setdefault(frozenset(state.ring.owners[partition]) - absent, []).append(
+                    partition
+                )
         for grantors, partitions in groups.items():
             if all(state.features.supports(it, Feature.SUMMARIES) for it in grantors):
                 for at in range(0, len(partitions), PARTITIONS_AT_ONCE):
@@ -98,7 +100,8 @@ class Comparisons:
             if grantors:
                 self._question = question
                 return [
-                    Send(it, AskSummary(id, state.epoch, partitions)) for it in sorted(grantors)
+                    Send(it, AskSummary(id, state.ring.epoch, partitions))
+                    for it in sorted(grantors)
                 ]
             self._conclude(question)
         return []
@@ -117,20 +120,20 @@ class Comparisons:
         state, summaries = self._state, [*question.summaries.values()]
         found, wanted = dict[int, tuple[int, int]](), dict[NodeId, dict[int, bytes]]()
         for at, partition in enumerate(question.partitions):
-            owners, equal, decided = state.owners[partition], _equal(summaries, at), 0
+            owners, equal, decided = state.ring.owners[partition], _equal(summaries, at), 0
             for summary in summaries:
                 decided |= summary.decided[at]
             if len(summaries) == len(owners) and equal & ~decided:
                 if len(owners) == 1 or is_fenced(summaries, at):
                     decided = ALL_BRANCHES
                 else:
-                    first = min(owners, key=state.full.__contains__)
+                    first = min(owners, key=state.peers.full.__contains__)
                     wanted.setdefault(first, {})[partition] = max(it.terms[at] for it in summaries)
             found[partition] = equal, equal & decided
         self._settled.on_compared(question.began, found)
         effects: list[Effect] = []
         for first, terms in wanted.items():
-            message = TakeTerms(state.epoch, [*terms], [*terms.values()])
+            message = TakeTerms(state.ring.epoch, [*terms], [*terms.values()])
             is_own = first == state.node_id
             effects += take_terms(state, first, message) if is_own else [Send(first, message)]
         return effects

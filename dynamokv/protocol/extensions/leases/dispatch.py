@@ -99,10 +99,10 @@ class ReadLeases(Mechanism):
     def start(self) -> None:
         """Honour what the earlier run may have granted. A member without files had none."""
         state = self._state
-        state.leases.term.start(is_damaged=state.store_damaged)
+        state.leases.term.start(is_damaged=state.health.store_damaged)
         self.lender.start()
         if state.settings.has_witnesses:
-            shared = [owners for owners in set(state.owners) if state.node_id in owners]
+            shared = [owners for owners in set(state.ring.owners) if state.node_id in owners]
             self._grants.assume(sorted(frozenset().union(*shared) - {state.node_id}))
 
     @property
@@ -175,9 +175,9 @@ class ReadLeases(Mechanism):
                 else:
                     self.reads_for_others += len(names)
                 return [answer(origin, reply)]
-        if not (state.owners and may_be_local(state, request)):
+        if not (state.ring.owners and may_be_local(state, request)):
             return None
-        if state.owns_all or state.owns(names[0]):
+        if state.ring.owns_all or state.ring.owns(names[0]):
             self.holder.on_miss(len(names))
             cause = "unsettled" if self._gate.ends and self._is_leased(names[0]) else "no_lease"
         else:
@@ -189,7 +189,7 @@ class ReadLeases(Mechanism):
         return None
 
     def _is_leased(self, name: bytes) -> bool:
-        copies, key = self._copies, self._state.locate(name)[0]
+        copies, key = self._copies, self._state.ring.locate(name)[0]
         return partition_of(key) in copies.partitions and copies.seconds_left() > 0
 
     def _on_drop(self, peer: bytes, message: wire.DropCopies) -> list[Effect]:
@@ -214,7 +214,10 @@ class ReadLeases(Mechanism):
     ) -> list[Effect]:
         state, holder = self._state, NodeId(peer)
         now = state.clock.monotonic()
-        if not request.epoch == state.epoch == state.stored_epoch or not state.is_member(holder):
+        if (
+            not request.epoch == state.ring.epoch == state.ring.stored_epoch
+            or not state.ring.is_member(holder)
+        ):
             return []
         if self._answers.is_overdue(holder, now):
             return []
@@ -244,6 +247,11 @@ class ReadLeases(Mechanism):
         """A member has answered. If it has heard of this run, it has no lease of an earlier one."""
         state = self._state
         lease = self._grants.leases.get(peer)
-        if lease and lease.is_assumed and state.is_member(peer) and peer not in state.unheard:
+        if (
+            lease
+            and lease.is_assumed
+            and state.ring.is_member(peer)
+            and peer not in state.peers.unheard
+        ):
             return self._answers.on_lease_ended(peer, state.clock.monotonic())
         return []

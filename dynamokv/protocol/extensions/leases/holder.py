@@ -174,7 +174,7 @@ class LeaseHolder:
                 shares.append(owners.difference(away))
             if not (owners.isdisjoint(refusing) and self._can_spare(owners, without)):
                 peer = min(owners.intersection(refusing) or owners & without)
-                self.why_not = f"{state.address_of(peer)} {reasons[peer]}"
+                self.why_not = f"{state.ring.address_of(peer)} {reasons[peer]}"
         if not self._shares:
             self.why_not = "this member owns no partition that is not moving"
         return self._ask(shares, now, without if shares else frozenset())
@@ -201,21 +201,21 @@ class LeaseHolder:
         state = self._state
         if state.settings.request_timeout < 2 * self._lease_seconds:
             return f"this member {_REFUSALS[RefusalReason.SHORT_TIMEOUT]}"
-        if unfit := eligibility.why_not(state, eligibility.HOLD_LEASE):
-            return unfit.text
+        if unfit := state.health.why_not(eligibility.HOLD_LEASE):
+            return unfit
         if not self._balance.pays:
             return "leases would cost more than they save: too few reads"
         # The last level counts also while a member is down.
         levels, needed = state.features.last_levels, Feature.READ_LEASES
-        outdated = [peer for peer in state.member_ids if levels.get(peer, needed) < needed]
-        return f"{state.address_of(min(outdated))} runs an earlier release" if outdated else ""
+        outdated = [peer for peer in state.ring.member_ids if levels.get(peer, needed) < needed]
+        return f"{state.ring.address_of(min(outdated))} runs an earlier release" if outdated else ""
 
     def _why_away(self, peer: NodeId) -> str:
         """Why this member cannot be asked for a lease."""
         state = self._state
-        if peer not in state.up:
+        if peer not in state.peers.up:
             return "is down"
-        is_silent = peer in state.unheard or peer not in state.features.levels
+        is_silent = peer in state.peers.unheard or peer not in state.features.levels
         return "has not answered yet" if is_silent else ""
 
     def _is_late(self, peer: NodeId, now: float) -> bool:
@@ -261,7 +261,7 @@ class LeaseHolder:
         self._sent[self._number] = now, state.clock.wall_ms()
         self._sent.pop(self._number - RENEWALS, None)
         term_ms = round(self._lease_seconds * 1000)
-        request = LeaseRequest(self._run, self._number, state.epoch, 0, term_ms)
+        request = LeaseRequest(self._run, self._number, state.ring.epoch, 0, term_ms)
         partial = PartialLeaseRequest(*request, sorted(without))
         for peer in wanted:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
@@ -337,17 +337,14 @@ class LeaseHolder:
 
     def on_topology_changed(self) -> None:
         state, self._shares, self._weighed = self._state, {}, None
-        for partition, owners in enumerate(state.owners):
+        for partition, owners in enumerate(state.ring.owners):
             if state.node_id not in owners:
                 continue
-            if (
-                eligibility.why_not(state, eligibility.HOLD_LEASE, (partition,))
-                is not eligibility.MOVING
-            ):
+            if state.health.why_not(eligibility.HOLD_LEASE, (partition,)) is not eligibility.MOVING:
                 others = frozenset(owners) - {state.node_id}
-                if others.issubset(state.member_ids):
+                if others.issubset(state.ring.member_ids):
                     self._shares.setdefault(others, []).append(partition)
-        self._runs = {peer: run for peer, run in self._runs.items() if state.is_member(peer)}
+        self._runs = {peer: run for peer, run in self._runs.items() if state.ring.is_member(peer)}
         self._forget(self._grantors)
         self._reset()
         if self.due < inf:

@@ -56,7 +56,7 @@ class Lender:
         """Honour what the earlier run may have lent."""
         state = self._state
         self._has_row = state.leases.copies.durable(LENDING_ROW) != b""
-        if self._has_row or (state.store_damaged and self._holder is not None):
+        if self._has_row or (state.health.store_damaged and self._holder is not None):
             self._loans.assume(state.leases.term.assumed_until)
 
     def on_renewal(self, peer: bytes, request: LoanRequest) -> list[Effect] | None:
@@ -81,9 +81,9 @@ class Lender:
             return []
         loan.peer, loan.number = peer, request.number
         loan.until = max(loan.until, state.leases.copies.until[0])
-        loans.take_back(loan, [state.locate(name)[0] for name in request.unused])
-        if state.note_reads is not None:
-            state.note_reads(request.used)
+        loans.take_back(loan, [state.ring.locate(name)[0] for name in request.unused])
+        if state.store.note_reads is not None:
+            state.store.note_reads(request.used)
         lent = self._lend(loan, request) if request.wanted else {}
         times_ms = int(left / MARGIN * 1000), round(state.leases.term.seconds / RENEWALS * 1000)
         grant = LoanGranted(*request[:2], loan.generation, *times_ms, [*lent], [*lent.values()])
@@ -93,7 +93,7 @@ class Lender:
         loans, pause_ms = self._loans, round(REFUSAL_MS * self._state.settings.lease_time_scale)
         if self._holder is None:
             return LoanRefused(NoLoan.SWITCHED_OFF, pause_ms)
-        if self._state.has_rate_limits:
+        if self._state.load.has_rate_limits:
             return LoanRefused(NoLoan.RATE_LIMITED, pause_ms)
         if left_ms := loans.pauses.left_ms(run, now):
             return LoanRefused(NoLoan.SLOW_BORROWER, left_ms)
@@ -112,7 +112,7 @@ class Lender:
         room, size = min(LENT_MAX - in_all, limits.LOAN_KEYS_MAX - len(loan.keys)), 0
         wall_ms = max(state.clock.wall_ms(), wall_ms_of(state.hybrid.last))
         for name, span_ms in zip(request.wanted, request.spans_ms, strict=True):
-            key = state.locate(name)[0]
+            key = state.ring.locate(name)[0]
             has_room = size < GRANT_BYTES and (key in loan.keys or len(lent) < room)
             if not has_room or partition_of(key) not in copies.partitions:
                 continue

@@ -48,7 +48,7 @@ def only_reads(request: m.AtomicRequest | m.AtomicBatch) -> bool:
 def may_be_local(state: ProcessState, request: Any) -> bool:
     """Whether a copy would save this request of ``READS`` its quorum."""
     if type(request) is m.GetRequest:
-        return request.level in _MAJORITIES and request.level not in state.regional
+        return request.level in _MAJORITIES and request.level not in state.ring.regional
     return only_reads(request) and not is_lease_name(request.names[0])
 
 
@@ -59,19 +59,19 @@ def is_nearer(state: ProcessState, request: Any) -> bool:
         state.settings.read_lease and may_be_local(state, request)
     ):
         return False
-    owners, trips = state.locate_all(request.names)[1], state.round_trips
+    owners, trips = state.ring.locate_all(request.names)[1], state.round_trips
     if not owners or state.node_id in owners or not trips.to_majority(owners):
         return False
-    return bool(state.up.intersection(owners).difference(state.slow, trips.distances))
+    return bool(state.peers.up.intersection(owners).difference(state.peers.slow, trips.distances))
 
 
 def overlaps_local_quorum(state: ProcessState, level: int, owners: Sequence[NodeId]) -> bool:
     """Whether this level is a number of owners that overlaps the ``LOCAL_QUORUM`` of one of several
     regions. Such a read cannot use a copy, because those writes wait for no holder."""
-    assert state.topology is not None
+    assert state.ring.topology is not None
     if level in MAJORITIES:
         return False
-    parts = state.topology.by_region(owners).values()
+    parts = state.ring.topology.by_region(owners).values()
     smallest = replicas_needed(Consistency.LOCAL_QUORUM, min(map(len, parts)))
     return len(parts) > 1 and level + smallest > len(owners)
 
@@ -80,21 +80,25 @@ def _records(
     table: CopyReader, state: ProcessState, id: int, request: m.GetRequest
 ) -> m.GetDone | None:
     # A write at LOCAL_QUORUM waits for no holder, so a read that has to see it cannot use a copy.
-    if request.level == Consistency.ALL or request.level in state.regional or not state.topology:
+    if (
+        request.level == Consistency.ALL
+        or request.level in state.ring.regional
+        or not state.ring.topology
+    ):
         return None
     if (copies := _copies(table, request.names)) is None:
         return None
-    owners = state.shared_owners or state.locate(request.names[0])[1]
+    owners = state.ring.shared_owners or state.ring.locate(request.names[0])[1]
     needed = replicas_needed(request.level, len(owners))
     # A reader that has missed the end of a move would name the wrong owners.
     if needed > len(owners) // 2 + 1 or type(owners) is JointOwners:
         return None
-    if state.regional and overlaps_local_quorum(state, request.level, owners):
+    if state.ring.regional and overlaps_local_quorum(state, request.level, owners):
         return None
     found = [copy[SEAL_BYTES:] for copy in copies]
     seals = [copy[:SEAL_BYTES] for copy in copies] if request.sealed else []
     # By its lease, each owner vouches for a copy.
-    return m.GetDone(id, state.epoch, needed, [*owners], found, seals)
+    return m.GetDone(id, state.ring.epoch, needed, [*owners], found, seals)
 
 
 def _copies(table: CopyReader, names: list[bytes]) -> list[bytes] | None:

@@ -33,13 +33,13 @@ from dynamokv.wire.messages.read_leases import (
 def summary_of(state: NodeState, id: int, partitions: list[int]) -> StoreSummary:
     settled, summary = state.leases.copies.settled, StoreSummary(id, [], [], [], [], [])
     settled.seed = state.trees.seed
-    is_unsure = state.in_grace or state.leases.loans.total()
+    is_unsure = state.health.in_grace or state.leases.loans.total()
     recalled = [] if is_unsure else [it.keys or () for it in state.leases.loans.recalls.values()]
     busy = settled.branches_of(chain(state.reader.staged, *recalled), partitions)
     unsettled = settled.branches_of(settled.unsettled, partitions)
     for partition in partitions:
         tree = state.trees.tree(partition)
-        if is_unsure or eligibility.why_not(state, eligibility.PROMISE, (partition,)):
+        if is_unsure or state.health.why_not(eligibility.PROMISE, (partition,)):
             tree = None
         term, promised = _promise(state, partition)
         summary.branches.append(b"" if tree is None else tree.branches())
@@ -52,8 +52,8 @@ def summary_of(state: NodeState, id: int, partitions: list[int]) -> StoreSummary
 
 def _promise(state: NodeState, partition: int) -> tuple[bytes, int]:
     """The promised term, unless it is of an earlier version, whose requests are refused anyway."""
-    assert state.topology is not None
-    terms, version = state.terms, state.topology.versions[partition]
+    assert state.ring.topology is not None
+    terms, version = state.terms, state.ring.topology.versions[partition]
     term = terms.promised_in(partition, version)
     if term[:8] < version.to_bytes(8):
         return b"", Promised.IN_USE
@@ -71,9 +71,12 @@ def is_fenced(summaries: list[StoreSummary], at: int) -> bool:
 def _may_serve(
     state: NodeState, peer: bytes, message: AskSummary | TakeTerms | PromiseTerms
 ) -> bool:
-    is_current = message.epoch == state.epoch == state.stored_epoch and peer not in state.unheard
+    is_current = (
+        message.epoch == state.ring.epoch == state.ring.stored_epoch
+        and peer not in state.peers.unheard
+    )
     both = {peer, state.node_id}
-    return is_current and all(both.issubset(state.owners_of(it)) for it in message.partitions)
+    return is_current and all(both.issubset(state.ring.owners_of(it)) for it in message.partitions)
 
 
 def serve_summary(state: NodeState, peer: bytes, message: AskSummary) -> list[Effect]:
@@ -84,30 +87,32 @@ def serve_summary(state: NodeState, peer: bytes, message: AskSummary) -> list[Ef
 
 def take_terms(state: NodeState, peer: bytes, message: TakeTerms) -> list[Effect]:
     """Have all owners promise an own term that is not below the given one."""
-    if not (_may_serve(state, peer, message) and state.writable):
+    if not (_may_serve(state, peer, message) and state.health.writable):
         return []
-    assert state.topology is not None
+    assert state.ring.topology is not None
     own, shared = dict[int, bytes](), dict[NodeId, dict[int, bytes]]()
     for partition, highest in zip(message.partitions, message.terms, strict=True):
         state.terms.give_up(partition, highest)
-        own[partition] = state.terms.own(partition, state.topology.versions[partition], state.actor)
-        for owner in state.other_owners(partition):
+        own[partition] = state.terms.own(
+            partition, state.ring.topology.versions[partition], state.dots.actor
+        )
+        for owner in state.ring.other_owners(partition):
             shared.setdefault(owner, {})[partition] = own[partition]
     asked = [
-        Send(it, PromiseTerms(state.epoch, [*of], [*of.values()])) for it, of in shared.items()
+        Send(it, PromiseTerms(state.ring.epoch, [*of], [*of.values()])) for it, of in shared.items()
     ]
     return [*_store(state, own.items()), *asked]
 
 
 def promise_terms(state: NodeState, peer: bytes, message: PromiseTerms) -> list[Effect]:
-    if not (_may_serve(state, peer, message) and state.writable):
+    if not (_may_serve(state, peer, message) and state.health.writable):
         return []
     return _store(state, zip(message.partitions, message.terms, strict=True))
 
 
 def _store(state: NodeState, terms: Iterable[tuple[int, bytes]]) -> list[Effect]:
-    assert state.topology is not None
-    versions, promised_in = state.topology.versions, state.terms.promised_in
+    assert state.ring.topology is not None
+    versions, promised_in = state.ring.topology.versions, state.terms.promised_in
     new = {it: term for it, term in terms if term >= promised_in(it, versions[it])}
     rows = [row for it in new.items() for row in state.terms.promise(*it)]
     return [Write(state.reader.stage(rows), TermsStored(new))] if rows else []

@@ -79,8 +79,8 @@ class AtomicBatchOp(AtomicSteps):
         """Begin. Under another topology, the sender begins again."""
         if self.epoch:
             return self._repeat("the owners of the keys changed during the request")
-        self.epoch = state.epoch
-        self.keys, owners = state.locate_all(self.request.names)
+        self.epoch = state.ring.epoch
+        self.keys, owners = state.ring.locate_all(self.request.names)
         if owners is None or state.node_id not in owners or why_not_here(state, self.keys):
             return self._repeat("the keys have other owners now")
         self.owners = owners
@@ -91,7 +91,7 @@ class AtomicBatchOp(AtomicSteps):
 
     def _read_own(self, state: NodeState, keys: Iterable[bytes]) -> list[Effect]:
         """Read what this node holds, and take the first step."""
-        assert state.topology is not None
+        assert state.ring.topology is not None
         newest = state.reader.newest
         self.calls = list(map(decode_call, self.request.names, self.request.calls))
         # Deciding on a lock resets its expiry timer, even if the decision is then discarded. So a

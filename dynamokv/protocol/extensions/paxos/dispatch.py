@@ -55,12 +55,15 @@ SEEN_MAX: Final = 4096
 def _leads(state: NodeState, name: bytes) -> bool:
     """Whether this node is the owner that coordinates a key, and can do so."""
     is_first = first_up(state, name) == state.node_id
-    return is_first and not awaits_repair(state, state.locate(name)[0], eligibility.PROPOSE)
+    return is_first and not awaits_repair(state, state.ring.locate(name)[0], eligibility.PROPOSE)
 
 
 def passes_on(state: NodeState, sender: bytes, name: bytes) -> bool:
     """Whether this node serves a peer's request as one of its own (``nearest_owner.py``)."""
-    owners, is_far = state.locate(name)[1], first_up(state, name) in state.round_trips.distances
+    owners, is_far = (
+        state.ring.locate(name)[1],
+        first_up(state, name) in state.round_trips.distances,
+    )
     return is_far and state.node_id in owners and sender not in replicas_of(owners)
 
 
@@ -95,7 +98,7 @@ class AtomicCoordinator:
         return self._start(origin, request)
 
     def _begin_for(self, state: NodeState, peer: bytes, request: Any) -> list[Effect] | None:
-        if not state.writable:
+        if not state.health.writable:
             return None
         if not self._is_new((peer, request.id, request.version)):
             return []
@@ -113,7 +116,7 @@ class AtomicCoordinator:
     def _start(self, origin: Origin, request: Any) -> list[Effect]:
         state, pending, is_own = self._state, self._pending, origin.peer == LOCAL
         kind: type[Any] = AtomicBatchOp if type(request) is AtomicBatch else AtomicOp
-        if is_own and only_reads(request) and state.owns(request.names[0]):
+        if is_own and only_reads(request) and state.ring.owns(request.names[0]):
             kind = AtomicReadsOp
         else:
             leads = not is_own or _leads(state, request.names[0])

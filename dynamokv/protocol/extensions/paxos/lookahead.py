@@ -49,30 +49,32 @@ class Lookahead:
     def begin(self) -> list[Effect]:
         """Begin a round over all partitions, unless one has just begun for these owners."""
         state, now = self._state, self._state.clock.monotonic()
-        if self._version == state.version and now < self._retry_at:
+        if self._version == state.ring.version and now < self._retry_at:
             return []
-        self._version, self._retry_at = state.version, now + RETRY_SECONDS
+        self._version, self._retry_at = state.ring.version, now + RETRY_SECONDS
         while self._open:
             del state.calls[self._open.pop()]
-        self._left = iter(range(len(state.owners)))
+        self._left = iter(range(len(state.ring.owners)))
         return self._go_on()
 
     def _go_on(self) -> list[Effect]:
         """Claim the next partitions that this node should survey."""
         state, effects = self._state, list[Effect]()
         while len(self._open) < CLAIMS_MAX and (partition := next(self._left, None)) is not None:
-            if state.owners_of(partition)[:1] != (state.node_id,):
+            if state.ring.owners_of(partition)[:1] != (state.node_id,):
                 continue
-            assert state.topology is not None
-            term = state.terms.own(partition, state.topology.versions[partition], state.actor)
+            assert state.ring.topology is not None
+            term = state.terms.own(
+                partition, state.ring.topology.versions[partition], state.dots.actor
+            )
             if self._surveys.is_due(partition, term):
                 effects += self._claim(unused_key(partition), term)
         return effects
 
     def _claim(self, key: bytes, term: bytes) -> list[Effect]:
         state = self._state
-        quorum = quorum_of(state, Consistency.QUORUM, *state.owner_sets([key]))
-        claim = Claim(state.new_id(), state.version, BUDGET_MS, term, [key], [0])
+        quorum = quorum_of(state, Consistency.QUORUM, *state.ring.owner_sets([key]))
+        claim = Claim(state.new_id(), state.ring.version, BUDGET_MS, term, [key], [0])
         self._open.add(claim.id)
         state.calls[claim.id] = partial(self._on_answer, claim, quorum)
         effects: list[Effect] = []

@@ -51,9 +51,9 @@ _new: Final = tuple.__new__
 
 def own_term(state: NodeState, key: bytes) -> bytes:
     """The term under which this node coordinates requests for a key."""
-    assert state.topology is not None
+    assert state.ring.topology is not None
     partition = key[0] << 8 | key[1]  # ``partition_of``, inlined: each write comes here
-    return state.terms.own(partition, state.topology.versions[partition], state.actor)
+    return state.terms.own(partition, state.ring.topology.versions[partition], state.dots.actor)
 
 
 class AtomicState:
@@ -144,15 +144,15 @@ ALL_OWNERS_SECONDS: Final = 0.05
 
 def first_up(state: NodeState, name: bytes) -> NodeId | None:
     """The owner that coordinates the requests for an atomic key. A full disk comes last."""
-    return first_up_in(state, partition_of(state.locate(name)[0]))
+    return first_up_in(state, partition_of(state.ring.locate(name)[0]))
 
 
 def first_up_in(state: NodeState, partition: int) -> NodeId | None:
     """``first_up`` for all keys of a partition."""
-    owners = state.owners[partition]
-    if state.full:
-        owners = tuple(sorted(owners, key=state.full.__contains__))
-    return next(filter(state.up.__contains__, owners), None)
+    owners = state.ring.owners[partition]
+    if state.peers.full:
+        owners = tuple(sorted(owners, key=state.peers.full.__contains__))
+    return next(filter(state.peers.up.__contains__, owners), None)
 
 
 def settle(
@@ -173,9 +173,9 @@ def settle(
             own = _is_sole_writer(state, key, register, term)
             register = atomic.lock_timers.localize(key, register, wall_ms, own=own)
     known = register is None or register.term == term
-    if state.clears and register is not None and not known:
+    if state.ring.clears and register is not None and not known:
         applied = register.outcome_of(request.token)
-        register = emptied(state.clears, key, register, state.node_id, state.actor)
+        register = emptied(state.ring.clears, key, register, state.node_id, state.dots.actor)
         if applied and not register.applied:
             raise Uncertain
     if request.action == READ and known:
@@ -184,7 +184,7 @@ def settle(
             return outcome, b""
     if not known:
         state.hybrid.observe(max(records.context_of(record).values()), wall_ms)
-    time = state.hybrid.tick(wall_ms, records.time_of(record, state.actor) if record else 0)
+    time = state.hybrid.tick(wall_ms, records.time_of(record, state.dots.actor) if record else 0)
     # A clock that is far behind does not follow the last version, but the next one must.
     version = time if register is None or time > register.version else register.version + 1
     outcome, change = decide(register, request, version, wall_ms)
@@ -204,7 +204,7 @@ def settle(
         # Versions after its collection are above the horizon, and so above this one.
         expires_ms = max(expires_ms, wall_ms_of(version) + 1)
     written = records.encode_over(
-        record, state.actor, time, change.encode(), tombstone=False, expires_ms=expires_ms
+        record, state.dots.actor, time, change.encode(), tombstone=False, expires_ms=expires_ms
     )
     if written[ENTRY_COUNT] > SHORT:
         written = with_floor(state, key, written)
@@ -235,14 +235,16 @@ def may_stand(state: NodeState, key: bytes, register: Register | None, term: byt
     read leases it is better written again, because each later read would need all owners too."""
     if register is None or register.term >= term or not state.settings.read_lease:
         return False
-    owners, lacks = state.owners[partition_of(key)], state.features.lacks
-    are_fit = state.up.issuperset(owners) and not any(lacks(it, Feature.SUMMARIES) for it in owners)
-    return are_fit and not (state.clears or is_lock_row(key))
+    owners, lacks = state.ring.owners[partition_of(key)], state.features.lacks
+    are_fit = state.peers.up.issuperset(owners) and not any(
+        lacks(it, Feature.SUMMARIES) for it in owners
+    )
+    return are_fit and not (state.ring.clears or is_lock_row(key))
 
 
 def _is_sole_writer(state: NodeState, key: bytes, register: Register, term: bytes) -> bool:
     """Whether this node is the only owner of a key, and was so when the register was written."""
-    return len(state.owners[partition_of(key)]) == 1 and register.term[:8] == term[:8]
+    return len(state.ring.owners[partition_of(key)]) == 1 and register.term[:8] == term[:8]
 
 
 class AtomicOp(AtomicSteps):
@@ -267,8 +269,8 @@ class AtomicOp(AtomicSteps):
     def start(self, state: NodeState) -> list[Effect]:
         """Begin, or begin again under another topology or a higher term. What was proposed before
         is recognised by its token."""
-        self.epoch, self.waits = state.epoch, False
-        self.key, owners = state.locate(self.request.names[0])
+        self.epoch, self.waits = state.ring.epoch, False
+        self.key, owners = state.ring.locate(self.request.names[0])
         if state.node_id not in owners:
             return self._end(FailedCode.REGROUP, "the key has other owners now")
         term, self.term = self.term, own_term(state, self.key)
@@ -334,7 +336,7 @@ class AtomicOp(AtomicSteps):
             return []
         if self.outcome is not None:
             return self._finish(state, self.outcome, is_covered=True)
-        if self.epoch != state.epoch and self.term != own_term(state, self.key):
+        if self.epoch != state.ring.epoch and self.term != own_term(state, self.key):
             # The partition may have moved, and this node may have deleted its copy.
             return self.start(state)
         record = self._read(state)
@@ -357,7 +359,7 @@ class AtomicOp(AtomicSteps):
     def _claim(self, state: NodeState, record: bytes) -> list[Effect]:
         """Ask a majority for a promise, and for what they hold; the others if that takes long."""
         self.record, self.outcome, self.found = record, None, ()
-        others = self._begin(state, state.locate(self.request.names[0])[1])
+        others = self._begin(state, state.ring.locate(self.request.names[0])[1])
         if self.quorum.verdict is Verdict.LOST:
             return self._end(*self.quorum.why_not(state))
         digests = [records.digest(record)]
@@ -422,7 +424,7 @@ class AtomicOp(AtomicSteps):
         if self.term != own_term(state, self.key):
             return self._give_way(state, promised_for(state, self.key))
         self.record, self.outcome = record, outcome
-        others = self._begin(state, state.locate(self.request.names[0])[1])
+        others = self._begin(state, state.ring.locate(self.request.names[0])[1])
         if self.quorum.verdict is Verdict.LOST:
             return self._fail("")
         self.proposed = True
@@ -438,7 +440,7 @@ class AtomicOp(AtomicSteps):
         try:
             return state.reader.newest(self.key) or records.ABSENT
         except StorageError:
-            state.damaged_read([partition_of(self.key)])
+            state.health.on_failed_read([partition_of(self.key)])
             return None
 
     # --- the end ----------------------------------------------------------------------------------
@@ -449,7 +451,7 @@ class AtomicOp(AtomicSteps):
         state.counters["atomic_outbid"] += 1
         if first_up(state, self.request.names[0]) != state.node_id:
             return self._end(FailedCode.REGROUP, "another owner coordinates the key now")
-        pause = state.patience(RIVAL_SECONDS, state.replicas(partition_of(self.key)))
+        pause = state.patience(RIVAL_SECONDS, state.ring.replicas(partition_of(self.key)))
         self.quorum = QuorumOperation.quorum
         self.waits, self.id = True, state.new_id()
         self.turn = state.clock.monotonic() + state.rng.random() * pause

@@ -43,11 +43,11 @@ _READ: Final = AtomicRequest(0, 0, 0, [], Action.READ, b"", ANY_VERSION, 0, Fals
 
 def may_be_decided(state: NodeState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:
     """This node's durable term, record and register of a key, unless they need a proposal."""
-    assert state.topology is not None
+    assert state.ring.topology is not None
     partition, record = partition_of(key), state.reader.visible(key) or records.ABSENT
     term, register = state.terms.stored.get(partition, b""), latest(record)
     is_of_term = not record or (register is not None and register.term == term)
-    is_current = term[:8] == state.topology.versions[partition].to_bytes(8)
+    is_current = term[:8] == state.ring.topology.versions[partition].to_bytes(8)
     return (term, record, register) if is_of_term and is_current else None
 
 

@@ -31,20 +31,20 @@ DAMAGED: Final = (
 
 def promised_for(state: NodeState, key: bytes) -> bytes:
     """The term below which this node refuses requests for a key."""
-    assert state.topology is not None
+    assert state.ring.topology is not None
     partition = key[0] << 8 | key[1]  # ``partition_of``, inlined: each owner does it for each write
-    return state.terms.promised_in(partition, state.topology.versions[partition])
+    return state.terms.promised_in(partition, state.ring.topology.versions[partition])
 
 
 def awaits_repair(state: NodeState, key: bytes, use: eligibility.Use = eligibility.PROMISE) -> bool:
     """Whether this node's copy of a key is not fit for this use. If it is damaged, the repair
     begins now, unless it has."""
-    unfit = eligibility.why_not(state, use, map(partition_of, (key,)))
+    unfit = state.health.why_not(use, map(partition_of, (key,)))
     if unfit is None:
         return False
     # Without a tree, the builder finds the damage, unless its quarantine is just being lifted.
     if unfit is eligibility.DAMAGED and partition_of(key) in state.trees.by_partition:
-        state.damaged_read([partition_of(key)])
+        state.health.on_failed_read([partition_of(key)])
     return True
 
 
@@ -59,7 +59,7 @@ def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
     try:
         record, durable = state.reader.newest(key), state.reader.visible(key)
     except StorageError as error:
-        state.damaged_read([partition_of(key)])
+        state.health.on_failed_read([partition_of(key)])
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
     rows: list[Row] = list(state.terms.promise(partition_of(key), message.term))
     if record is not None and record != durable:
@@ -83,15 +83,15 @@ def serve_propose(
     if term < promised:
         catch_up_soon(state, message)
         return [Send(peer, Outbid(id, promised))]
-    if state.memory_full or is_lock_row(keys[0]):
+    if state.health.memory_full or is_lock_row(keys[0]):
         return _accept(timers, state, peer, message)
     return supersede(state, peer, id, keys, found, CALL) or _accept(timers, state, peer, message)
 
 
 def agrees(state: NodeState, message: ClaimAll) -> bool:
     """Whether these terms are promised, and these are the records, all of it durable."""
-    assert state.topology is not None
-    versions, promised_in = state.topology.versions, state.terms.promised_in
+    assert state.ring.topology is not None
+    versions, promised_in = state.ring.topology.versions, state.terms.promised_in
     stored, visible, digest = state.terms.stored, state.reader.visible, records.digest
     if len(message.digests) != len(message.keys):
         return False

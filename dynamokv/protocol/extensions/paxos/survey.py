@@ -166,7 +166,7 @@ class Surveys:
         state = self._state
         survey.id, survey.retry_at = state.new_id(), state.clock.monotonic() + RETRY_SECONDS
         state.calls[survey.id] = partial(self._on_answer, survey, handler)
-        return survey.id, state.version, BUDGET_MS
+        return survey.id, state.ring.version, BUDGET_MS
 
     def _on_answer(
         self,

@@ -76,14 +76,14 @@ class Ballots:
         self._value, self._until = value, now + ATTEMPT_SECONDS
         self.due = self._until
         if self.forgot:
-            self._above = max(self._above, self.state.mint().to_bytes(8))
+            self._above = max(self._above, self.state.dots.mint().to_bytes(8))
         votes, prepare = self.acceptor.new_ballot(self.state.node_id, self._above)
         stored = BallotStored(prepare)
         return self.on_ballot_stored(stored) if self.forgot else [self._write(votes, stored)]
 
     def outlive_lost_votes(self) -> list[Effect]:
         """If this node has lost its votes, propose a record that changes nothing."""
-        topology = self.state.topology
+        topology = self.state.ring.topology
         if not self.forgot or topology is None or self.is_busy:
             return []
         if self.state.node_id not in topology.voters or len(topology.voters) < 3:
@@ -98,8 +98,8 @@ class Ballots:
 
     def on_ballot_stored(self, event: BallotStored) -> list[Effect]:
         """The ballot of an attempt is durable: ask the voters."""
-        topology = self.state.topology
-        if self._value is None or event.prepare.epoch != self.state.epoch:
+        topology = self.state.ring.topology
+        if self._value is None or event.prepare.epoch != self.state.ring.epoch:
             return []
         voters = self.seeds if topology is None else topology.voters
         self._proposer = Proposer(event.prepare, self._value, voters)
@@ -147,7 +147,7 @@ class Ballots:
             self._until = self.due = now + RIVAL_SECONDS * self.state.rng.random()
             return [], None
         # The voter answers with the newer topology.
-        return [Send(peer, KnownEpoch(self.state.epoch))], None
+        return [Send(peer, KnownEpoch(self.state.ring.epoch))], None
 
     def _ask(self) -> list[Effect]:
         assert self._proposer is not None
@@ -165,7 +165,7 @@ class Ballots:
         self._value, self._proposer, self.due = None, None, math.inf
 
     def _write(self, votes: AcceptorState, then: BallotStored | Voted | Send) -> Write:
-        refused = TopologyStored(0) if self.state.topology is not None else None
+        refused = TopologyStored(0) if self.state.ring.topology is not None else None
         return Write(self.state.reader.stage([_row(votes)]), then, refused, synced=True)
 
 

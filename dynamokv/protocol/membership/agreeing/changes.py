@@ -187,7 +187,7 @@ class Changes:
 
     def answers(self) -> list[Effect]:
         """Answer those whose change is in the present topology."""
-        topology, effects = self.state.topology, list[Effect]()
+        topology, effects = self.state.ring.topology, list[Effect]()
         assert topology is not None
         for node_id, wanted in list(self.wanted.items()):
             if wanted.done(topology):
@@ -208,11 +208,11 @@ class Changes:
         """Propose the next record, if this node leads and something has to change."""
         if now < self.due:
             return []
-        self.due = self.state.next_upkeep(now)
-        state, topology = self.state, self.state.topology
+        self.due = self.state.deadlines.next_upkeep(now)
+        state, topology = self.state, self.state.ring.topology
         if topology is None or not self._leads(topology, now) or self.ballots.is_busy:
             return []
-        if state.stored_epoch < topology.epoch:
+        if state.ring.stored_epoch < topology.epoch:
             # A vote for the next record replaces the one for this record, its only copy so far.
             return []
         if now < self._next_at:
@@ -252,7 +252,7 @@ class Changes:
     @property
     def _working(self) -> set[NodeId]:
         """The members that are up, and whose disks take writes."""
-        return self.state.up - self.state.full
+        return self.state.peers.up - self.state.peers.full
 
     def _is_silent(self, node_id: NodeId, seconds: float, now: float) -> bool:
         return now - self._silent.get(node_id, now) >= seconds
@@ -308,9 +308,9 @@ class Changes:
             for member in after.members
             if not member.durable
             and member.state is not MemberState.LOST
-            and member.node_id not in self.state.up
+            and member.node_id not in self.state.peers.up
         ]
-        ended, up = self.departures.confirmed(), self.state.up
+        ended, up = self.departures.confirmed(), self.state.peers.up
         silent = [member for member in down if self._is_silent(member, limits.REMOVE_SECONDS, now)]
         lost = [member for member in down if member in ended]
         if silent and not lost:
@@ -356,7 +356,7 @@ class Changes:
         """The partitions that move, by what comes next for them."""
         possible = self._possible_owners(after, topology, now)
         # Owners that stay are waited for as well, so that each write keeps its number of copies.
-        staying = self.state.member_ids_up() - self.state.full if in_time else set()
+        staying = self.state.member_ids_up() - self.state.peers.full if in_time else set()
         lost = lost_members(topology)
         found = {phase: list[int]() for phase in NextPhase}
         for partition, move in enumerate(topology.moves):
@@ -454,7 +454,7 @@ class Changes:
         gone = [m for m in after.members if m.state is not MemberState.UP and m.node_id not in used]
         leaving = {member.node_id for member in gone}
         if leaving.intersection(after.voters):
-            if not self.state.up.intersection(voters_of(after)) - leaving:
+            if not self.state.peers.up.intersection(voters_of(after)) - leaving:
                 # They stay until another member can vote, and can learn that it does.
                 return
             yield voting_without(self.state, after, leaving)
@@ -464,7 +464,7 @@ class Changes:
     def _voters(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """Other voters, if one has been down for long, has a full disk or stops, or if there could
         be more."""
-        up = self.state.up
+        up = self.state.peers.up
         able = {
             node_id
             for node_id in voters_of(after)
@@ -473,7 +473,7 @@ class Changes:
         }
         if able & up and choose_voters(after, able) != after.voters:
             able &= up
-        for unfit in (self.state.full, self._presence.pausing):
+        for unfit in (self.state.peers.full, self._presence.pausing):
             sound = able - unfit
             if sound and len(choose_voters(after, sound)) == len(choose_voters(after, able)):
                 able = sound
@@ -501,6 +501,6 @@ def _bereft(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
 def voting_without(state: NodeState, record: RingRecord, gone: Iterable[NodeId]) -> Step:
     """The step to other voters than these: if possible, members that are up and can write."""
     able = set(voters_of(record)).difference(gone)
-    reached = able & state.up or able
-    working = reached - state.full or reached
+    reached = able & state.peers.up or able
+    working = reached - state.peers.full or reached
     return lambda record: record.with_voters(working)

@@ -29,7 +29,7 @@ class MoveRate:
         self._steps: deque[tuple[float, float]] = deque(maxlen=STEPS)
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
-        topology, now = self._state.topology, self._state.clock.monotonic()
+        topology, now = self._state.ring.topology, self._state.clock.monotonic()
         moves = topology.moves if topology is not None else ()
         before, self._left = self._left, sum(map(_work, filter(None, moves)))
         if not before or not self._left:

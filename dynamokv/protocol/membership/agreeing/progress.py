@@ -27,7 +27,7 @@ def changes(life: Lifecycle) -> dict[str, dict[str, Any]]:
     """By member in hex: what it is doing, how many partitions and rows are left, how fast they
     move, and what they wait for. The rows are estimated from this member's own partitions; None if
     it has none. Changes that run at once share the rate of the ring, and the time left."""
-    topology = life.state.topology
+    topology = life.state.ring.topology
     if topology is None:
         return {}
     coming = newcomers(topology)
@@ -55,20 +55,22 @@ def changes(life: Lifecycle) -> dict[str, dict[str, Any]]:
 def _rows_of_partition(state: NodeState) -> float | None:
     """The average over the partitions of which this node has a whole copy."""
     trees = state.trees.by_partition.items()
-    rows = [tree.rows for partition, tree in trees if state.node_id in state.owners_of(partition)]
+    rows = [
+        tree.rows for partition, tree in trees if state.node_id in state.ring.owners_of(partition)
+    ]
     return sum(rows) / len(rows) if rows else None
 
 
 def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
     """What the partitions of this member wait for; empty while they make progress."""
-    state, topology = life.state, life.state.topology
+    state, topology = life.state, life.state.ring.topology
     assert topology is not None
     if undecided := why_undecidable(state):
         return undecided
     lost = lost_members(topology)
     if incomplete := without_quorum(topology, lost):
         return f"{len(incomplete)} partitions have too few owners to copy from: {RECOVER_ADVICE}"
-    if (bound := state.memory_full) and node_id == state.node_id and not leaves:
+    if (bound := state.health.memory_full) and node_id == state.node_id and not leaves:
         return bound.text
     needed: set[NodeId] = set()
     full: set[NodeId] = set()
@@ -76,19 +78,19 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
         if move is not None and (node_id in (owners if leaves else move.next_owners)):
             new = set(move.next_owners) - set(owners)
             needed.update(new)
-            if not have_all_writes(topology, owners, state.up - lost):
+            if not have_all_writes(topology, owners, state.peers.up - lost):
                 needed.update(set(owners) - lost)
-            full.update(new & state.full)
-            if not have_all_writes(topology, owners, set(owners) - state.full):
-                full.update(state.full.intersection(owners))
+            full.update(new & state.peers.full)
+            if not have_all_writes(topology, owners, set(owners) - state.peers.full):
+                full.update(state.peers.full.intersection(owners))
     down = sorted(
         member.address
         for member in topology.members
-        if member.node_id in needed and member.node_id not in state.up
+        if member.node_id in needed and member.node_id not in state.peers.up
     )
     if down:
         return f"waits for {', '.join(down)}, which cannot be reached"
-    names = ", ".join(sorted(map(state.address_of, full)))
+    names = ", ".join(sorted(map(state.ring.address_of, full)))
     return f"waits for {names}, whose disk refuses writes: free space there" if full else ""
 
 
@@ -96,13 +98,13 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
     """Progress of this member's copies: what was copied, how fast, and from which members. None
     when it has none to make."""
     state, copies = life.state, life.transfers
-    new = [p for p in copies.moving if state.node_id not in state.owners[p]]
+    new = [p for p in copies.moving if state.node_id not in state.ring.owners[p]]
     if not new:
         return None
     seconds = state.clock.monotonic() - copies.began
     rows = state.counters["repaired_by_exchange_fetched"] - copies.rows_before
     size = state.counters["copied_bytes"] - copies.bytes_before
-    sources = {owner for partition in new for owner in state.owners[partition]}
+    sources = {owner for partition in new for owner in state.ring.owners[partition]}
     return {
         "replaces": False,
         "rows": rows,
@@ -114,7 +116,7 @@ def filling(life: Lifecycle) -> dict[str, Any] | None:
         "partitions": len(new),
         "sources": {
             source.hex(): all(
-                source in copies.moving[p].equal for p in new if source in state.owners[p]
+                source in copies.moving[p].equal for p in new if source in state.ring.owners[p]
             )
             for source in sorted(sources)
         },

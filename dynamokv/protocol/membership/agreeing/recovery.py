@@ -95,7 +95,7 @@ class VotedRecovery:
         state, now = self.state, self.state.clock.monotonic()
         names = sorted(node_id.hex() for node_id in lost)
         request = ManageRequest(state.new_id(), 0, 0, Management.RECOVER, names, 0, accept_loss)
-        is_forwarded = state.is_member(origin.peer)
+        is_forwarded = state.ring.is_member(origin.peer)
         self._calls[origin] = _WaitingCall(request, lost, now + CHOICE_SECONDS, is_forwarded)
         state.calls[request.id] = lambda _, message: self._on_answer(origin, message)
         return self._pursue(origin, now)
@@ -109,13 +109,16 @@ class VotedRecovery:
 
     def _pursue(self, origin: Origin, now: float) -> list[Effect]:
         state, call, leader = self.state, self._calls[origin], self.state.leader()
-        if state.topology is not None and _is_done(state.topology, call.lost):
+        if state.ring.topology is not None and _is_done(state.ring.topology, call.lost):
             doubt = doubt_status(state)
             is_comparing = doubt is not None and not doubt["unreachable"]
             return [] if is_comparing else self._end(origin, [done(origin, {})])
         if not call.was_asked:
-            if state.topology is None or not GroupService(state.topology, state.up).can_decide():
-                silent = set(state.member_ids) - state.up - call.lost
+            if (
+                state.ring.topology is None
+                or not GroupService(state.ring.topology, state.peers.up).can_decide()
+            ):
+                silent = set(state.ring.member_ids) - state.peers.up - call.lost
                 refusal = refused(origin, _no_answer(state, silent, call.lost))
                 return [] if now < call.until else self._end(origin, refusal)
             self._calls[origin] = call._replace(was_asked=True)
@@ -124,7 +127,7 @@ class VotedRecovery:
             return self._end(origin, undecided(origin, text))
         if leader != state.node_id:
             # Members that take each other for the leader must not pass a call back and forth.
-            is_forwarded = state.is_member(origin.peer)
+            is_forwarded = state.ring.is_member(origin.peer)
             return [] if leader is None or is_forwarded else [Send(leader, call.request)]
         if any(_key(it) in self._changes.wanted for it in self._calls.values()):
             return []  # a record changes the owners of a partition only once
@@ -136,9 +139,9 @@ class VotedRecovery:
     def _checked(self, record: RingRecord, call: _WaitingCall) -> RingRecord:
         """The next record. Raises ``ValueError`` if the call has to be refused."""
         state, lost = self.state, call.lost | lost_members(record)
-        up = state.member_ids_up() - state.displaced
+        up = state.member_ids_up() - state.peers.displaced
         if back := call.lost & up:
-            raise ValueError(_is_up(state.address_of(min(back))))
+            raise ValueError(_is_up(state.ring.address_of(min(back))))
         incomplete = without_quorum(record, lost)
         if incomplete and not call.request.accept_loss:
             raise ValueError(too_few(incomplete))
@@ -149,7 +152,9 @@ class VotedRecovery:
 
     def _on_answer(self, origin: Origin, message: Any) -> list[Effect]:
         state = self.state
-        if state.topology is not None and _is_done(state.topology, self._calls[origin].lost):
+        if state.ring.topology is not None and _is_done(
+            state.ring.topology, self._calls[origin].lost
+        ):
             return self._pursue(origin, state.clock.monotonic())
         is_refusal = type(message) is JoinAnswer or (
             type(message) is Failed and message.code == FailedCode.USAGE
@@ -178,8 +183,10 @@ def _is_up(name: str) -> str:
 
 
 def _no_answer(state: NodeState, silent: Set[NodeId], lost: Set[NodeId]) -> str:
-    names = ", ".join(sorted(map(state.address_of, silent)))
-    command = recover_command(map(state.address_of, silent | (lost & set(state.member_ids))))
+    names = ", ".join(sorted(map(state.ring.address_of, silent)))
+    command = recover_command(
+        map(state.ring.address_of, silent | (lost & set(state.ring.member_ids)))
+    )
     return (
         f"the recovery got no answer from {names}: start each of these members, which may have "
         f"the only copy of a write. If they are lost too, run {command}"
@@ -237,14 +244,14 @@ class Recovery:
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """The application gives these members up, by address or by the start of their ids."""
-        state, topology = self.state, self.state.topology
+        state, topology = self.state, self.state.ring.topology
         assert topology is not None
         if self._voted.has(origin):
             return []  # a member repeats its request until it has the record
-        found, up = lost_members(topology), state.member_ids_up() - state.displaced
+        found, up = lost_members(topology), state.member_ids_up() - state.peers.displaced
         taken_over = {member.address for member in topology.members if member.node_id in found}
         # An earlier leader may have proposed a forwarded call, so only ``Changes`` refuses it.
-        is_forwarded = state.is_member(origin.peer)
+        is_forwarded = state.ring.is_member(origin.peer)
         for name in request.members:
             member = named(topology, name, lost=True)
             if member is None:
@@ -265,7 +272,7 @@ class Recovery:
         """Give up what takes too long. Recover from the loss of voters in memory."""
         if now < self.due:
             return []
-        self.due = self.state.next_upkeep(now)
+        self.due = self.state.deadlines.next_upkeep(now)
         return self._voted.tick(now) + self._tend(now)
 
     def _tend(self, now: float) -> list[Effect]:
@@ -275,8 +282,8 @@ class Recovery:
                 return []
             silent = self._asked(attempt.lost) - attempt.records.keys()
             return self._end(attempt, _no_answer(state, silent, attempt.lost))
-        topology = state.topology
-        if topology is None or GroupService(topology, state.up).can_decide():
+        topology = state.ring.topology
+        if topology is None or GroupService(topology, state.peers.up).can_decide():
             self._majority_at, self._warned = now, False
             return []
         waited = now - self._majority_at >= limits.REMOVE_SECONDS
@@ -293,7 +300,9 @@ class Recovery:
     def _warn(self, topology: RingRecord) -> list[Effect]:
         """Say once why voters in memory are not replaced."""
         self._warned = True
-        down = [m for m in topology.members if m.node_id in {*topology.voters} - self.state.up]
+        down = [
+            m for m in topology.members if m.node_id in {*topology.voters} - self.state.peers.up
+        ]
         if all(member.durable for member in down):
             return []
         text = (
@@ -305,8 +314,8 @@ class Recovery:
 
     def on_request(self, peer: bytes, message: RecoverRequest) -> list[Effect]:
         """Tell what this node knows, and what it has accepted."""
-        topology, votes = self.state.topology, self._ballots.acceptor.state
-        if topology is None or not self.state.is_member(peer):
+        topology, votes = self.state.ring.topology, self._ballots.acceptor.state
+        if topology is None or not self.state.ring.is_member(peer):
             return []
         return [Send(peer, RecoverState(message.id, encode(topology), votes.value))]
 
@@ -320,7 +329,7 @@ class Recovery:
         except ValueError:
             self.state.counters["poison_records"] += 1
             return []
-        if not attempt.origins and decode(message.topology).epoch > self.state.epoch:
+        if not attempt.origins and decode(message.topology).epoch > self.state.ring.epoch:
             # The newer record may have other voters, of which most are alive.
             self._attempt = None
             return self._adopt(message.topology)
@@ -331,7 +340,7 @@ class Recovery:
     def _ask(
         self, origins: list[Origin], lost: frozenset[NodeId], *, accept_loss: bool
     ) -> list[Effect]:
-        state, topology = self.state, self.state.topology
+        state, topology = self.state, self.state.ring.topology
         assert topology is not None
         running = self._attempt
         if running is not None and (running.lost, running.accept_loss) == (lost, accept_loss):
@@ -350,7 +359,7 @@ class Recovery:
         return effects + [Send(peer, RecoverRequest(attempt.id)) for peer in sorted(others)]
 
     def _asked(self, lost: frozenset[NodeId]) -> set[NodeId]:
-        return set(self.state.member_ids) - lost
+        return set(self.state.ring.member_ids) - lost
 
     def _recover(self, attempt: _Attempt) -> list[Effect]:
         newest = max(attempt.records.values(), key=lambda record: record.epoch)

@@ -29,7 +29,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import JoinAnswer, JoinReason
-from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature, WantLevel
+from dynamokv.wire.messages.features import FEATURE_LEVEL, WantLevel
 
 
 class RingLevel(Mechanism):
@@ -57,10 +57,10 @@ class RingLevel(Mechanism):
         state, effects = self._state, list[Effect]()
         features = state.features
         for peer in sorted(features.refused):
-            if not why_too_old(state.topology, features.last_levels[peer]):
+            if not why_too_old(state.ring.topology, features.last_levels[peer]):
                 del features.refused[peer]
                 effects += self._greet(e.PeerUp(peer))
-        if not state.wants_level or not self._all_have(FEATURE_LEVEL):
+        if not state.ring.wants_level or not self._all_have(FEATURE_LEVEL):
             return effects
         leader, want = state.leader() or state.node_id, WantLevel(FEATURE_LEVEL)
         is_here = leader == state.node_id
@@ -69,20 +69,17 @@ class RingLevel(Mechanism):
     def refuse_if_too_old(self, peer: NodeId) -> list[Effect]:
         """A member has named its level. Nothing follows if that is enough."""
         state = self._state
-        text = why_too_old(state.topology, state.features.levels[peer])
+        text = why_too_old(state.ring.topology, state.features.levels[peer])
         if not text:
             return []
         effects = self._drop(e.PeerDown(peer))
         state.features.refused[peer] = text
         # For this reason, every release stops or logs the text, and none sets its store aside.
         refusal = Send(peer, JoinAnswer(0, JoinReason.DUPLICATE, text))
-        report = e.Report("ring", "ERROR", f"refused the member {state.address_of(peer)}: {text}")
+        report = e.Report(
+            "ring", "ERROR", f"refused the member {state.ring.address_of(peer)}: {text}"
+        )
         return [refusal, report, *effects]
-
-    def on_topology_changed(self, _: frozenset[int]) -> None:
-        record = self._state.topology
-        if record is not None and record.level >= Feature.RING_LEVELS:
-            self._state.wants_level = False
 
     def _on_want(self, _: bytes, want: WantLevel) -> list[Effect]:
         self._wanted = want.level
@@ -97,4 +94,4 @@ class RingLevel(Mechanism):
     def _all_have(self, level: int) -> bool:
         state = self._state
         levels = {**state.features.levels, state.node_id: state.named_level}
-        return all(levels.get(member, 0) >= level for member in state.member_ids)
+        return all(levels.get(member, 0) >= level for member in state.ring.member_ids)

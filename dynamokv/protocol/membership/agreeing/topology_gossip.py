@@ -47,21 +47,21 @@ class TopologyGossip:
         """Name the epoch to a random member now and then. The one that is behind fetches the newer
         topology."""
         state = self.state
-        peers = sorted(state.linked - {state.node_id})
-        if state.topology is None or not peers or now < self._next_at:
+        peers = sorted(state.peers.linked - {state.node_id})
+        if state.ring.topology is None or not peers or now < self._next_at:
             return []
         first, self._next_at = not self._next_at, now + limits.GOSSIP_SECONDS
         if first:
             # Its peers were greeted when their links came up.
             return []
         peer = peers[int(state.rng.random() * len(peers))]
-        return [Send(peer, KnownEpoch(state.epoch))]
+        return [Send(peer, KnownEpoch(state.ring.epoch))]
 
     def topology_for(self, peer: bytes, level: int = Feature.REGIONS) -> list[Any]:
         """The record as sent to this peer, which has this feature level."""
-        topology = self.state.topology
+        topology = self.state.ring.topology
         assert topology is not None
-        if self.state.is_member(peer):
+        if self.state.ring.is_member(peer):
             return encode(topology)
         topology = self._for_strangers(topology)
         if level < Feature.REGIONS:
@@ -75,15 +75,15 @@ class TopologyGossip:
         state, member = self.state, NodeId(peer)
         # A member that greets for the first time may have had no topology when this node greeted
         # it, and then it ignored the greeting.
-        is_first = member not in state.greeted_by
-        state.greeted_by.add(member)
+        is_first = member not in state.peers.greeted_by
+        state.peers.greeted_by.add(member)
         effects: list[Effect] = []
-        if message.epoch > state.epoch:
+        if message.epoch > state.ring.epoch:
             effects = [Send(peer, state.features.topology_request)]
-        elif message.epoch < state.epoch:
+        elif message.epoch < state.ring.epoch:
             effects = [Send(peer, TopologyReply(0, self.topology_for(peer)))]
-        elif is_first and member in state.linked:
-            effects = [Send(member, KnownEpoch(state.epoch))]
-        if (is_first or message.greet) and state.is_member(peer):
+        elif is_first and member in state.peers.linked:
+            effects = [Send(member, KnownEpoch(state.ring.epoch))]
+        if (is_first or message.greet) and state.ring.is_member(peer):
             effects += self._greet(member)
         return effects

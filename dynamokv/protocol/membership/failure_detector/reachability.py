@@ -2,9 +2,9 @@
 failure detector.
 
 Rules:
-    - ``state.linked``: the connection works, so a process is alive at the other end. ``state.up``:
-      connected and not declared down, so requests are sent there. ``state.slow``: up, but the
-      coordinator asks other replicas first where it can choose.
+    - ``state.peers.linked``: the connection works, so a process is alive at the other end.
+      ``state.peers.up``: connected and not declared down, so requests are sent there.
+      ``state.peers.slow``: up, but the coordinator asks other replicas first where it can choose.
     - A node probes others only when it is a member that serves. It answers probes earlier, also
       while it is joining.
     - If a verdict changes, outstanding requests continue, because they may yet be answered. If the
@@ -62,18 +62,18 @@ class Reachability(Mechanism):
         self.missing_since: dict[NodeId, float] = {}
         self._slow_since: dict[NodeId, float] = {}
         self._full_until = -inf
-        state.full = self.detector.member_table.full
+        state.peers.full = self.detector.member_table.full
         self.handlers = dict.fromkeys(PROBES, self.on_message)
 
     def member_status(self, peer: NodeId) -> MemberStatus:
         """The present status of a member. Before probing begins, the connection decides."""
         state = self.state
         if not self.is_probing or peer == state.node_id:
-            if peer in state.linked:
+            if peer in state.peers.linked:
                 return MemberStatus(MemberVerdict.UP, "linked", state.clock.monotonic())
             return MemberStatus(MemberVerdict.DOWN, "no link to it", state.clock.monotonic())
         found = self.detector.verdict(peer)
-        if peer not in state.linked and found.verdict is not MemberVerdict.DOWN:
+        if peer not in state.peers.linked and found.verdict is not MemberVerdict.DOWN:
             # The member has reached this node over its own link, which carries no requests back.
             return found._replace(verdict=MemberVerdict.DOWN, why="no link to it yet")
         return found
@@ -96,10 +96,10 @@ class Reachability(Mechanism):
         state, now = self.state, self.state.clock.monotonic()
         late = {
             peer
-            for peer in state.slow
+            for peer in state.peers.slow
             if now - self.member_status(peer).since >= limits.SLOW_MISSES_SECONDS
         }
-        return state.up - late - state.peers_in_doubt - state.displaced
+        return state.peers.up - late - state.peers.in_doubt - state.peers.displaced
 
     def gossiped_state(self, peer: NodeId) -> int | None:
         """The ``ProbedState`` that the ring has for a member; ``None`` if that is not known."""
@@ -112,7 +112,7 @@ class Reachability(Mechanism):
         self.missing_since = {
             peer: self.missing_since.get(peer, now)
             for peer in self.detector.member_table.peers
-            if peer not in state.up or peer in state.slow
+            if peer not in state.peers.up or peer in state.peers.slow
         }
 
     def begin(self) -> list[Effect]:
@@ -121,16 +121,16 @@ class Reachability(Mechanism):
         self.is_probing = True
         out: Outgoing = []
         for peer in self.detector.member_table.peers:
-            if peer in state.linked:
+            if peer in state.peers.linked:
                 out += self.detector.on_link(peer, True, now)
         out += self.detector.tick(now)
-        state.beat_origin = self.detector.origin
+        state.deadlines.beat_origin = self.detector.origin
         return self._route(out)
 
     def on_disk_refused(self) -> list[Effect]:
         """This node's disk has refused a write: tell the other members."""
         self._full_until = self.state.clock.monotonic() + FULL_SECONDS
-        if self.state.node_id in self.state.full:
+        if self.state.node_id in self.state.peers.full:
             return []
         self.detector.member_table.record_disk(full=True)
         text = (
@@ -144,13 +144,13 @@ class Reachability(Mechanism):
         self.is_passed_over = is_passed_over
         if not is_passed_over:
             return []
-        self.state.writable = False
+        self.state.health.on_disk(takes_writes=False)
         return self.on_disk_refused()
 
     def on_link(self, peer: NodeId, *, up: bool) -> list[Effect]:
         """The connection to a member was established, or broke."""
         state = self.state
-        (state.linked.add if up else state.linked.discard)(peer)
+        (state.peers.linked.add if up else state.peers.linked.discard)(peer)
         out: Outgoing = []
         if self.is_probing:
             out = self.detector.on_link(peer, up, state.clock.monotonic())
@@ -171,8 +171,8 @@ class Reachability(Mechanism):
 
     def tick(self, now: float) -> list[Effect]:
         """Run the failure detector, and probe the members whose answers to requests are late."""
-        late_peers, self.state.late_peers = self.state.late_peers, {}
-        if now >= self._full_until and self.state.node_id in self.state.full:
+        late_peers, self.state.peers.late = self.state.peers.late, {}
+        if now >= self._full_until and self.state.node_id in self.state.peers.full:
             self.detector.member_table.record_disk(full=False)
         if not self.is_probing:
             return []
@@ -214,21 +214,23 @@ class Reachability(Mechanism):
             self.missing_since.setdefault(peer, now)
         slow_since = now
         if verdict is MemberVerdict.SLOW:
-            state.slow.add(peer)
+            state.peers.slow.add(peer)
             self._slow_since.setdefault(peer, now)
         else:
-            state.slow.discard(peer)
+            state.peers.slow.discard(peer)
             slow_since = self._slow_since.pop(peer, now)
-        if (verdict is MemberVerdict.DOWN) == (peer in state.up) and peer not in state.displaced:
-            state.changed_at[peer] = now
+        if (verdict is MemberVerdict.DOWN) == (
+            peer in state.peers.up
+        ) and peer not in state.peers.displaced:
+            state.peers.changed_at[peer] = now
         if verdict is MemberVerdict.DOWN:
-            state.up.discard(peer)
+            state.peers.up.discard(peer)
             return []
-        if peer not in state.up:
-            state.up.add(peer)
-            if peer in state.seen_up:
-                state.returned[peer] = now
-            state.seen_up.add(peer)
+        if peer not in state.peers.up:
+            state.peers.up.add(peer)
+            if peer in state.peers.seen_up:
+                state.peers.returned[peer] = now
+            state.peers.seen_up.add(peer)
         elif now - slow_since < limits.SLOW_MISSES_SECONDS:
             return []
         return [effect for hook in self.on_return for effect in hook(peer)]

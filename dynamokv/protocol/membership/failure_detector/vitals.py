@@ -71,15 +71,15 @@ class VitalSigns(Mechanism):
         """Tell the members whose turn it is."""
         state, told_at = self._state, self._told_at
         for known in (self.ahead_ms, self.full, self._own_lead_ms, told_at):
-            for gone in known.keys() - state.up:
+            for gone in known.keys() - state.peers.up:
                 del known[gone]
-        wall_ms, is_full = state.clock.wall_ms(), state.memory_full is not None
+        wall_ms, is_full = state.clock.wall_ms(), state.health.memory_full is not None
         if abs(wall_ms - now * 1000 - self._offset_ms) > JUMP_MS or is_full != self._was_full:
             self._offset_ms, self._was_full = wall_ms - now * 1000, is_full
             told_at.clear()
         turns = sorted(
             (told_at.get(peer, -inf), peer)
-            for peer in state.member_ids_up() - state.slow - {state.node_id}
+            for peer in state.member_ids_up() - state.peers.slow - {state.node_id}
             if state.features.supports(peer, Feature.VITALS)
             and (self._own_lead_ms.get(peer) or now - told_at.get(peer, -inf) >= REPEAT_SECONDS)
         )

@@ -18,20 +18,26 @@ from dynamokv.types import Consistency, NodeId
 
 def why_undecidable(state: ProcessState) -> str:
     """Why the voters cannot choose a record, and what helps; empty if they can."""
-    assert state.topology is not None
-    voters = state.topology.voters
-    down = [state.address_of(voter) for voter in voters if voter not in state.up]
-    full = [state.address_of(voter) for voter in voters if voter in state.full & state.up]
+    assert state.ring.topology is not None
+    voters = state.ring.topology.voters
+    down = [state.ring.address_of(voter) for voter in voters if voter not in state.peers.up]
+    full = [
+        state.ring.address_of(voter)
+        for voter in voters
+        if voter in state.peers.full & state.peers.up
+    ]
     return undecidable(down, len(voters), full)
 
 
 def why_no_majority(state: NodeState) -> str:
     """Which majority is missing with members that are down, and what helps; empty if none is."""
-    record, up = state.topology, state.member_ids_up() - state.displaced
+    record, up = state.ring.topology, state.member_ids_up() - state.peers.displaced
     if record is None or len(up) >= len(record.members):
         return ""
-    counted = up - state.peers_in_doubt - ({state.node_id} if state.doubt.partitions else set())
-    service = GroupService(record, counted, state.up)
+    counted = (
+        up - state.peers.in_doubt - ({state.node_id} if state.health.doubt.partitions else set())
+    )
+    service = GroupService(record, counted, state.peers.up)
     cure = f"start the members that are down; {RECOVER_ADVICE}"
 
     def lacking(level: int, region: str, members: Set[NodeId]) -> str:
@@ -41,7 +47,7 @@ def why_no_majority(state: NodeState) -> str:
         text = f"{count} of {record.partitions} partitions lack a majority of their owners"
         return text if count else ""
 
-    if text := lacking(Consistency.QUORUM, state.region, record.region_of.keys()):
+    if text := lacking(Consistency.QUORUM, state.ring.region, record.region_of.keys()):
         return f"{text}: {why_cut_off(state) or cure}"
     for region in region_healths(state):
         members = {it.node_id for it in record.members if it.region == region.name}
@@ -50,21 +56,21 @@ def why_no_majority(state: NodeState) -> str:
             text := lacking(Consistency.LOCAL_QUORUM, region.name, members)
         ):
             return f"{text} in {region_title(region.name)}: {cure}"
-    down = [state.address_of(voter) for voter in record.voters if voter not in up]
+    down = [state.ring.address_of(voter) for voter in record.voters if voter not in up]
     return undecidable(down, len(record.voters))
 
 
 def with_cure(state: NodeState, text: str) -> str:
     """This text, followed by ``why_no_majority`` unless it has the advice already."""
     # A refusal has its own cure. The others may be running, and a recovery would split their ring.
-    cure = "" if RECOVER_ADVICE in text or text == state.refusal else why_no_majority(state)
+    cure = "" if RECOVER_ADVICE in text or text == state.health.refusal else why_no_majority(state)
     return f"{text}; {cure}" if cure not in text else text
 
 
 def write_copies(state: NodeState) -> int:
     """The fewest owners that a write reaches now."""
-    up = state.member_ids_up() - state.displaced
-    return min((len(up.intersection(owners)) for owners in set(state.owners)), default=0)
+    up = state.member_ids_up() - state.peers.displaced
+    return min((len(up.intersection(owners)) for owners in set(state.ring.owners)), default=0)
 
 
 def copies_text(copies: int, n: int) -> str:
@@ -74,7 +80,7 @@ def copies_text(copies: int, n: int) -> str:
 def lacks_copies(state: NodeState) -> bool:
     """Whether partitions have fewer owners than this site is meant to have. That is one for each
     seed or member, up to ``n``. Hosts that come and go behind one name are meant to be ``n``."""
-    record, settings = state.topology, state.settings
+    record, settings = state.ring.topology, state.settings
     if record is None or record.replicas == record.n:
         return False
     is_elastic = settings.leave_on_exit and len(settings.seeds) == 1
@@ -84,13 +90,17 @@ def lacks_copies(state: NodeState) -> bool:
 
 def why_unavailable(state: NodeState) -> str:
     """Why some keys have too few owners, and what helps."""
-    silent = set(state.member_ids) - (state.up - state.slow - state.displaced)
+    silent = set(state.ring.member_ids) - (
+        state.peers.up - state.peers.slow - state.peers.displaced
+    )
     faults = (
         (silent, "{} cannot be reached"),
-        (state.peers_in_doubt, "{} is in doubt"),
-        (state.full, "the disk refuses writes at {}"),
+        (state.peers.in_doubt, "{} is in doubt"),
+        (state.peers.full, "the disk refuses writes at {}"),
     )
-    texts = [text.format(", ".join(sorted(map(state.address_of, it)))) for it, text in faults if it]
+    texts = [
+        text.format(", ".join(sorted(map(state.ring.address_of, it)))) for it, text in faults if it
+    ]
     text = with_cure(state, f"too few owners of some keys are reachable: {'; '.join(texts)}")
     return text if (cut := why_cut_off(state)) in text else f"{text}; {cut}"
 

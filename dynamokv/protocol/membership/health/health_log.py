@@ -37,11 +37,11 @@ class HealthLog(Mechanism):
 
     def _faults(self) -> dict[str, str]:
         life, state = self._life, self._life.state
-        assert state.topology is not None
-        record, regions = state.topology, region_healths(state)
+        assert state.ring.topology is not None
+        record, regions = state.ring.topology, region_healths(state)
         cut_off = {it for region in regions if region.is_cut_off for it in region.members}
         names = [
-            f"member {state.address_of(it)} is {'slow' if it in state.up else 'down'}"
+            f"member {state.ring.address_of(it)} is {'slow' if it in state.peers.up else 'down'}"
             for it in life.reach.missing_since
             if it not in cut_off
         ]
@@ -53,7 +53,9 @@ class HealthLog(Mechanism):
             "the ring has lost a majority": alerts.why_no_majority(state),
             "the site is split": life.meetings.split,
             "the seeds are gone": life.meetings.why_gone(),
-            "new data is refused": state.memory_full.text if state.memory_full else "",
+            "new data is refused": state.health.memory_full.text
+            if state.health.memory_full
+            else "",
             "writes are refused": life.reach.vitals.why_ahead(),
         }
         return {name: details for name, details in faults.items() if details}

@@ -80,16 +80,22 @@ def levels_served(
 ) -> tuple[int, ...]:
     """The levels at which these members serve this member's calls. In a ring of one region, the
     regional levels mean ``QUORUM``."""
-    assert state.topology is not None
-    levels = GroupService(state.topology, members, state.up).levels(state.region, quantifier)
-    is_same = Consistency.QUORUM in levels and not state.regional
+    assert state.ring.topology is not None
+    levels = GroupService(state.ring.topology, members, state.peers.up).levels(
+        state.ring.region, quantifier
+    )
+    is_same = Consistency.QUORUM in levels and not state.ring.regional
     return tuple(sorted(REGIONAL.union(levels)) if is_same else levels)
 
 
 def _why_unfit(life: Lifecycle) -> str:
     """What is wrong with this member itself, so that other hosts serve better."""
-    if life.state.refusal:
-        return "this member has left the ring" if life.phase is Phase.LEFT else life.state.refusal
+    if life.state.health.refusal:
+        return (
+            "this member has left the ring"
+            if life.phase is Phase.LEFT
+            else life.state.health.refusal
+        )
     if life.phase is not Phase.SERVING:
         return f"joining: {why_not_ready(life)}"
     reason = why_in_doubt(life.state) or life.reach.vitals.why_ahead()
@@ -98,7 +104,7 @@ def _why_unfit(life: Lifecycle) -> str:
 
 
 def _why_no_owner(life: Lifecycle) -> str:
-    state, topology, me = life.state, life.state.topology, life.state.node_id
+    state, topology, me = life.state, life.state.ring.topology, life.state.node_id
     assert topology is not None
     if not state.is_arriving or not (newcomers(topology)[me] or has_share(topology, me)):
         return ""
@@ -110,7 +116,7 @@ def _ready_at(life: Lifecycle) -> tuple[int, ...]:
     state = life.state
     now, counted, is_starting = state.clock.monotonic(), life.reach.answering(), False
     for peer, since in life.reach.missing_since.items():
-        if peer not in state.seen_up:
+        if peer not in state.peers.seen_up:
             is_starting |= now - since < START_SECONDS and not _was_missed(life, peer)
         elif now - since < state.settings.restart_seconds:
             counted.add(peer)

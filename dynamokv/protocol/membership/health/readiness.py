@@ -20,11 +20,14 @@ def why_not_ready(life: Lifecycle) -> str:
 
 
 def _waits_for(life: Lifecycle) -> str:
-    state, topology = life.state, life.state.topology
+    state, topology = life.state, life.state.ring.topology
     if life.seeker is not None:
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
-    if state.refusal or life.phase is Phase.CHECKING:
-        return state.refusal or "this member is asking its seeds whether its ring is still theirs"
+    if state.health.refusal or life.phase is Phase.CHECKING:
+        return (
+            state.health.refusal
+            or "this member is asking its seeds whether its ring is still theirs"
+        )
     assert topology is not None
     mine = topology.member(state.node_id)
     voters = [m.address for m in topology.members if m.node_id in topology.voters]
@@ -35,7 +38,7 @@ def _waits_for(life: Lifecycle) -> str:
             "Start them, or most other members of its region, and name one in seeds; or start "
             "this member at its old address"
         )
-    if state.node_id in state.full:
+    if state.node_id in state.peers.full:
         return "the disk of this member refuses writes: its log has the cause, such as a full disk"
     progress = filling(life)
     if progress is not None:
@@ -143,7 +146,7 @@ def _which_seed(state: NodeState, seeker: Seeker) -> str:
 
 def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
     """The progress of a member that has its place, and still copies its data."""
-    state, topology = life.state, life.state.topology
+    state, topology = life.state, life.state.ring.topology
     assert topology is not None
     sources = list[str]()
     to_do = "If a source cannot read its copy, its status() reports that as cannot_give"
@@ -151,9 +154,9 @@ def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
         done = progress["sources"].get(member.node_id.hex())
         if done is not None:
             there = "reachable"
-            if member.node_id not in state.up:
+            if member.node_id not in state.peers.up:
                 there, to_do = "not reached", "Start the members that are not reached"
-            elif member.node_id in state.full:
+            elif member.node_id in state.peers.full:
                 there = "its disk refuses writes"
             sources.append(f"{member.address} ({'fully copied' if done else there})")
     return (

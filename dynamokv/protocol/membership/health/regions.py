@@ -42,11 +42,11 @@ def region_title(name: str) -> str:
 
 def region_healths(state: NodeState) -> list[RegionHealth]:
     """All regions that have members, the first region first. None in a ring without regions."""
-    record = state.topology
+    record = state.ring.topology
     if record is None or not record.regions:
         return []
     living = [member for member in record.members if member.state is not MemberState.LOST]
-    up, found = state.member_ids_up() - state.displaced, []
+    up, found = state.member_ids_up() - state.peers.displaced, []
     for name in dict.fromkeys([*record.regions, *record.region_of.values()]):
         members = frozenset([member.node_id for member in living if member.region == name])
         stage = stage_of(record, name) if members else Stage.LEAVING
@@ -94,9 +94,9 @@ def _why_waiting(record: RingRecord, region: RegionHealth) -> str:
 
 def why_cut_off(state: NodeState) -> str:
     """The regions with data that this member does not reach, and the cure; empty without any."""
-    assert state.topology is not None
+    assert state.ring.topology is not None
     return "; ".join(
-        ": ".join(region_fault(state.topology, region))
+        ": ".join(region_fault(state.ring.topology, region))
         for region in region_healths(state)
         if region.is_cut_off and region.stage is not Stage.WAITING
     )
@@ -104,11 +104,11 @@ def why_cut_off(state: NodeState) -> str:
 
 def why_region_unfit(state: NodeState) -> str:
     """Why this member's region should get no requests; empty if it serves."""
-    assert state.topology is not None
+    assert state.ring.topology is not None
     for region in region_healths(state):
-        if region.name == state.region and region.stage is not Stage.SERVING:
+        if region.name == state.ring.region and region.stage is not Stage.SERVING:
             details = {
-                Stage.WAITING: _why_waiting(state.topology, region),
+                Stage.WAITING: _why_waiting(state.ring.topology, region),
                 Stage.COPYING: "it serves once it has a copy of all partitions",
                 Stage.LEAVING: "it is being dropped, so send the requests to another region",
             }

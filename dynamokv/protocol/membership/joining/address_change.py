@@ -51,7 +51,7 @@ class AddressChange:
     @property
     def correction(self) -> RingMember | None:
         """This member's entry as it should be; None unless the topology has it otherwise."""
-        record = self.state.topology
+        record = self.state.ring.topology
         mine = record.member(self.state.node_id) if record else None
         if record is None or mine is None:
             return None
@@ -63,7 +63,7 @@ class AddressChange:
 
     def tick(self) -> list[Effect]:
         """Ask again, as long as the entry is wrong."""
-        state, record = self.state, self.state.topology
+        state, record = self.state, self.state.ring.topology
         mine = record.member(state.node_id) if record else None
         if record is None or mine is None:
             return []
@@ -82,11 +82,13 @@ class AddressChange:
                 entry = replace(entry or mine, region=named)
         if not entry or state.node_id in self._server.changes.wanted or self._meetings.is_waiting:
             return effects
-        if not GroupService(record, state.up).can_decide():
+        if not GroupService(record, state.peers.up).can_decide():
             self._is_accepted |= self._region_has_connected(record, mine.region)
         elif state.leader() == state.node_id:
             return effects + self._server.correct(None, entry)
-        asked = [it for it in (*state.member_ids, *self._meetings.fellows()) if it != state.node_id]
+        asked = [
+            it for it in (*state.ring.member_ids, *self._meetings.fellows()) if it != state.node_id
+        ]
         request = join_request(state, with_region=entry.region != mine.region)
         return effects + [Send(peer, request) for peer in asked]
 
@@ -94,10 +96,10 @@ class AddressChange:
         state = self.state
         reached = state.member_ids_up() - {state.node_id}
         others = members_of_region(record, region) - {state.node_id}
-        return reached <= state.greeted_by and 2 * len(others & reached) > len(others)
+        return reached <= state.peers.greeted_by and 2 * len(others & reached) > len(others)
 
     def tell_client(self, peer: bytes) -> list[Effect]:
         """What follows a topology that has this member elsewhere. A client has no node id."""
         if len(peer) == len(self.state.node_id) or not self.correction:
             return []
-        return [Send(peer, m.Identified(0, self.state.node_id, self.state.epoch))]
+        return [Send(peer, m.Identified(0, self.state.node_id, self.state.ring.epoch))]

@@ -69,14 +69,16 @@ class AddressChecks:
         state, check = self.state, self._checks.get(link)
         if check is None:
             return []
-        asks_level = needed_level(state.topology)[0] and not state.is_member(check.request.node_id)
+        asks_level = needed_level(state.ring.topology)[0] and not state.ring.is_member(
+            check.request.node_id
+        )
         return [Send(link, state.features.question if asks_level else Identify(0))]
 
     def on_level(self, link: bytes, level: int) -> list[Effect]:
         """The process at a link has named its feature level."""
         if (check := self._checks.get(link)) is None:
             return []
-        text = why_too_old(self.state.topology, level)
+        text = why_too_old(self.state.ring.topology, level)
         return no(check.origin, JoinReason.REFUSED, text) if text else [Send(link, Identify(0))]
 
     def on_identified(self, link: bytes, message: Identified) -> list[Effect]:
@@ -94,7 +96,7 @@ class AddressChecks:
 
     def _warn_if_unreached(self, now: float) -> list[Effect]:
         state = self.state
-        if state.greeted_by or state.up <= {state.node_id}:
+        if state.peers.greeted_by or state.peers.up <= {state.node_id}:
             self._warn_at = None
             return []
         if self._warn_at is None:

@@ -87,7 +87,7 @@ class JoinServer:
 
     def on_join_request(self, origin: Origin, request: AnyJoinRequest) -> list[Effect]:
         """Grant a place to a process that the table does not turn away, or say why not."""
-        topology = self.state.topology
+        topology = self.state.ring.topology
         assert topology is not None
         known = topology.member(NodeId(request.node_id))
         effects = self._follow_move(known, request) if known else []
@@ -98,19 +98,19 @@ class JoinServer:
     def _follow_move(self, known: RingMember, request: AnyJoinRequest) -> list[Effect]:
         """Connect to a member whose new address cannot be recorded, and pass that address on."""
         state, peer = self.state, known.node_id
-        if not state.is_member(peer) or not why_undecidable(state):
+        if not state.ring.is_member(peer) or not why_undecidable(state):
             return []
-        if peer not in state.linked:
+        if peer not in state.peers.linked:
             return [self._connect(known, request.address)]
         if request.id == RELAYED or self.moved.get(peer) != request.address:
             return []
-        others = sorted(state.linked.intersection(self.moved) - {peer})
+        others = sorted(state.peers.linked.intersection(self.moved) - {peer})
         return [Send(other, request._replace(id=RELAYED)) for other in others]
 
     def _answer(
         self, origin: Origin, known: RingMember | None, request: AnyJoinRequest
     ) -> list[Effect]:
-        topology = self.state.topology
+        topology = self.state.ring.topology
         assert topology is not None
         if known is None:
             self.changes.departures.on_newcomer(request.node_id, request.address)
@@ -148,12 +148,12 @@ class JoinServer:
 
     def on_change_request(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
         """Mark a member as leaving, as lost, or as staying after all. Only members may ask."""
-        topology = self.state.topology
-        if topology is None or not self.state.is_member(origin.peer):
+        topology = self.state.ring.topology
+        if topology is None or not self.state.ring.is_member(origin.peer):
             return []
         if origin.peer == request.node_id and request.state == MemberState.LOST:
             # It is closing. If it has decided about changes, the next voter does so now.
-            self.state.up.discard(NodeId(request.node_id))
+            self.state.peers.up.discard(NodeId(request.node_id))
             self.changes.departures.on_goodbye(NodeId(request.node_id))
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
@@ -186,7 +186,7 @@ class JoinServer:
 
     def _entry(self, request: AnyJoinRequest) -> RingMember:
         """The entry that a request asks for."""
-        record = self.state.topology
+        record = self.state.ring.topology
         assert record is not None
         known = record.member(NodeId(request.node_id))
         entry = member_of(request, known.state if known else MemberState.UP)
@@ -194,10 +194,10 @@ class JoinServer:
 
     def _removed(self, record: RingRecord, node_id: NodeId) -> RingRecord:
         """The next record, in which this member is lost. Raises ``ValueError`` if it is not."""
-        if node_id in self.state.up:
+        if node_id in self.state.peers.up:
             raise ValueError(
-                f"cannot remove member {self.state.address_of(node_id)}, because it is up: call "
-                "leave() on it"
+                f"cannot remove member {self.state.ring.address_of(node_id)}, because it is up: "
+                "call leave() on it"
             )
         return removed(record, node_id)
 
@@ -215,7 +215,7 @@ class JoinServer:
     def _choosing(self, topology: RingRecord) -> str:
         """What a granted place waits for."""
         voters = topology.voters
-        down = [m.address for m in topology.members if m.node_id in {*voters} - self.state.up]
+        down = [m.address for m in topology.members if m.node_id in {*voters} - self.state.peers.up]
         if 2 * len(down) < len(voters):
             choosing = "the voters are agreeing on the topology that admits this process"
             return why_undecidable(self.state) or choosing
@@ -236,7 +236,7 @@ class JoinServer:
             voters = [m.address for m in topology.members if m.node_id in topology.voters]
             text = f"all voters are down: start at least one of {', '.join(voters)}"
             return no(origin, JoinReason.BUSY, f"{text}; {RECOVER_ADVICE}")
-        return no(origin, JoinReason.ASK, self.state.address_of(leader))
+        return no(origin, JoinReason.ASK, self.state.ring.address_of(leader))
 
     def _change(self, origin: Origin, known: RingMember, request: AnyJoinRequest) -> list[Effect]:
         """A member has another address, zone, region or weight than before."""
@@ -252,7 +252,7 @@ class JoinServer:
 
     def correct(self, origin: Origin | None, entry: RingMember) -> list[Effect]:
         """Have a member's entry replaced, which may rename its region."""
-        record = self.state.topology
+        record = self.state.ring.topology
         assert record is not None
         known = record.member(entry.node_id)
         assert known is not None
@@ -274,8 +274,8 @@ class JoinServer:
         """Connect again to the members whose links were dropped, because another process had
         answered. For any other link, that changes nothing. A member that does not answer where it
         said that it is may be at its old address after all, unless that is ``unconfirmed``."""
-        addresses = addresses_of(self.state.topology)
-        unreached = sorted(addresses.keys() - self.state.linked)
+        addresses = addresses_of(self.state.ring.topology)
+        unreached = sorted(addresses.keys() - self.state.peers.linked)
         before = self.state.clock.monotonic() - CLAIM_SECONDS
         for peer in unreached:
             if self._moved_at.get(peer, math.inf) < before:
@@ -296,14 +296,14 @@ class JoinServer:
             text = taken(holder.address, holder.node_id)
             text += f"; this process replaces that member if it stays down for {left:.0f} s more"
             return no(origin, JoinReason.BUSY, with_cure(self.state, text))
-        assert self.state.topology is not None
-        lost_before = [m for m in self.state.topology.members if m.state is MemberState.LOST]
+        assert self.state.ring.topology is not None
+        lost_before = [m for m in self.state.ring.topology.members if m.state is MemberState.LOST]
         if self._successor in self.changes.wanted or any(m.durable for m in lost_before):
             text = "another member is being replaced: waiting until its partitions are copied"
             return no(origin, JoinReason.BUSY, with_cure(self.state, text))
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
-        topology, lost = self.state.topology, holder.node_id
+        topology, lost = self.state.ring.topology, holder.node_id
         steps = [voting_without(self.state, topology, [lost])]
         self._successor = request.node_id if holder.durable else b""
         self._replacing[holder] = NodeId(request.node_id)
@@ -352,10 +352,13 @@ class JoinServer:
     ) -> list[Effect]:
         """Refuse or postpone a request for the place of a member, unless that is gone."""
         state, waited = self.state, self._claimed_for(request, member)
-        if member.node_id not in state.linked - state.displaced:
+        if member.node_id not in state.peers.linked - state.peers.displaced:
             return []
         # The link to a host that has just died is still up, but its probes go unanswered.
-        if member.node_id in state.up - state.slow and waited >= limits.OLD_PLACE_SECONDS:
+        if (
+            member.node_id in state.peers.up - state.peers.slow
+            and waited >= limits.OLD_PLACE_SECONDS
+        ):
             why = alive if request.node_id == member.node_id else taken
             return no(origin, JoinReason.DUPLICATE, why(member.address, member.node_id))
         # The link asked the same when it came up, but that frame may be lost.

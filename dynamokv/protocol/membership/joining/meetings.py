@@ -109,7 +109,7 @@ class Meetings:
         """Whether an answer may be on its way that would keep this member from serving."""
         state, answers, me = self._state, self._answers, self._profile.sketch()
         # A process at the old address may be the original, however long it takes to say so.
-        if state.refusal or answers.get(_link(self._old_address), me) is None:
+        if state.health.refusal or answers.get(_link(self._old_address), me) is None:
             return True
         known = {link: it for link, it in answers.items() if it and meet(me, it) != LEARN}
         # A fellow that serves has been asking all the time.
@@ -125,11 +125,11 @@ class Meetings:
 
     def _expects(self, links: set[bytes]) -> bool:
         state, seconds = self._state, limits.FOUND_GRACE_SECONDS
-        if len(state.member_ids) == 1 and self._old_address in seeds.addresses(state).values():
+        if len(state.ring.member_ids) == 1 and self._old_address in seeds.addresses(state).values():
             seconds = seeds.RECYCLE_SECONDS  # the original is listed, so it may be back in a moment
         elif not links.isdisjoint(self._answers):
             seconds = limits.OLD_PLACE_SECONDS
-        elif len(state.member_ids) == 1 and not state.seeds:
+        elif len(state.ring.member_ids) == 1 and not state.seeds:
             seconds = ALONE_SECONDS
         if seeds.in_progress(state, links):
             # A restart needs neither DNS nor seeds, so this wait must not use up a short timeout.
@@ -138,8 +138,8 @@ class Meetings:
 
     def why_gone(self) -> str:
         """A warning if no seed is a member that is up, so that a new host would find no ring."""
-        state, members = self._state, addresses_of(self._state.topology)
-        up = {at for peer, at in members.items() if peer in state.up}
+        state, members = self._state, addresses_of(self._state.ring.topology)
+        up = {at for peer, at in members.items() if peer in state.peers.up}
         up |= {self.asked[at] for at, it in self._answers.items() if it and it.member in members}
         if not state.seeds or not members or any(map(up.intersection, state.seeds.values())):
             return ""
@@ -158,7 +158,7 @@ class Meetings:
 
     def tick(self, now: float, *, is_starting: bool) -> list[Effect]:
         """Connect to the addresses that are to be asked now, and repeat the open questions."""
-        state, members = self._state, addresses_of(self._state.topology)
+        state, members = self._state, addresses_of(self._state.ring.topology)
         recorded = members[state.node_id]
         old_address = "" if recorded == state.settings.address else recorded
         if old_address and old_address != self._old_address:
@@ -169,7 +169,7 @@ class Meetings:
         self._remembered.forget_former()
         # Later, the links to members tell when another process takes their addresses.
         wanted -= set() if is_starting else {*members.values()}
-        wanted |= {old_address, *(members[peer] for peer in state.displaced & members.keys())}
+        wanted |= {old_address, *(members[peer] for peer in state.peers.displaced & members.keys())}
         wanted |= self._remembered.unconfirmed
         wanted -= {"", state.settings.address}
         before, self.asked = self.asked, {_link(at): at for at in sorted(wanted)}
@@ -263,7 +263,7 @@ class Meetings:
         rival, before = stronger or verdicts.get(TELL), self.split
         sighted = _not_led_to(min(self._remembered.sightings)) if self._remembered.sightings else ""
         self.split = described(me, rival, is_stronger=bool(stronger)) if rival else sighted
-        state.refusal = self.split if stronger else ""
+        state.health.on_refusal(self.split if stronger else "")
         self._outranked_at = min(self._outranked_at, now) if stronger else inf
         seconds = now - self._outranked_at
         if stronger and FOLLOW in verdicts and seconds >= OBJECTION_SECONDS:
@@ -273,7 +273,7 @@ class Meetings:
             return [e.JoinFailed(reason, self.split)]
         if seconds == 0:
             # Calls wait for the outcome, as they do for owners that restart.
-            state.changed_at.update(dict.fromkeys(state.member_ids, now))
+            state.peers.changed_at.update(dict.fromkeys(state.ring.member_ids, now))
         return self._ask_again(stronger) if repeats or self.split != before else []
 
     def _stay_out(self, now: float) -> list[Effect]:
@@ -282,7 +282,8 @@ class Meetings:
         state, sightings = self._state, self._remembered.sightings
         original = next((at for at, it in sightings.items() if it.member == state.node_id), "")
         text = alive(original, state.node_id) if original else _not_led_to(min(sightings))
-        self.split = state.refusal = text
+        self.split = text
+        state.health.on_refusal(text)
         silent = {link for link in self.asked if not self._answers.get(link)}
         is_final = original and now >= self._began + REFUSAL_SECONDS and not self._expects(silent)
         return [e.JoinFailed(m.JoinReason.DUPLICATE, text)] if is_final else []

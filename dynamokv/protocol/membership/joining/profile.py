@@ -42,12 +42,12 @@ class Profile:
         self._is_home = addresses_of(stored).get(state.node_id, address) == address
         # Only a clean shutdown takes back the lead of the ceiling. With it, a snapshot would seem
         # later than the shutdown that followed.
-        lead_ms = 0 if state.was_clean else CLOCK_CEILING_STEP_MS
+        lead_ms = 0 if state.health.was_clean else CLOCK_CEILING_STEP_MS
         self._times = max(0, wall_ms_of(state.hybrid.ceiling) - lead_ms), state.clock.wall_ms()
 
     def sketch(self) -> Introduction:
         """All but ``reach`` and ``stake``, which take time, and matter only between rivals."""
-        state, ring, me = self.state, self.state.topology, as_newcomer(self.state)
+        state, ring, me = self.state, self.state.ring.topology, as_newcomer(self.state)
         if ring is None:
             return me
         members = addresses_of(ring)
@@ -68,10 +68,14 @@ class Profile:
     def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
         """All facts. A ring serves if one of these ``fellows`` does."""
         state, reach = self.state, Reach.MINORITY
-        group = state.topology and GroupService(state.topology, state.up - state.displaced)
+        group = state.ring.topology and GroupService(
+            state.ring.topology, state.peers.up - state.peers.displaced
+        )
         if group and (group.regions(any) or group.serves(Consistency.QUORUM, quantifier=any)):
-            reach = Reach.SERVING if self.has_served and not state.refusal else Reach.MAJORITY
-        if self._stake < Stake.WRITES and (state.doubt.partitions or self._has_traces()):
+            reach = (
+                Reach.SERVING if self.has_served and not state.health.refusal else Reach.MAJORITY
+            )
+        if self._stake < Stake.WRITES and (state.health.doubt.partitions or self._has_traces()):
             self._stake = Stake.WRITES.value
         most = max([reach.value, *(it.reach for it in fellows)])
         return self.sketch()._replace(reach=most, stake=self._stake)

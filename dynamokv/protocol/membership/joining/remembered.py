@@ -82,7 +82,7 @@ class RememberedAddresses:
 
     def why_not_admitted(self, request: AnyJoinRequest) -> str:
         """Why a new member may not have the record yet; empty if it may."""
-        record = self._state.topology
+        record = self._state.ring.topology
         if record is None or record.member(NodeId(request.node_id)):
             return ""
         absent = self.unconfirmed.intersection(addresses_of(record).values())
@@ -111,7 +111,7 @@ class RememberedAddresses:
 
     def on_answer(self, address: str, me: Introduction, it: Introduction) -> None:
         """A process at an unconfirmed address has said who it is."""
-        members = addresses_of(self._state.topology)
+        members = addresses_of(self._state.ring.topology)
         is_led_to = members[self._state.node_id] == me.address or self._met & {*members.values()}
         if it.ring != me.ring or not it.cluster:
             self.sightings.pop(address, None)
@@ -123,7 +123,7 @@ class RememberedAddresses:
     def before_adopting(self, newer: RingRecord) -> None:
         """Note the addresses that a newer record adds, and the seeds that it drops."""
         state, new = self._state, addresses_of(newer)
-        here, old = state.settings.address, addresses_of(state.topology)
+        here, old = state.settings.address, addresses_of(state.ring.topology)
         self._former_seeds |= (state.seeds.keys() & old.values()) - {*new.values()}
         if self.unconfirmed and new.get(state.node_id) != here:
             # The record may come from a later snapshot, and name more of the original ring.
@@ -131,7 +131,7 @@ class RememberedAddresses:
 
     def forget_former(self) -> None:
         """Forget the addresses that are not in the record. Close their links in the same step."""
-        self._keep(self.unconfirmed.intersection(addresses_of(self._state.topology).values()))
+        self._keep(self.unconfirmed.intersection(addresses_of(self._state.ring.topology).values()))
 
     def rows(self) -> list[Row]:
         """What has to be stored in one batch with a record."""

@@ -42,7 +42,7 @@ repeated after five seconds, and then the handshakes over any terrestrial link."
 
 def in_progress(state: ProcessState, links: Iterable[bytes]) -> list[bytes]:
     """Those of these links on which an answer may still come: they are up, or being connected."""
-    return sorted(link for link in links if not state.link_has_failed(link))
+    return sorted(link for link in links if not state.peers.link_has_failed(link))
 
 
 def addresses(state: ProcessState) -> dict[bytes, str]:

@@ -335,7 +335,7 @@ class Seeker:
         """Remember a process that asks the founder for a place. Other processes answer what they
         know of the ring."""
         if (request.node_id, request.address) == (state.node_id, state.settings.address):
-            return [answer(origin, Identified(origin.id, state.node_id, state.epoch))]
+            return [answer(origin, Identified(origin.id, state.node_id, state.ring.epoch))]
         if origin.peer in self.seeds:
             return self._on_rival(state, request.address)
         if not self.founder or self.found_a_ring:

@@ -58,10 +58,10 @@ class Attendance:
     def on_peer_down(self, member: NodeId) -> None:
         """Its connection broke."""
         state = self._state
-        seconds = RESTART_SECONDS if member in state.stopping else limits.JOINT_SECONDS
-        if state.is_member(member):
+        seconds = RESTART_SECONDS if member in state.peers.stopping else limits.JOINT_SECONDS
+        if state.ring.is_member(member):
             self._awaited_until.setdefault(member, state.clock.monotonic() + seconds)
-            if member not in state.stopping and member not in self._notices:
+            if member not in state.peers.stopping and member not in self._notices:
                 self._crashed_at.setdefault(member, state.clock.monotonic())
 
     def has_crash_since(self, since: float) -> bool:
@@ -77,24 +77,26 @@ class Attendance:
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """Await the members that are new to this one, and forget former ones."""
         state, until = self._state, self._state.clock.monotonic() + RESTART_SECONDS
-        down = [member for member in state.member_ids if member not in state.up]
+        down = [member for member in state.ring.member_ids if member not in state.peers.up]
         self._awaited_until = {member: self._awaited_until.get(member, until) for member in down}
         self._crashed_at = {m: at for m, at in self._crashed_at.items() if m in down}
-        self._notices = {m: it for m, it in self._notices.items() if state.is_member(m)}
+        self._notices = {m: it for m, it in self._notices.items() if state.ring.is_member(m)}
         self._guessed_at = {m: self._guessed_at[m] for m in self.may_come_back()}
 
     def presence(self) -> Presence:
         state, now = self._state, self._state.clock.monotonic()
         self._notices = {
-            m: it for m, it in self._notices.items() if now < it[1] or m not in state.up
+            m: it for m, it in self._notices.items() if now < it[1] or m not in state.peers.up
         }
         notices = {member: notice for member, (notice, _) in self._notices.items()}
         awaited = {member for member, until in self._awaited_until.items() if now < until}
         return Presence(
-            up=frozenset(state.up.intersection(state.member_ids)),
-            full=frozenset(state.full),
+            up=frozenset(state.peers.up.intersection(state.ring.member_ids)),
+            full=frozenset(state.peers.full),
             awaited=frozenset(awaited - notices.keys()),
             exiting=frozenset(m for m, notice in notices.items() if notice.for_good),
             pausing=frozenset(m for m, notice in notices.items() if not notice.for_good),
-            urgent=frozenset(m for m, it in notices.items() if it.is_urgent or m not in state.up),
+            urgent=frozenset(
+                m for m, it in notices.items() if it.is_urgent or m not in state.peers.up
+            ),
         )

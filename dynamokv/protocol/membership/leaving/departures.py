@@ -46,7 +46,7 @@ class Departures:
 
     def ended(self) -> set[NodeId]:
         """The members that have ended, or probably have."""
-        return (self._refused | self._proved_at.keys()) - self.state.up
+        return (self._refused | self._proved_at.keys()) - self.state.peers.up
 
     def confirmed(self) -> set[NodeId]:
         """Those of them that may be given up even if data is lost with them."""
@@ -64,7 +64,7 @@ class Departures:
     def on_identified(self, peer: bytes, message: Identified) -> None:
         """The process at the address of ``peer`` has told its id."""
         member = NodeId(peer)
-        if message.node_id != member and message.epoch <= self.state.epoch:
+        if message.node_id != member and message.epoch <= self.state.ring.epoch:
             self._prove(member)
         else:
             self._proved_at.pop(member, None)
@@ -83,9 +83,9 @@ class Departures:
     def tick(self, now: float) -> list[Effect]:
         """Watch the addresses of members whose links broke lately, and forget former members."""
         state = self.state
-        members = state.topology.members if state.topology is not None else ()
+        members = state.ring.topology.members if state.ring.topology is not None else ()
         # After a long pause of this process, its links may have broken at any time.
-        linked = state.linked if now - self._ticked_at < limits.REMOVE_SECONDS else set()
+        linked = state.peers.linked if now - self._ticked_at < limits.REMOVE_SECONDS else set()
         self._ticked_at = now
         self._linked_at = {
             m.node_id: now if m.node_id in linked else self._linked_at.get(m.node_id, now)
@@ -101,19 +101,23 @@ class Departures:
         self._watched = {
             VACANT.encode() + member: member
             for member, at in self._linked_at.items()
-            if member not in state.linked and now - at < limits.REMOVE_SECONDS
+            if member not in state.peers.linked and now - at < limits.REMOVE_SECONDS
         }
         return [
             *(Disconnect(link) for link in before if link not in self._watched),
             *(
-                Connect(link, VACANT + state.address_of(member))
+                Connect(link, VACANT + state.ring.address_of(member))
                 for link, member in self._watched.items()
                 if link not in before
             ),
         ]
 
     def _prove(self, member: NodeId) -> None:
-        known = self.state.topology.member(member) if self.state.topology is not None else None
+        known = (
+            self.state.ring.topology.member(member)
+            if self.state.ring.topology is not None
+            else None
+        )
         if known is not None and not known.durable:
             now = self.state.clock.monotonic()
             self._linked_at.setdefault(member, now)

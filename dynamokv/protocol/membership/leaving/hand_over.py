@@ -119,9 +119,9 @@ class HandOver:
     def begin(self, origin: Origin, *, for_good: bool, is_guess: bool) -> list[Effect]:
         """Hand over, or wait with those that have asked before."""
         state, now = self._state, self._state.clock.monotonic()
-        assert state.topology is not None
+        assert state.ring.topology is not None
         if self.stop is None or not self.stop.callers:
-            if not (for_good or depends_on(state.topology, state.node_id, or_soon=True)):
+            if not (for_good or depends_on(state.ring.topology, state.node_id, or_soon=True)):
                 return [done(origin, {})]
             self.stop = OwnStop(for_good, is_guess, now, now, [])
         self.stop.for_good |= for_good
@@ -136,7 +136,7 @@ class HandOver:
 
     def on_notice(self, peer: bytes, notice: StopNotice) -> list[Effect]:
         """Another member stops: say whether copies advance here."""
-        if not self._state.is_member(peer):
+        if not self._state.ring.is_member(peer):
             return []
         self._note(NodeId(peer), notice)
         return [Send(peer, CopyProgress(self._copies.progress))] if self._copies.moving else []
@@ -149,15 +149,15 @@ class HandOver:
 
     def tick(self, now: float) -> list[Effect]:
         """Repeat the notice, and end the call once this member is spare, or never will be."""
-        state, stop, record = self._state, self.stop, self._state.topology
+        state, stop, record = self._state, self.stop, self._state.ring.topology
         if stop is None or now < self.due:
             return []
         # A member that runs on for a whole grace period does not stop after all.
         is_over = not stop.callers and now >= stop.active_at + state.settings.grace_period
-        is_member = state.is_member(state.node_id)
-        if record is None or not is_member or is_over or state.refusal:
+        is_member = state.ring.is_member(state.node_id)
+        if record is None or not is_member or is_over or state.health.refusal:
             self.stop, self.due = None, math.inf
-            return self._end(stop, state.refusal if is_member else "")
+            return self._end(stop, state.health.refusal if is_member else "")
         effects = self._notify(stop, record, now) if now >= stop.notify_at else []
         self.due = stop.notify_at
         return effects + self._review(stop, record, now) if stop.callers else effects
@@ -168,7 +168,7 @@ class HandOver:
         notice = StopNotice(stop.for_good, is_urgent, stop.is_guess)
         peers = sorted(state.member_ids_up() - {me})
         stop.notify_at = now + REPEAT_SECONDS
-        if state.address_of(me) != state.settings.address:
+        if state.ring.address_of(me) != state.settings.address:
             # It may be a copy of a member that goes on, and the ring would take it for that one.
             return []
         effects: list[Effect] = []
@@ -178,7 +178,7 @@ class HandOver:
             effects += [Send(peer, notice) for peer in told]
         has_listened = self.leaving_since() is not None and now >= stop.began + REPEAT_SECONDS
         heirs = self._changes.attendance.presence().heirs(home_of(record, me))
-        if has_listened and (heirs or state.is_idle) and not _is_leaving(record, me):
+        if has_listened and (heirs or state.ring.is_idle) and not _is_leaving(record, me):
             wanted = LEAVING_IF_SPARE if self._is_mixed else MemberState.LEAVING
             effects += self._ask_leader(ChangeRequest(0, me, wanted))
         return effects
@@ -208,8 +208,8 @@ class HandOver:
         """Why waiting is of no use; empty if it is."""
         state, presence = self._state, self._changes.attendance.presence()
         heirs = presence.heirs(home_of(record, state.node_id)) - {state.node_id}
-        if not (heirs or presence.awaited or state.is_idle):
-            refusal = NO_HEIR_IN_REGION if state.abroad else NO_HEIR
+        if not (heirs or presence.awaited or state.ring.is_idle):
+            refusal = NO_HEIR_IN_REGION if state.ring.abroad else NO_HEIR
             return "" if stop.for_good and self._expects_heir(stop) else refusal
         if not self._is_mixed or _is_leaving(record, state.node_id):
             return ""
@@ -221,13 +221,13 @@ class HandOver:
         attendance = self._changes.attendance
         expected = attendance.may_come_back()
         if stop.is_guess:
-            expected.difference_update(self._state.member_ids)
+            expected.difference_update(self._state.ring.member_ids)
         return bool(expected) or attendance.has_crash_since(stop.began - RESTART_SECONDS)
 
     @property
     def _is_mixed(self) -> bool:
         features = self._state.features
-        return any(features.lacks(peer, Feature.HAND_OVER) for peer in self._state.member_ids)
+        return any(features.lacks(peer, Feature.HAND_OVER) for peer in self._state.ring.member_ids)
 
     def _end(self, stop: OwnStop, refusal: str) -> list[Effect]:
         callers, stop.callers, stop.active_at = stop.callers, [], self._state.clock.monotonic()

@@ -56,17 +56,17 @@ class RegionDrops:
         self._rechecks: dict[Origin, float] = {}
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
-        state, record, (name, *_) = self._state, self._state.topology, [*request.members, ""]
+        state, record, (name, *_) = self._state, self._state.ring.topology, [*request.members, ""]
         assert record is not None
         members = [it for it in record.members if it.region == name]
         if not (members and record.regions):
             names = ", ".join(map(repr, dict.fromkeys(record.region_of.values())))
             has = f"the regions are {names}" if record.regions else "this ring has no regions"
             return refused(origin, f"no member is in the region {name!r}: {has}")
-        if name == state.region:
+        if name == state.ring.region:
             text = f"this process leaves with the region {name!r}: call a member of another region"
             return not_here(origin, text)
-        up = state.up - state.displaced
+        up = state.peers.up - state.peers.displaced
         down = [member for member in members if member.node_id not in up]
         if down == members:
             if not request.accept_loss:
@@ -85,7 +85,7 @@ class RegionDrops:
 
     def tick(self, now: float) -> list[Effect]:
         """End the calls that are done, and repeat the requests of the others."""
-        state, record = self._state, self._state.topology
+        state, record = self._state, self._state.ring.topology
         if now < self.due or record is None:
             return []
         effects: list[Effect] = []
@@ -104,7 +104,7 @@ class RegionDrops:
     def _recheck(self, origin: Origin, record: RingRecord, region: str) -> list[Effect]:
         """If no member of the region answers, have the call repeated, which makes it a recovery."""
         del self._rechecks[origin]
-        if region in map(record.region_of.get, self._state.up - self._state.displaced):
+        if region in map(record.region_of.get, self._state.peers.up - self._state.peers.displaced):
             return []
         self.forget(origin)
         # The recovery may be refused, so the caller has to know that a drop may have begun.
@@ -113,7 +113,7 @@ class RegionDrops:
     def on_request(self, peer: bytes, request: DropRegion) -> list[Effect]:
         """As the leader: have the members of the region marked as leaving."""
         state, name = self._state, request.region
-        if state.is_member(peer) and state.leader() == state.node_id:
+        if state.ring.is_member(peer) and state.leader() == state.node_id:
             steps = (lambda record: record.without_region(name),)
             wanted = Wanted(steps, lambda it: _is_leaving(it, name), Origin(peer, request.id))
             self._changes.want(b"region " + name.encode(), wanted)

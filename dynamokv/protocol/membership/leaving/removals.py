@@ -60,7 +60,7 @@ class Removals:
         self._away_since: dict[NodeId, float] = {}
         self._returned_at: dict[NodeId, float] = {}
         self._logged: dict[NodeId, str] = {}
-        self._displaced = state.displaced
+        self._displaced = state.peers.displaced
 
     def on_greeted(self, peer: NodeId, *, is_stranger: bool) -> None:
         """A process has answered at the address of a member."""
@@ -68,7 +68,7 @@ class Removals:
             self._displaced.add(peer)
         elif peer in self._displaced:
             self._displaced.remove(peer)
-            self.state.changed_at[peer] = self.state.clock.monotonic()
+            self.state.peers.changed_at[peer] = self.state.clock.monotonic()
             self.on_return(peer)
 
     def on_return(self, peer: NodeId) -> list[Effect]:
@@ -80,14 +80,14 @@ class Removals:
 
     def tick(self, now: float) -> list[Effect]:
         """Note who is away, and log why a member stays although its time is over."""
-        state, record = self.state, self.state.topology
+        state, record = self.state, self.state.ring.topology
         self._returned_at = {
             peer: at for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS
         }
-        self._displaced.intersection_update(state.member_ids)
+        self._displaced.intersection_update(state.ring.member_ids)
         if record is None or not state.settings.remove_after:
             return []
-        gone = sorted(self._away_since.keys() - state.member_ids)
+        gone = sorted(self._away_since.keys() - state.ring.member_ids)
         texts = [
             f"member {peer.hex()[:8]} was away, and has been removed from the ring" for peer in gone
         ]
@@ -97,7 +97,7 @@ class Removals:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
                 self._logged[peer] = why = self._obstacle(record, peer, now)
                 if why and why != before.get(peer) and self._reach.is_probing:
-                    texts.append(f"member {state.address_of(peer)} is away, and stays: {why}")
+                    texts.append(f"member {state.ring.address_of(peer)} is away, and stays: {why}")
         return [Report("ring", "WARNING", text) for text in texts] + self._tell_returned(now)
 
     def _count(self, record: RingRecord, now: float) -> bool:
@@ -115,7 +115,10 @@ class Removals:
         return is_cut_off
 
     def _tell_returned(self, now: float) -> list[Effect]:
-        features, peers = self.state.features, sorted(self._returned_at.keys() & self.state.up)
+        features, peers = (
+            self.state.features,
+            sorted(self._returned_at.keys() & self.state.peers.up),
+        )
         absences = [
             Absence(member, int(1000 * (now - since)))
             for member, since in self._away_since.items()
@@ -127,7 +130,7 @@ class Removals:
     def on_absence(self, _: bytes, message: Absence) -> list[Effect]:
         """Take the time over, of a member that this process has never reached."""
         member = NodeId(message.member)
-        if member in self._away_since and member not in self.state.seen_up:
+        if member in self._away_since and member not in self.state.peers.seen_up:
             since = self.state.clock.monotonic() - message.away_ms / 1000
             self._away_since[member] = min(since, self._away_since[member])
         return []
@@ -141,7 +144,7 @@ class Removals:
 
     def status(self) -> dict[str, str]:
         """By member in hex: why it has not been removed, though it is away."""
-        record, now = self.state.topology, self.state.clock.monotonic()
+        record, now = self.state.ring.topology, self.state.clock.monotonic()
         if record is None:
             return {}
         return {peer.hex(): self._why_it_stays(record, peer, now) for peer in self._away(record)}
@@ -176,7 +179,8 @@ class Removals:
         if not self._is_declared_down(peer):
             return "other members may still reach it"
         if leader is not None and leader != state.node_id:
-            return f"it waits for the leader, {state.address_of(leader)}, whose remove_after counts"
+            address = state.ring.address_of(leader)
+            return f"it waits for the leader, {address}, whose remove_after counts"
         return ""
 
     def _away(self, record: RingRecord, also: Collection[NodeId] = ()) -> list[NodeId]:
@@ -185,7 +189,7 @@ class Removals:
             for member in record.members
             if member.durable
             and member.state is not MemberState.LOST
-            and (member.node_id not in self.state.up or member.node_id in also)
+            and (member.node_id not in self.state.peers.up or member.node_id in also)
         ]
 
     def _seconds_left(self, peer: NodeId, now: float) -> float:
@@ -200,11 +204,11 @@ class Removals:
         ids = addresses_of(record)
         members = {it.node_id for it in record.members if record.may_own(it) and it.node_id in ids}
         if record.replicas < record.n:
-            members &= self.state.up | _needed(record)
-        return 2 * len(members & self.state.up) > len(members)
+            members &= self.state.peers.up | _needed(record)
+        return 2 * len(members & self.state.peers.up) > len(members)
 
     def _is_in_lost_region(self, record: RingRecord, peer: NodeId) -> bool:
-        return is_cut_off(record, record.region_of[peer], self.state.up)
+        return is_cut_off(record, record.region_of[peer], self.state.peers.up)
 
     def _is_declared_down(self, peer: NodeId) -> bool:
         return self._reach.gossiped_state(peer) == ProbedState.DOWN
@@ -212,9 +216,11 @@ class Removals:
     def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
         """The owners whose copies cannot be counted on."""
         state = self.state
-        sound = (addresses_of(record).keys() & state.up) - state.full - state.peers_in_doubt
+        sound = (
+            (addresses_of(record).keys() & state.peers.up) - state.peers.full - state.peers.in_doubt
+        )
         sound -= {peer for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS}
-        if state.doubt.partitions:
+        if state.health.doubt.partitions:
             sound.discard(state.node_id)
         return {owner for owners in record.owners for owner in owners} - sound
 
@@ -235,7 +241,7 @@ def too_few_without(state: NodeState, record: RingRecord, node_id: NodeId) -> st
     """Why the ring cannot spare this member; empty if ``n`` others stay, and can be reached."""
     region = record.region_of.get(node_id, "")
     staying = {m.node_id for m in record.members if (m.state, m.region) == (MemberState.UP, region)}
-    others = staying.intersection(voters_of(record), state.up) - {node_id}
+    others = staying.intersection(voters_of(record), state.peers.up) - {node_id}
     if len(others) >= record.n or (record.regions and region not in record.regions):
         return ""
     whole = f"the region {region!r}" if len(record.regions) > 1 else "the ring"

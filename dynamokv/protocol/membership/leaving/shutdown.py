@@ -28,18 +28,18 @@ from dynamokv.wire import messages as m
 
 def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
     """Start the shutdown. Its write returns when every earlier one has succeeded or failed."""
-    state.closing = True
+    state.health.on_closing()
     effects = [effect for part in mechanisms for effect in part.close()] + _farewell(state)
-    rows = state.reader.stage([topology_row(state.topology)] if state.topology else [])
+    rows = state.reader.stage([topology_row(state.ring.topology)] if state.ring.topology else [])
     return [*effects, e.Write(rows, e.WriteCleanShutdown(), e.WriteCleanShutdown())]
 
 
 def _farewell(state: NodeState) -> list[Effect]:
     """A member in memory cannot return with its data, and says so. The only voter hands over: no
     other record can be chosen any more."""
-    topology, me = state.topology, state.node_id
+    topology, me = state.ring.topology, state.node_id
     others = state.member_ids_up() - {me}
-    if state.settings.durable or topology is None or not state.is_member(me) or not others:
+    if state.settings.durable or topology is None or not state.ring.is_member(me) or not others:
         return []
     if topology.voters != (me,):
         deciding = [voter for voter in topology.voters if voter in others]

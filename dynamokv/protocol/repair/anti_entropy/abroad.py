@@ -47,25 +47,27 @@ class ComparisonsAbroad:
     def is_routine(self, peer: NodeId, partition: int) -> bool:
         """Whether this node compares with this owner without a special reason."""
         state = self._state
-        if peer not in state.abroad or self.needs_all(partition):
+        if peer not in state.ring.abroad or self.needs_all(partition):
             return True
         return {peer, state.node_id}.issubset(delegates(state, partition).values())
 
     def needs_all(self, partition: int) -> bool:
         """Whether this node's copy has to be compared with all owners."""
         state = self._state
-        is_unsure = partition in state.trees.unreadable or partition in state.doubt.partitions
+        is_unsure = (
+            partition in state.trees.unreadable or partition in state.health.doubt.partitions
+        )
         return is_unsure or is_proving(state, partition)
 
     def awaits_hints(self, peer: NodeId, now: float) -> bool:
         """Whether comparisons with this peer wait for hints."""
-        return now < self._state.hints.arriving_until and peer in self._state.abroad
+        return now < self._state.hints.arriving_until and peer in self._state.ring.abroad
 
     def delegates(self, partition: int) -> list[NodeId]:
         """Those of the other regions."""
         state = self._state
-        found = delegates(state, partition).values() if state.abroad else ()
-        return [delegate for delegate in found if delegate in state.abroad]
+        found = delegates(state, partition).values() if state.ring.abroad else ()
+        return [delegate for delegate in found if delegate in state.ring.abroad]
 
     def after_missed_write(self, partition: int) -> list[NodeId]:
         """The owners to compare with, if one has missed a write without a hint. For those that
@@ -73,7 +75,9 @@ class ComparisonsAbroad:
         state = self._state
         chosen = {*self.delegates(partition), *state.hints.missed_ms} - self.returned.keys()
         return [
-            it for it in state.other_owners(partition) if it not in state.abroad or it in chosen
+            it
+            for it in state.ring.other_owners(partition)
+            if it not in state.ring.abroad or it in chosen
         ]
 
     def after_link_changes(self, now: float) -> Iterator[tuple[NodeId, int]]:
@@ -83,8 +87,8 @@ class ComparisonsAbroad:
             if self.is_routine(peer, partition):
                 yield peer, partition
         for peer, partition in self._shared(self.broken, now):
-            assert state.topology is not None
-            delegate = delegates(state, partition).get(state.topology.region_of[peer])
+            assert state.ring.topology is not None
+            delegate = delegates(state, partition).get(state.ring.topology.region_of[peer])
             if delegate is not None and delegate != state.node_id:
                 yield delegate, partition
 
@@ -94,13 +98,13 @@ class ComparisonsAbroad:
         for peer in [peer for peer, due in times.items() if due <= now]:
             del times[peer]
             for partition in [*state.trees.by_partition, *state.trees.unreadable]:
-                if peer in state.other_owners(partition):
+                if peer in state.ring.other_owners(partition):
                     yield peer, partition
 
 
 def is_proving(state: NodeState, partition: int) -> bool:
     """Whether a partition moves to this node, and the move waits for its comparisons."""
-    move = state.topology.moves[partition] if state.topology is not None else None
+    move = state.ring.topology.moves[partition] if state.ring.topology is not None else None
     if move is None or state.node_id not in move.next_owners:
         return False
-    return move.phase is MovePhase.JOINT or state.node_id not in state.owners[partition]
+    return move.phase is MovePhase.JOINT or state.node_id not in state.ring.owners[partition]

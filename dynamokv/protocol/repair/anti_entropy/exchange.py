@@ -13,7 +13,7 @@ Rules:
     - Rows that are only compared count too, because the peer reads as many.
     - If an answer does not arrive, the same question is sent again, a few times. Then the exchange
       is given up, which costs only the differences that it would have found.
-    - A fetched record is merged like any other record from a peer (``state.merge``). A pushed
+    - A fetched record is merged like any other record from a peer (``state.store.merge``). A pushed
       record counts as repaired when the peer reports that it is durable.
     - A key that cannot be fetched or pushed is skipped, so that it does not block the others.
 """
@@ -32,10 +32,11 @@ from dynamokv.merkle.messages import EDGE, Branches, Compared, CompareRoot, Diff
 from dynamokv.merkle.tree import Sums
 from dynamokv.ports import Reader
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, Send, Write
-from dynamokv.protocol.node_state import Answered, ClockDrift, NodeState
+from dynamokv.protocol.node_state import Answered, NodeState
 from dynamokv.protocol.repair.nearby import pass_on
 from dynamokv.protocol.replica.damage import PartitionDamage
 from dynamokv.protocol.replica.horizons import KeptOut
+from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import (
@@ -132,7 +133,7 @@ class ExchangeSession:
     ) -> None:
         self.peer = peer
         self.partition = partition
-        self.version = state.version
+        self.version = state.ring.version
         self.due = 0.0
         self.over = False
         self.failed = False
@@ -146,7 +147,7 @@ class ExchangeSession:
         self._exchange = Exchange(
             *(tree, partition, self.version, state.new_id, records.digest),
             settles=damage is not None
-            or (state.trees.rows(partition) > 0 and not state.is_moving(partition)),
+            or (state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)),
         )
         self._reader = PartitionReader(state.reader, partition, damaged=damage is not None)
         self._sent: Question | Fetch | Replicate | None = None
@@ -239,7 +240,7 @@ class ExchangeSession:
             return self.give_up()
         del self._fetch[: self._taken]
         self._state.counters["repaired_by_exchange_fetched"] += self._new
-        if self._state.node_id not in self._state.owners[self.partition]:
+        if self._state.node_id not in self._state.ring.owners[self.partition]:
             self._state.counters["filled_rows"] += self._new
         self.repaired += self._new
         return self._grow_batch(now)
@@ -273,7 +274,11 @@ class ExchangeSession:
         self._taken, self._new = len(found), 0
         for key, record in zip(sent.keys, found, strict=False):
             try:
-                taken = state.take_in(key, record) if record else None
+                taken = (
+                    state.store.merge_valid(key, record, state.store.validate(record))
+                    if record
+                    else None
+                )
             except ValueError as error:
                 state.counters["poison_records"] += not isinstance(error, ClockDrift)
                 self._skip()
@@ -283,9 +288,9 @@ class ExchangeSession:
                 continue
             joined = taken if isinstance(taken, bytes) else None
             self._new += joined is not None
-            if record and (joined or state.held(key)) == record:
+            if record and (joined or state.store.read_for_write(key)) == record:
                 self._equal.add(key)
-            pending = joined or state.under_way(key)
+            pending = joined or state.store.unsynced(key)
             if pending is not None:
                 rows.append((key, pending))
         state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
@@ -294,7 +299,7 @@ class ExchangeSession:
         self._hurried_keys = max(1, len(found) * HURRIED_PAGE_BYTES // max(1, size_bytes))
         self.due = math.inf
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
-        passed = pass_on(state, sent.keys, found, rows) if self.peer in state.abroad else []
+        passed = pass_on(state, sent.keys, found, rows) if self.peer in state.ring.abroad else []
         return [*passed, Write(state.reader.stage(rows), stored, stored._replace(stored=False))]
 
     # --- what comes next --------------------------------------------------------------------------
@@ -320,7 +325,7 @@ class ExchangeSession:
         try:
             rows, following = self._reader.piece(start, limits.TREE_STEP_ROWS)
         except StorageError:
-            self._state.damaged_read([self.partition])
+            self._state.health.on_failed_read([self.partition])
             return self.give_up()
         self._state.load.background_rate.spend(now, len(rows) * COMPARED_ROW_BYTES)
         self._exchange.on_rows(rows, following)
@@ -362,7 +367,7 @@ class ExchangeSession:
             try:
                 record = self._state.reader.visible(key)
             except StorageError:
-                self._state.damaged_read([self.partition])
+                self._state.health.on_failed_read([self.partition])
                 continue
             if record is not None:
                 keys.append(key)

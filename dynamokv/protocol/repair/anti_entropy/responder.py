@@ -68,7 +68,7 @@ class ExchangeResponder:
         if type(question) is CompareRoot and damaged:
             # Refuse a peer with a readable copy: this node fetches from it in its own exchange.
             known = question.root == UNREADABLE
-        if not known or not state.is_member(peer):
+        if not known or not state.ring.is_member(peer):
             return refuse(
                 peer,
                 question.id,
@@ -92,13 +92,13 @@ class ExchangeResponder:
     def on_roots(self, peer: bytes, question: CompareRoots) -> list[Effect]:
         """Answer a member which partitions are equal. Those in doubt prove nothing."""
         state, trees = self.state, self.state.trees
-        if not self.state.is_member(peer):
+        if not self.state.ring.is_member(peer):
             return []
         pairs = zip(question.partitions, question.roots, strict=False)
         same = [
             p
             for p, root in pairs
-            if trees.root(p) == root and not eligibility.why_not(state, eligibility.COMPARE, (p,))
+            if trees.root(p) == root and not state.health.why_not(eligibility.COMPARE, (p,))
         ]
         return [Send(peer, SameRoots(question.id, same))]
 
@@ -116,7 +116,7 @@ class ExchangeResponder:
                 rows, following = reading.piece(listing.start, max(1, left))
                 found = listing.on_rows(rows, following)
             except StorageError as error:
-                self.state.damaged_read([reading.partition])
+                self.state.health.on_failed_read([reading.partition])
                 del self._jobs[at]
                 return effects + refuse(peer, id, RefusedReason.STORAGE, str(error))
             left -= len(rows)

@@ -70,7 +70,7 @@ class RootComparison:
         id = self._state.new_id()
         self._open[peer] = _RootQuestion(id, asked, now + limits.EXCHANGE_RETRY_SECONDS)
         self._state.calls[id] = self._on_reply
-        return [Send(peer, CompareRoots(id, self._state.version, list(asked), roots))]
+        return [Send(peer, CompareRoots(id, self._state.ring.version, list(asked), roots))]
 
     def is_open(self, peer: NodeId, partition: int) -> bool:
         """Whether an answer about this partition is awaited."""
@@ -89,7 +89,7 @@ class RootComparison:
         self._differing = {
             peer: partitions - changed
             for peer, partitions in self._differing.items()
-            if self._state.is_member(peer)
+            if self._state.ring.is_member(peer)
         }
 
     def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:

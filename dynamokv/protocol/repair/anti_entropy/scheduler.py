@@ -173,16 +173,16 @@ class AntiEntropyScheduler(Mechanism):
 
     def schedule(self, partition: int) -> None:
         """Compare this partition with all its other owners as soon as the limits allow it."""
-        for peer in self.state.other_owners(partition):
+        for peer in self.state.ring.other_owners(partition):
             if self._abroad.is_routine(peer, partition):
                 self._schedule(peer, partition)
 
     def schedule_doubted(self) -> None:
         """Schedule the comparisons that the partitions in doubt still wait for."""
         state = self.state
-        for partition in sorted(state.doubt.partitions.keys() & state.trees.by_partition):
-            for peer in state.other_owners(partition):
-                is_missing = peer not in state.doubt.partitions[partition]
+        for partition in sorted(state.health.doubt.partitions.keys() & state.trees.by_partition):
+            for peer in state.ring.other_owners(partition):
+                is_missing = peer not in state.health.doubt.partitions[partition]
                 if is_missing and (peer, partition) not in self.sessions:
                     self._schedule(peer, partition)
 
@@ -199,12 +199,12 @@ class AntiEntropyScheduler(Mechanism):
     def on_return(self, peer: NodeId) -> list[Effect]:
         """A member is up again. It may have missed writes, and so may this node: compare soon."""
         soon = self.state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
-        if peer in self.state.abroad:
+        if peer in self.state.ring.abroad:
             self._abroad.returned[peer] = soon
             return []
         trees = self.state.trees
         for partition in [*trees.by_partition, *trees.unreadable]:
-            if peer in self.state.other_owners(partition):
+            if peer in self.state.ring.other_owners(partition):
                 self._compare_later(peer, partition, soon)
         return []
 
@@ -222,8 +222,10 @@ class AntiEntropyScheduler(Mechanism):
         ended. Only the metric of the replication lag depends on this."""
         state, missed = self.state, self.state.hints.missed_ms
         for peer in [*missed]:
-            is_behind = peer not in state.up or state.hints.unhinted or self._is_comparing(peer)
-            if not (is_behind and state.is_member(peer)):
+            is_behind = (
+                peer not in state.peers.up or state.hints.unhinted or self._is_comparing(peer)
+            )
+            if not (is_behind and state.ring.is_member(peer)):
                 del missed[peer]
 
     def lag_of(self, region: str | None = None) -> float:
@@ -232,7 +234,7 @@ class AntiEntropyScheduler(Mechanism):
         state = self.state
         now, now_ms = state.clock.monotonic(), state.clock.wall_ms()
         self.forget_caught_up()
-        region_of = state.topology.region_of if state.topology is not None else {}
+        region_of = state.ring.topology.region_of if state.ring.topology is not None else {}
         hinted = [(owner, stats.oldest_ms) for owner, stats in state.hints.by_target.items()]
         missed = chain(hinted, state.hints.missed_ms.items())
         ages = [(owner, (now_ms - at) / 1000) for owner, at in missed]
@@ -247,14 +249,14 @@ class AntiEntropyScheduler(Mechanism):
 
     def _equal(self, peer: NodeId, partition: int) -> None:
         """This node has all that a peer holds. If that is proof enough, it asks no other one."""
-        self.state.doubt.on_equal(peer, partition)
+        self.state.health.doubt.on_equal(peer, partition)
         self.state.unacknowledged.on_compared(peer, partition)
         if self.on_equal(peer, partition):
             for scheduled in self._scheduled.values():
                 scheduled.pop(partition, None)
 
     def _schedule(self, peer: NodeId, partition: int) -> None:
-        if peer in self.state.abroad and peer not in self.state.up:
+        if peer in self.state.ring.abroad and peer not in self.state.peers.up:
             return  # Its return decides who compares.
         self._scheduled.setdefault(peer, {}).setdefault(partition)
         self._startable = True
@@ -322,7 +324,9 @@ class AntiEntropyScheduler(Mechanism):
         for partition in changed:
             if partition in state.trees.unreadable:
                 state.trees.unreadable[partition].given.clear()
-            for peer in _sources(state, partition, everywhere=len(changed) == len(state.owners)):
+            for peer in _sources(
+                state, partition, everywhere=len(changed) == len(state.ring.owners)
+            ):
                 self._schedule(peer, partition)
         self.schedule_doubted()
         # Requests of joint partitions cost more until these are compared, so they come first.
@@ -334,17 +338,19 @@ class AntiEntropyScheduler(Mechanism):
         """Continue the slow rounds. Schedule partitions in which an owner missed a write and no
         hint for it could be stored."""
         self.forget_caught_up()
-        self._rounds_at = self.state.next_upkeep(now)
+        self._rounds_at = self.state.deadlines.next_upkeep(now)
         if self._new_rounds:
-            others = {p: self.state.other_owners(p) for p in range(len(self.state.owners))}
-            self.rounds = SlowRounds(self.state.node_id, others, self.state.abroad)
+            others = {
+                p: self.state.ring.other_owners(p) for p in range(len(self.state.ring.owners))
+            }
+            self.rounds = SlowRounds(self.state.node_id, others, self.state.ring.abroad)
             self._new_rounds = False
         for partition in sorted(self.state.hints.unhinted):
             for peer in self._abroad.after_missed_write(partition):
                 self._schedule(peer, partition)
         self.state.hints.unhinted.clear()
         # After a link has changed, the delegates compare first, so that records cross only once.
-        ready = self.state.up.difference(self._abroad.returned, self._abroad.broken)
+        ready = self.state.peers.up.difference(self._abroad.returned, self._abroad.broken)
         lost = self.state.unacknowledged.due_comparisons(now, ready, self.sessions)
         for peer, partition in chain(lost, self._abroad.after_link_changes(now)):
             self._schedule(peer, partition)
@@ -355,7 +361,7 @@ class AntiEntropyScheduler(Mechanism):
         # Each write advances the hybrid clock.
         before, self._written_at = self._written_at, self.state.hybrid.last
         least = ROOTS_MAX if before == self._written_at else 1
-        for peer, partition in self.rounds.next(self.state.up, now, least):
+        for peer, partition in self.rounds.next(self.state.peers.up, now, least):
             if self._abroad.is_routine(peer, partition):
                 self._schedule(peer, partition)
         self.state.trees.compared_at = self.rounds.compared_at()
@@ -372,7 +378,7 @@ class AntiEntropyScheduler(Mechanism):
         busy = {partition for _, partition in self.sessions}
         window = background_rate.part_of(limits.EXCHANGES_PER_PEER)
         for peer, scheduled in self._scheduled.items():
-            if peer not in state.up or peer in state.unheard:
+            if peer not in state.peers.up or peer in state.peers.unheard:
                 continue
             effects += self._roots.ask(peer, scheduled, now)
             waits = self._waiting_with(peer, now)
@@ -384,7 +390,7 @@ class AntiEntropyScheduler(Mechanism):
                     continue
                 if partition in waits or self.is_held_back(partition):
                     continue
-                if peer in state.full and state.is_moving(partition):
+                if peer in state.peers.full and state.ring.is_moving(partition):
                     # It answers only when it has stored the move, and would hold up the others.
                     continue
                 del scheduled[partition]
@@ -409,7 +415,11 @@ class AntiEntropyScheduler(Mechanism):
         state = self.state
         if not is_far(state, peer) or not self._scheduled[peer]:
             return ()
-        near = [it for it in state.up - state.slow - state.unheard if not is_far(state, it)]
+        near = [
+            it
+            for it in state.peers.up - state.peers.slow - state.peers.unheard
+            if not is_far(state, it)
+        ]
         waits = {partition for it in near for partition in self._scheduled.get(it, ())}
         if self._abroad.awaits_hints(peer, now):
             waits.update(p for p in self._scheduled[peer] if not self._abroad.needs_all(p))
@@ -421,14 +431,14 @@ class AntiEntropyScheduler(Mechanism):
         """Answer another owner that compares a partition. Its exchange makes a scheduled one
         superfluous, except in a move or in doubt, where this node has to prove its own copy."""
         peer = NodeId(peer)
-        if peer in state.abroad:
+        if peer in state.ring.abroad:
             return self._on_question_from_abroad(peer, question)
         superfluous = question.partition in state.trees.by_partition
-        superfluous &= question.partition not in state.doubt.partitions
+        superfluous &= question.partition not in state.health.doubt.partitions
         if (
             superfluous
             and type(question) is CompareRoot
-            and not state.is_moving(question.partition)
+            and not state.ring.is_moving(question.partition)
         ):
             self._scheduled.get(peer, {}).pop(question.partition, None)
             session = self.sessions.get((peer, question.partition))
@@ -440,7 +450,7 @@ class AntiEntropyScheduler(Mechanism):
         """An owner in another region has to try again, while the records that it would compare are
         on their way: as hints, or in this node's own exchange with it."""
         state, partition, now = self.state, question.partition, self.state.clock.monotonic()
-        if type(question) is CompareRoot and peer in state.owners_of(partition):
+        if type(question) is CompareRoot and peer in state.ring.owners_of(partition):
             own = self.sessions.get((peer, partition))
             if own is not None and own.at_the_root and peer < state.node_id:
                 self._drop(own)
@@ -472,10 +482,10 @@ class AntiEntropyScheduler(Mechanism):
     def on_peer_down(self, peer: NodeId) -> None:
         """End all exchanges with this peer. ``on_return`` schedules new ones."""
         self.responder.forget(peer)
-        if self.state.abroad:
+        if self.state.ring.abroad:
             soon = self.state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
             self._abroad.broken.setdefault(peer, soon)
-        if peer in self.state.abroad:
+        if peer in self.state.ring.abroad:
             self._scheduled.pop(peer, None)
         for session in [session for session in self.sessions.values() if session.peer == peer]:
             self._drop(session)
@@ -489,7 +499,7 @@ class AntiEntropyScheduler(Mechanism):
             return effects
         failed = session.failed
         if not failed and not session.skipped:
-            others = self.state.other_owners(partition)
+            others = self.state.ring.other_owners(partition)
             unreadable = self.state.trees.unreadable
             mended = unreadable.given_by(peer, partition, session.damage, others)
             if mended is not None:
@@ -498,16 +508,16 @@ class AntiEntropyScheduler(Mechanism):
             self._equal(peer, partition)
         elif not failed and session.skipped == session.unpushed:
             # A peer with a full disk takes nothing, but it has given all that it holds.
-            self.state.doubt.on_equal(peer, partition)
+            self.state.health.doubt.on_equal(peer, partition)
         self._drop(session)
         self.state.counters["exchanges_given_up" if failed else "exchanges"] += 1
         now = self.state.clock.monotonic()
         # An owner without a tree starts an exchange when it has one. But in a move that proves
         # nothing of this node's copy, and for a damaged partition this node would refuse it. So
         # here it has to try again itself.
-        moves = self.state.is_moving(partition)
+        moves = self.state.ring.is_moving(partition)
         asks = session.damage or moves
-        is_abroad = peer in self.state.abroad
+        is_abroad = peer in self.state.ring.abroad
         if session.repaired and not (moves or is_abroad):
             for delegate in self._abroad.delegates(partition):
                 self._compare_later(delegate, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
@@ -537,7 +547,7 @@ class AntiEntropyScheduler(Mechanism):
 
 def _sources(state: NodeState, partition: int, *, everywhere: bool) -> list[NodeId]:
     """The owners with which this node compares a partition because it has changed."""
-    move = state.topology.moves[partition] if state.topology is not None else None
+    move = state.ring.topology.moves[partition] if state.ring.topology is not None else None
     # A move that has ended has proved the copies. Only a recovery changes all partitions.
     compares = everywhere if move is None else is_proving(state, partition)
-    return state.other_owners(partition) if compares else []
+    return state.ring.other_owners(partition) if compares else []

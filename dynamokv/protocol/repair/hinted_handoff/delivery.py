@@ -29,9 +29,10 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, HintsRefused, Send, Write, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
-from dynamokv.protocol.node_state import ClockDrift, NodeState
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.hint_store import HintKind, HintPage, StoredHint
 from dynamokv.protocol.replica.requests import serve_replicate
+from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
@@ -54,18 +55,18 @@ def fallback_replicas(
 ) -> dict[NodeId, NodeId]:
     """The other members that store hints for a write of this row, each with the unreachable owner
     that it replaces. The coordinator is never one of them, even if it is no owner."""
-    assert state.topology is not None
-    partition, table = row_keys.partition_of(row), state.owners
-    move = state.topology.moves[partition]
-    taking = {*state.replicas(partition), *(move.next_owners if move is not None else ())}
+    assert state.ring.topology is not None
+    partition, table = row_keys.partition_of(row), state.ring.owners
+    move = state.ring.topology.moves[partition]
+    taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
     # A member without credit (``overload``) cannot be asked.
-    able = {node for node in state.up if not state.why_not(node)} - taking - {state.node_id}
+    able = {node for node in state.peers.up if not state.why_not(node)} - taking - {state.node_id}
     if not able:
         return {}
     following = chain.from_iterable(table[partition + 1 :] + table[:partition])
-    down = [owner for owner in state.replicas(partition) if owner in unreachable]
-    down.sort(key=state.is_member, reverse=True)  # lost owners last
-    region_of = state.topology.region_of
+    down = [owner for owner in state.ring.replicas(partition) if owner in unreachable]
+    down.sort(key=state.ring.is_member, reverse=True)  # lost owners last
+    region_of = state.ring.topology.region_of
     down = [owner for owner in down if region_of[owner] in map(region_of.get, able)]
     fallbacks: dict[NodeId, NodeId] = {}
     for member in filter(able.__contains__, following):
@@ -83,11 +84,11 @@ def hint_targets(
 ) -> list[NodeId]:
     """Those of these owners for which a coordinator stores a hint: the unreachable ones, but only
     the first in another region of which it reaches none."""
-    assert state.topology is not None
+    assert state.ring.topology is not None
     targets: list[NodeId] = []
-    for in_region in state.topology.by_region(filter(state.is_member, owners)).values():
+    for in_region in state.ring.topology.by_region(filter(state.ring.is_member, owners)).values():
         missing = [owner for owner in in_region if owner in unreachable]
-        is_cut_off = len(missing) == len(in_region) and state.abroad.issuperset(missing)
+        is_cut_off = len(missing) == len(in_region) and state.ring.abroad.issuperset(missing)
         targets += missing[:1] if is_cut_off else missing
     return targets
 
@@ -103,13 +104,13 @@ def _take_page(state: NodeState, peer: bytes, page: m.Hint) -> list[Effect]:
 
 def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
     """Store the records as hints with data, and acknowledge when they are durable."""
-    if message.target == state.node_id and peer in state.abroad:
+    if message.target == state.node_id and peer in state.ring.abroad:
         return _take_page(state, peer, message)
     try:
         for key, record in zip(message.keys, message.records, strict=True):
-            if row_keys.partition_of(key) >= len(state.owners):
+            if row_keys.partition_of(key) >= len(state.ring.owners):
                 raise ValueError("the hint names a partition that does not exist")
-            state.checked(record)
+            state.store.validate(record)
             if state.horizons.is_outdated(record):
                 # The owners have deleted this version, so they would refuse it on delivery.
                 text = "the hinted write is older than the tombstone collection horizon"
@@ -182,8 +183,8 @@ class HintDelivery(Mechanism):
         state, hints = self.state, self.state.hints
         if now < self.due:
             return []
-        self.due = state.next_upkeep(now)
-        if state.topology is None:
+        self.due = state.deadlines.next_upkeep(now)
+        if state.ring.topology is None:
             return []
         for id, target in list(self.under_way.items()):
             if now >= self.progress[target].deadline:
@@ -218,7 +219,7 @@ class HintDelivery(Mechanism):
             return []
         now = state.clock.monotonic()
         progress = self.progress.setdefault(target, DeliveryProgress())
-        if progress.id or now < progress.wait_until or target not in state.up:
+        if progress.id or now < progress.wait_until or target not in state.peers.up:
             return []
         background_rate = state.load.background_rate
         if not background_rate.turn(now, ("hints", target)):
@@ -237,9 +238,9 @@ class HintDelivery(Mechanism):
         progress.id, progress.page = state.new_id(), page
         self.under_way[progress.id] = target
         state.calls[progress.id] = self.on_reply
-        head = progress.id, state.version, 0
+        head = progress.id, state.ring.version, 0
         message: m.Replicate | Hint = m.Replicate(*head, page.keys, page.records)
-        if target in state.abroad:
+        if target in state.ring.abroad:
             message = Hint(*head, target, page.keys, page.records)
         size = message_bytes(message)
         seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
@@ -339,7 +340,9 @@ class HintDelivery(Mechanism):
         return self._store(state.hints.forget(page.gone))
 
     def _count_hints(self) -> list[Effect]:
-        strays = self.state.hints.count([*map(self.state.replicas, range(len(self.state.owners)))])
+        strays = self.state.hints.count(
+            [*map(self.state.ring.replicas, range(len(self.state.ring.owners)))]
+        )
         return self._reassign(strays) if strays else []
 
     def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:
@@ -355,12 +358,12 @@ class HintDelivery(Mechanism):
         state.load.background_rate.spend(state.clock.monotonic(), 0, len(strays))
         for key, record in kept.items():
             state.counters["hints_rehomed"] += 1
-            for owner in state.replicas(row_keys.partition_of(key)):
+            for owner in state.ring.replicas(row_keys.partition_of(key)):
                 if owner != state.node_id:
                     rows += hints.add_data(owner, [key], [record], bounded=False) or []
                     continue
                 # Its timestamp was checked when the hint arrived.
-                merged = state.join(key, record, records.context_of(record))
+                merged = state.store.merge_valid(key, record, records.context_of(record))
                 if isinstance(merged, bytes):
                     rows.append((key, merged))
         return self._store(rows)

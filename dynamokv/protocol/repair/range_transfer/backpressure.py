@@ -21,9 +21,9 @@ from dynamokv.wire.messages import SlowDown
 def set_pace(state: NodeState, *, receives: bool, begins: bool, is_hurried: bool = False) -> None:
     """Choose the pace for a new topology. ``receives``: partitions move to this node; ``begins``:
     none did before, and they have yet to be copied; ``is_hurried``: a member is about to stop."""
-    topology, background_rate = state.topology, state.load.background_rate
+    topology, background_rate = state.ring.topology, state.load.background_rate
     assert topology is not None
-    has_lost_member = len(state.member_ids) < len(topology.members)
+    has_lost_member = len(state.ring.member_ids) < len(topology.members)
     has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
     background_rate.has_deadline = is_hurried and has_leaver
     if is_hurried and any(topology.moves):
@@ -41,13 +41,16 @@ def adapt_rate(state: NodeState, now: float, lag: float) -> list[Effect]:
     state.load.background_rate.set_distances(state.round_trips.distances.values())
     if not state.load.background_rate.tick(now, lag):
         return []
-    return [Send(peer, SlowDown()) for peer in sorted(_receivers(state) & state.up)]
+    return [Send(peer, SlowDown()) for peer in sorted(_receivers(state) & state.peers.up)]
 
 
 def _receivers(state: NodeState) -> set[NodeId]:
     """The new owners of this node's partitions."""
-    found, moves = set[NodeId](), state.topology.moves if state.topology is not None else ()
-    for owners, move in zip(state.owners, moves, strict=True):
+    found, moves = (
+        set[NodeId](),
+        state.ring.topology.moves if state.ring.topology is not None else (),
+    )
+    for owners, move in zip(state.ring.owners, moves, strict=True):
         if move is not None and state.node_id in owners:
             found.update(set(move.next_owners).difference(owners))
     return found
@@ -55,6 +58,6 @@ def _receivers(state: NodeState) -> set[NodeId]:
 
 def on_slow_down(state: NodeState, peer: bytes, _: SlowDown) -> list[Effect]:
     """Lower the rate at the next decision, once for any number of notices."""
-    if state.is_member(peer):
+    if state.ring.is_member(peer):
         state.load.background_rate.hinders_peer = True
     return []

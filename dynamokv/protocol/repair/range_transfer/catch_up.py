@@ -6,7 +6,7 @@ on both sides. After catching up, they mostly find equal roots.
 
 Rules:
     - It proves nothing, so any failure just ends it.
-    - A fetched record is merged like any other record from a peer (``state.merge``).
+    - A fetched record is merged like any other record from a peer (``state.store.merge``).
     - One page is under way at a time. The next one is asked for when the last one is durable.
 """
 
@@ -86,7 +86,7 @@ class CatchUp(Mechanism):
         source = next(iter(self.behind.values()))
         partitions = sorted(p for p, its in self.behind.items() if its == source)
         start = self._start if self._start[:2] == partitions[0].to_bytes(2) else b""
-        request = FetchChanges(state.new_id(), state.version, partitions, start)
+        request = FetchChanges(state.new_id(), state.ring.version, partitions, start)
         self.due = now + limits.EXCHANGE_RETRY_SECONDS
         self._page = _AskedPage(source, request, self.due)
         state.calls[request.id] = self._on_reply
@@ -103,7 +103,7 @@ class CatchUp(Mechanism):
         rows = []
         for key, record in zip(message.keys, message.records, strict=True):
             with suppress(ValueError):  # the exchange meets the record again, and counts it
-                if partition_of(key) in self.behind and (joined := state.merge(key, record)):
+                if partition_of(key) in self.behind and (joined := state.store.merge(key, record)):
                     rows.append((key, joined))
         state.counters["repaired_by_exchange_fetched"] += len(rows)
         stored = ChangesStored(message.id, message.following)

@@ -114,7 +114,7 @@ class PartitionCopies:
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Begin, continue or end copies, as the new topology says."""
-        state, topology = self.state, self.state.topology
+        state, topology = self.state, self.state.ring.topology
         if topology is None:
             self.moving.clear()
             return
@@ -133,7 +133,7 @@ class PartitionCopies:
                 if joint or not owns:
                     mark = topology.versions[partition] if joint else move.began
                     self.moving[partition] = PartitionCopy(move.began, mark, now, joint=joint)
-            if state.holds(partition):
+            if state.ring.holds(partition):
                 self.leftovers.partitions.pop(partition, None)
             else:
                 self.leftovers.partitions[partition] = None
@@ -204,7 +204,7 @@ class PartitionCopies:
         lost."""
         equal = {peer for copy in self.moving.values() for peer in copy.equal}
         unheard = sorted(equal - self.state.horizons.heard)
-        return [Send(peer, KnownEpoch(self.state.epoch, greet=True)) for peer in unheard]
+        return [Send(peer, KnownEpoch(self.state.ring.epoch, greet=True)) for peer in unheard]
 
     def _note_progress(self, now: float) -> None:
         """As long as rows arrive or exchanges go on, no owner is skipped."""
@@ -225,36 +225,36 @@ class PartitionCopies:
         leader = self.state.leader()
         if leader is None or not self._stored:
             return []
-        message = CopyReport(0, self.state.version, [*self._stored], [*self._stored.values()])
+        message = CopyReport(0, self.state.ring.version, [*self._stored], [*self._stored.values()])
         if leader == self.state.node_id:
             return [Requeue(Received(leader, message))]
         return [Send(leader, message)]
 
     def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:
         """Whether the copy is done now."""
-        state, topology = self.state, self.state.topology
+        state, topology = self.state, self.state.ring.topology
         assert topology is not None
-        if not (copy.equal or copy.joint) or not state.holds(partition):
+        if not (copy.equal or copy.joint) or not state.ring.holds(partition):
             return False
-        if eligibility.why_not(state, eligibility.COMPARE, (partition,)):
+        if state.health.why_not(eligibility.COMPARE, (partition,)):
             return False
         owners = topology.owners[partition]
         # An owner with a full disk cannot store the move, so it answers no comparison.
-        sources = set(state.member_ids) - state.full - {state.node_id}
+        sources = set(state.ring.member_ids) - state.peers.full - {state.node_id}
         others = sources.intersection(owners)
         equal = copy.equal & state.horizons.heard
         timed_out = now - copy.since >= limits.SOURCE_SILENT_SECONDS
         copy.done = self._is_proved(partition, copy) and (
             not self._needs_all(partition, copy)
-            or all(owner in equal or owner not in state.up or timed_out for owner in others)
+            or all(owner in equal or owner not in state.peers.up or timed_out for owner in others)
         )
         return copy.done
 
     def _needs_all(self, partition: int, copy: PartitionCopy) -> bool:
         """Whether this copy is compared with all owners that are up. An owner that stays leaves
         that to a new one, if there is one."""
-        owners = self.state.owners[partition]
-        is_shrinking = len(self.state.replicas(partition)) == len(owners)
+        owners = self.state.ring.owners[partition]
+        is_shrinking = len(self.state.ring.replicas(partition)) == len(owners)
         return copy.joint and (is_shrinking or self.state.node_id not in owners)
 
     def _is_proved(self, partition: int, copy: PartitionCopy) -> bool:
@@ -264,10 +264,10 @@ class PartitionCopies:
         if not copy.joint:
             return bool(sources)
         is_whole = not (
-            eligibility.why_not(state, eligibility.SOURCE, (partition,))
-            and state.other_owners(partition)
+            state.health.why_not(eligibility.SOURCE, (partition,))
+            and state.ring.other_owners(partition)
         )
         if not state.leases.has_outdated_copies and is_whole:
             sources.add(state.node_id)
-        assert state.topology is not None
-        return have_all_writes(state.topology, state.owners[partition], sources)
+        assert state.ring.topology is not None
+        return have_all_writes(state.ring.topology, state.ring.owners[partition], sources)

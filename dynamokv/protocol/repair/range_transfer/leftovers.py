@@ -76,29 +76,35 @@ class Leftovers:
                 partition = int.from_bytes(key[len(row_keys.COPIES) :])
                 _, began = _COPY.unpack(value)
                 if began:
-                    state.copying[partition] = began
+                    state.ring.copying[partition] = began
                 self._left.add(partition)
         except StorageError:
             # Copies of unknown moves begin again, and any partition may have been left before.
             state.counters["damaged_reads"] += 1
-            state.copying.clear()
-            state.take_new_actor(regained=True)
+            state.ring.copying.clear()
+            state.dots.take_new_actor(regained=True)
 
     def rows(self, partitions: int) -> list[Row]:
         """The copy rows of all partitions, given their number."""
-        copying = self.state.copying
+        copying = self.state.ring.copying
         known = {p: _COPY.pack(COPY_VERSION, copying.get(p, 0)) for p in self._left}
         return [(row_keys.copy_row(p), known.get(p)) for p in range(partitions)]
 
     def carry_over(self, following: RingRecord) -> list[Effect]:
         """This record is about to be adopted: count rows as the copy of the move that it begins."""
         state, me, rows = self.state, self.state.node_id, list[Row]()
-        for partition, move in enumerate(following.moves) if state.topology is not None else ():
-            if move is None or move.began != state.epoch + 1 or not state.is_moving(partition):
+        for partition, move in (
+            enumerate(following.moves) if state.ring.topology is not None else ()
+        ):
+            if (
+                move is None
+                or move.began != state.ring.epoch + 1
+                or not state.ring.is_moving(partition)
+            ):
                 continue
             is_new = me in move.next_owners and me not in following.owners[partition]
-            if is_new and state.holds(partition):
-                state.copying[partition] = move.began
+            if is_new and state.ring.holds(partition):
+                state.ring.copying[partition] = move.began
                 self._left.add(partition)
                 rows.append((row_keys.copy_row(partition), _COPY.pack(COPY_VERSION, move.began)))
         return [Write(state.reader.stage(rows))] if rows else []
@@ -110,7 +116,7 @@ class Leftovers:
             began: partitions that this node is about to copy, with the epochs of their moves.
         """
         state, left = self.state, limits.COLLECT_STEP_ROWS
-        if state.stored_epoch < state.epoch:
+        if state.ring.stored_epoch < state.ring.epoch:
             return []
         rows: list[Row] = []
         deletions: list[Effect] = []
@@ -139,14 +145,14 @@ class Leftovers:
             self._dropped.discard(partition)
             if partition in began:
                 if partition in self._left:
-                    state.take_new_actor(regained=True)
-                state.copying[partition] = began[partition]
-                state.unprepared.discard(partition)
+                    state.dots.take_new_actor(regained=True)
+                state.ring.copying[partition] = began[partition]
+                state.health.on_prepared(partition)
                 state.trees.begin_empty(partition)
             elif partition not in self._left:
                 continue
             else:
-                state.copying.pop(partition, None)
+                state.ring.copying.pop(partition, None)
             self._left.add(partition)
             number = _COPY.pack(COPY_VERSION, began.get(partition, 0))
             rows.append((row_keys.copy_row(partition), number))

@@ -29,11 +29,11 @@ PATIENCE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS * limits.EXCHANGE_TRIES
 
 def importer_of(state: NodeState, partition: int) -> NodeId | None:
     """The importer of a partition that moves to this node; ``None`` if its region has an owner."""
-    assert state.topology is not None
-    move = state.topology.moves[partition]
-    if move is None or not state.abroad.issuperset(state.owners[partition]):
+    assert state.ring.topology is not None
+    move = state.ring.topology.moves[partition]
+    if move is None or not state.ring.abroad.issuperset(state.ring.owners[partition]):
         return None
-    at_home = sorted(set(move.next_owners) - state.abroad)
+    at_home = sorted(set(move.next_owners) - state.ring.abroad)
     return at_home[partition % len(at_home)]
 
 
@@ -73,7 +73,9 @@ class Offers:
                 self._open[owner] = id, now
                 self._state.calls[id] = self._on_reply
                 # An importer has to know of the move, and the beginning of a move is no version.
-                version = self._state.epoch if self._state.abroad else self._state.version
+                version = (
+                    self._state.ring.epoch if self._state.ring.abroad else self._state.ring.version
+                )
                 effects.append(Send(owner, AskStreams(id, version)))
         return effects
 

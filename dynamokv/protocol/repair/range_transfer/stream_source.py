@@ -63,7 +63,7 @@ class StreamSource(Mechanism):
         trees, least = state.trees, 1 if is_far(state, peer) else state.settings.stream_rows_min
         offered = [
             partition
-            for partition in range(len(state.owners))
+            for partition in range(len(state.ring.owners))
             if self._serves(peer, partition)
             and (
                 partition in trees.unknown
@@ -114,7 +114,7 @@ class StreamSource(Mechanism):
         """Stop noting the keys of partitions whose moves have ended."""
         for partition in changed:
             tree = self.state.trees.tree(partition)
-            if tree is not None and not self.state.is_moving(partition):
+            if tree is not None and not self.state.ring.is_moving(partition):
                 tree.written = None
 
     def _written(self, peer: bytes, ask: FetchChanges) -> Iterator[bytes]:
@@ -131,7 +131,7 @@ class StreamSource(Mechanism):
         state = self.state
         return (
             state.reader.can_stream
-            and (state.node_id in state.owners_of(partition) or self._imports(partition))
-            and not eligibility.why_not(state, eligibility.STREAM, (partition,))
-            and state.is_member(peer)
+            and (state.node_id in state.ring.owners_of(partition) or self._imports(partition))
+            and not state.health.why_not(eligibility.STREAM, (partition,))
+            and state.ring.is_member(peer)
         )

@@ -260,7 +260,9 @@ class StreamReceiver(Mechanism):
             if not self._window.is_open or now < self._fetch_at:
                 break
             partition, importer = stream.partition, self._importer(stream)
-            owners = nearest(state, [it for it in state.owners[partition] if it in state.up])
+            owners = nearest(
+                state, [it for it in state.ring.owners[partition] if it in state.peers.up]
+            )
             if not owners:
                 continue
             effects += self._offers.ask(owners + importer, now)
@@ -282,7 +284,7 @@ class StreamReceiver(Mechanism):
     def _choose_source(self, stream: PartitionStream, offering: list[NodeId]) -> NodeId:
         """One of these owners, another after each failure; or else the partition's importer."""
         state, partition = self.state, stream.partition
-        offering = [owner for owner in offering if owner not in state.slow] or offering
+        offering = [owner for owner in offering if owner not in state.peers.slow] or offering
         stream.owner = offering[(partition + stream.failures) % len(offering)]
         importer = self._offers.sources(self._importer(stream), partition)
         stream.source = importer[0] if importer else stream.owner
@@ -293,7 +295,7 @@ class StreamReceiver(Mechanism):
         state = self.state
         importer = importer_of(state, stream.partition)
         is_usable = importer != state.node_id and not stream.failures
-        return [importer] if importer in state.up and is_usable else []
+        return [importer] if importer in state.peers.up and is_usable else []
 
     def _ask(self, stream: PartitionStream, source: NodeId, now: float) -> list[Effect]:
         state, rate = self.state, self.state.load.background_rate
@@ -305,13 +307,15 @@ class StreamReceiver(Mechanism):
             try:
                 last = state.trees.rows(stream.partition) and state.reader.last_key(first, end)
             except StorageError:
-                state.damaged_read([stream.partition])
+                state.health.on_failed_read([stream.partition])
                 self._end(stream, None)
                 return []
             stream.start = last + b"\0" if last else first
         full = state.settings.stream_block_bytes
         size = max(round(full * SMALLEST_BLOCK), rate.part_of(full))
-        message = FetchBlock(state.new_id(), state.version, stream.partition, stream.start, size)
+        message = FetchBlock(
+            state.new_id(), state.ring.version, stream.partition, stream.start, size
+        )
         until = now + limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
         self._requests[message.id] = _Request(stream, source, message, now, until)
         self._window.enter(message.id, source, is_importer=source != stream.owner)
@@ -356,7 +360,9 @@ class StreamReceiver(Mechanism):
         pieces = sorted(self._pieces[:TABLE_BLOCKS_MAX], key=lambda piece: piece.block.start)
         del self._pieces[:TABLE_BLOCKS_MAX]
         self._table = table = _Table(pieces, self.state.trees.seed)
-        return [e.BuildTable(tuple(piece.block for piece in pieces), table.seed, self.state.actor)]
+        return [
+            e.BuildTable(tuple(piece.block for piece in pieces), table.seed, self.state.dots.actor)
+        ]
 
     def _awaits_blocks(self) -> bool:
         """Whether more blocks will come for the next table. Imported ones wait for none from other
@@ -411,7 +417,7 @@ class StreamReceiver(Mechanism):
                 self.catch_up.sources[stream.partition] = stream.owner or source
                 self._end(stream, source)
         if any(summary.has_own for summary in table.summaries):
-            state.take_new_actor()
+            state.dots.take_new_actor()
         rows = [row for key in staged for row in self._merged(key)]
         return [e.Write(state.reader.stage(rows))] if rows else []
 
@@ -420,8 +426,8 @@ class StreamReceiver(Mechanism):
         state = self.state
         # A row that cannot be read is repaired like any other, once its batch has met it.
         with suppress(StorageError, ValueError):
-            installed = state.reader.visible(key) if state.holds(partition_of(key)) else None
-            if installed and (joined := state.merge(key, installed)):
+            installed = state.reader.visible(key) if state.ring.holds(partition_of(key)) else None
+            if installed and (joined := state.store.merge(key, installed)):
                 return [(key, joined)]
         return []
 

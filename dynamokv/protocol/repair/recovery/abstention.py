@@ -38,7 +38,7 @@ def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
         return None
     state.counters["abstentions"] += 1
     refusal = refuse(peer, message.id, m.RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value)
-    if type(message) is m.Replicate and not state.memory_full:
+    if type(message) is m.Replicate and not state.health.memory_full:
         return serve_replicate(state, peer, message._replace(id=0)) + refusal
     return refusal
 
@@ -49,5 +49,5 @@ def _counts(state: NodeState, peer: bytes, message: Any) -> bool:
     if kind is m.Fetch or kind is m.Replicate:
         return message.purpose is not m.REPAIR
     if kind in _QUESTIONS:
-        return peer not in state.owners_of(message.partition)
+        return peer not in state.ring.owners_of(message.partition)
     return message.own if kind is m.Scan else kind in _COUNTED

@@ -49,42 +49,34 @@ class CatchingUp(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
-        doubt = self._state.doubt
-        if not doubt.partitions or self._state.topology is None:
+        doubt = self._state.health.doubt
+        if not doubt.partitions or self._state.ring.topology is None:
             return inf
         return self._reviewed_at + (REVIEW_SECONDS if doubt.has_news else limits.UPKEEP_SECONDS)
-
-    def on_topology_changed(self, changed: frozenset[int]) -> None:
-        doubt, count = self._state.doubt, len(self._state.owners)
-        if count and doubt.partitions:
-            # Without a topology, the number of partitions was not known.
-            doubt.partitions = {p: peers for p, peers in doubt.partitions.items() if p < count}
-            doubt.begin(doubt.partitions.keys() & changed, doubt.cause)
 
     def tick(self, now: float) -> list[Effect]:
         """Clear the partitions that have caught up."""
         if now < self.due:
             return []
-        state, doubt = self._state, self._state.doubt
+        state, doubt = self._state, self._state.health.doubt
         self._reviewed_at, doubt.has_news = now, False
         own = _own_partitions(state)
         cleared = [partition for partition in own if self._has_caught_up(partition)]
-        for partition in cleared:
-            del doubt.partitions[partition]
-        if len(cleared) == len(own):
-            doubt.partitions.clear()
+        state.health.on_caught_up([*doubt.partitions] if len(cleared) == len(own) else cleared)
         return self._report(now)
 
     def _has_caught_up(self, partition: int) -> bool:
         state = self._state
-        if not state.holds(partition) or _missing(state, partition):
+        if not state.ring.holds(partition) or _missing(state, partition):
             return False
-        is_repaired = partition not in state.trees.unreadable or not state.other_owners(partition)
+        is_repaired = partition not in state.trees.unreadable or not state.ring.other_owners(
+            partition
+        )
         return is_repaired and not self._is_resyncing(partition)
 
     def _report(self, now: float) -> list[Effect]:
         state, before = self._state, self._reported_at
-        if not state.doubt.partitions:
+        if not state.health.doubt.partitions:
             self._reported_at = None
             text = "this member has caught up, is no longer in doubt, and counts in quorums again"
             return [] if before is None else [Report("storage", "WARNING", text)]
@@ -97,12 +89,12 @@ class CatchingUp(Mechanism):
 
 def _own_partitions(state: NodeState) -> list[int]:
     """The partitions in doubt that this member owns, or is about to."""
-    topology, me = state.topology, state.node_id
+    topology, me = state.ring.topology, state.node_id
     if topology is None:
         return []
     return [
         partition
-        for partition in state.doubt.partitions
+        for partition in state.health.doubt.partitions
         if me in topology.owners[partition]
         or ((move := topology.moves[partition]) is not None and me in move.next_owners)
     ]
@@ -110,7 +102,7 @@ def _own_partitions(state: NodeState) -> list[int]:
 
 def _missing(state: NodeState, partition: int) -> set[NodeId]:
     """The owners that a partition in doubt has yet to be compared with."""
-    return set(state.other_owners(partition)) - state.doubt.partitions[partition]
+    return set(state.ring.other_owners(partition)) - state.health.doubt.partitions[partition]
 
 
 def doubt_status(state: NodeState) -> dict[str, Any] | None:
@@ -121,10 +113,10 @@ def doubt_status(state: NodeState) -> dict[str, Any] | None:
         return None
     missing = {owner for partition in own for owner in _missing(state, partition)}
     return {
-        "because": CAUSES[state.doubt.cause],
+        "because": CAUSES[state.health.doubt.cause],
         "partitions": len(own),
-        "waits_for": sorted(map(state.address_of, missing)),
-        "unreachable": sorted(map(state.address_of, missing - state.up)),
+        "waits_for": sorted(map(state.ring.address_of, missing)),
+        "unreachable": sorted(map(state.ring.address_of, missing - state.peers.up)),
     }
 
 

@@ -28,7 +28,7 @@ def doubt_after_loss(state: NodeState, after: RingRecord, complete: Container[in
     Args:
         complete: the joint partitions of which this member has proved its copy complete.
     """
-    before, doubted = state.topology, []
+    before, doubted = state.ring.topology, []
     if before is None:
         return
     for partition in GroupService(before, addresses_of(after).keys()).incomplete():
@@ -37,4 +37,4 @@ def doubt_after_loss(state: NodeState, after: RingRecord, complete: Container[in
         if owners > {state.node_id} and owners != set(proved):
             doubted.append(partition)
     if doubted:
-        state.doubt.begin(doubted, Cause.LOST_OWNERS)
+        state.health.on_lost_writes(doubted, Cause.LOST_OWNERS)

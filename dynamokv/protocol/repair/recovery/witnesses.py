@@ -11,7 +11,7 @@ Rules:
       count up past what the witness remembers.
     - After a start, messages that count in a quorum wait until their sender has answered. For a
       moment they also wait for the other witnesses, because the sender may be the one that was
-      away. So do reads that the member would answer alone (``state.in_grace``).
+      away. So do reads that the member would answer alone (``state.health.in_grace``).
     - A witness answers through its log. So it has applied every write that it coordinated with the
       member's earlier run, before the member compares with it.
     - Under ``remove_after`` the voters are witnesses too: the leader has to know of every doubt.
@@ -60,10 +60,10 @@ class Witnesses(Mechanism):
 
     Args:
         on_loss: called when a witness remembers more than the store holds; returns effects.
-        on_heard: called when a member has left ``state.unheard``.
+        on_heard: called when a member has left ``state.peers.unheard``.
 
     Attributes:
-        awaited: members of ``state.unheard`` that are there, and so may send messages.
+        awaited: members of ``state.peers.unheard`` that are there, and so may send messages.
         due: the end of the grace period after the start; infinity outside it.
     """
 
@@ -84,36 +84,33 @@ class Witnesses(Mechanism):
         self.due = inf
         self._was_in_doubt = False
         # After any other than a clean stop, the id is new already.
-        self._first_actor = state.actor if state.was_clean else None
+        self._first_actor = state.dots.actor if state.health.was_clean else None
 
     def start(self) -> None:
         """Wait for the witnesses of the stored topology, if there is one."""
-        self._state.unheard.update(self._witnesses)
+        self._state.peers.unheard.update(self._witnesses)
         if self._witnesses:
-            self._state.in_grace = True
+            self._state.health.on_grace(begins=True)
             self.due = self._state.clock.monotonic() + GRACE_SECONDS
-
-    @property
-    def is_waiting(self) -> bool:
-        """Whether messages may have to wait."""
-        return bool(self.awaited) or self._state.in_grace
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         state = self._state
-        shared = {one for owners in set(state.owners) if state.node_id in owners for one in owners}
-        if state.settings.remove_after and state.topology is not None:
-            shared.update(state.topology.voters)
+        shared = {
+            one for owners in set(state.ring.owners) if state.node_id in owners for one in owners
+        }
+        if state.settings.remove_after and state.ring.topology is not None:
+            shared.update(state.ring.topology.voters)
         if state.settings.has_witnesses:
-            self._witnesses = sorted(shared.intersection(state.member_ids) - {state.node_id})
-        state.unheard.intersection_update(state.member_ids)
-        state.peers_in_doubt.intersection_update(state.member_ids)
+            self._witnesses = sorted(shared.intersection(state.ring.member_ids) - {state.node_id})
+        state.peers.unheard.intersection_update(state.ring.member_ids)
+        state.peers.in_doubt.intersection_update(state.ring.member_ids)
 
     # --- holding back -----------------------------------------------------------------------------
 
     def holds_back(self, peer: bytes, message: Any) -> bool:
         """Whether a message has to wait. If so, it comes again later."""
         state = self._state
-        if peer in state.unheard:
+        if peer in state.peers.unheard:
             self.awaited.add(NodeId(peer))
         if type(message) not in _WAITING or not self._has_to_wait(peer):
             return False
@@ -125,7 +122,7 @@ class Witnesses(Mechanism):
 
     def _has_to_wait(self, peer: bytes) -> bool:
         state = self._state
-        return peer in state.unheard or (state.in_grace and state.is_member(peer))
+        return peer in state.peers.unheard or (state.health.in_grace and state.ring.is_member(peer))
 
     def tick(self, now: float) -> list[Effect]:
         """End the wait for all witnesses. Tell them at once if a doubt has begun or ended."""
@@ -133,7 +130,7 @@ class Witnesses(Mechanism):
         if now >= self.due:
             self.distrust_actor()
             effects += self._release(ends_grace=True)
-        if self._was_in_doubt != bool(self._state.doubt.partitions):
+        if self._was_in_doubt != bool(self._state.health.doubt.partitions):
             self._was_in_doubt = not self._was_in_doubt
             self._state.trees.was_written = True
             effects += self.upkeep(now)
@@ -144,19 +141,20 @@ class Witnesses(Mechanism):
         made. A copy that was made after a clean stop has the id of the run that followed, so the
         version would cover that run's writes, and erase them."""
         state = self._state
-        if state.unheard and state.actor == self._first_actor:
-            state.take_new_actor(regained=True)
+        if state.peers.unheard and state.dots.actor == self._first_actor:
+            state.dots.take_new_actor(regained=True)
 
     def _release(self, *, ends_grace: bool) -> list[Effect]:
         if ends_grace:
-            self.due, self._state.in_grace = inf, False
+            self.due = inf
+            self._state.health.on_grace(begins=False)
         held = self._held
         self._held = [event for event in held if self._has_to_wait(event.peer)]
         return [Requeue(event) for event in held if not self._has_to_wait(event.peer)]
 
     def _hear(self, peer: NodeId) -> list[Effect]:
         """This member has said all that it remembers."""
-        unheard = self._state.unheard
+        unheard = self._state.peers.unheard
         if peer not in unheard:
             return []
         unheard.remove(peer)
@@ -167,33 +165,35 @@ class Witnesses(Mechanism):
     # --- asking and telling -----------------------------------------------------------------------
 
     def on_peer_up(self, peer: NodeId) -> list[Effect]:
-        if peer in self._state.unheard:
+        if peer in self._state.peers.unheard:
             self.awaited.add(peer)
         return self.on_link(peer)
 
     def on_peer_down(self, peer: NodeId) -> None:
         self.awaited.discard(peer)
-        self._state.peers_in_doubt.discard(peer)
+        self._state.peers.in_doubt.discard(peer)
         self._held = [event for event in self._held if event.peer != peer]
 
     def on_link(self, peer: NodeId) -> list[Effect]:
         """A member has named its release, or one of the two connections with it is new. An answer
         needs both."""
         state = self._state
-        is_witness = peer in self._witnesses or peer in state.unheard
-        return self._ask(peer) if is_witness and peer in state.linked else []
+        is_witness = peer in self._witnesses or peer in state.peers.unheard
+        return self._ask(peer) if is_witness and peer in state.peers.linked else []
 
     def upkeep(self, now: float) -> list[Effect]:
         """Raise the marks that are stale, and repeat what was not answered."""
         state, trees = self._state, self._state.trees
-        self.awaited &= state.unheard & state.linked
-        if trees.was_written or trees.unknown or state.doubt.partitions:
+        self.awaited &= state.peers.unheard & state.peers.linked
+        if trees.was_written or trees.unknown or state.health.doubt.partitions:
             trees.was_written = False
             for marks in self.marks.values():
                 marks.is_stale = True
-        former = self.marks.keep_only(state.member_ids)
+        former = self.marks.keep_only(state.ring.member_ids)
         effects: list[Effect] = [Write(state.reader.stage(former))] if former else []
-        for peer in sorted(state.linked.intersection([*self._witnesses, *state.unheard])):
+        for peer in sorted(
+            state.peers.linked.intersection([*self._witnesses, *state.peers.unheard])
+        ):
             effects += self._ask(peer)
         return effects
 
@@ -202,10 +202,10 @@ class Witnesses(Mechanism):
         state = self._state
         if not state.features.supports(peer, Feature.MARKS):
             return self._hear(peer) if state.features.lacks(peer, Feature.MARKS) else []
-        marks, in_doubt = self.marks[peer], bool(state.doubt.partitions)
+        marks, in_doubt = self.marks[peer], bool(state.health.doubt.partitions)
         if marks.confirmed is None:
             return [Send(peer, Mark(self._run, 0, in_doubt))]
-        if not state.writable or (marks.confirmed == marks.told and not marks.is_stale):
+        if not state.health.writable or (marks.confirmed == marks.told and not marks.is_stale):
             return []
         marks.told, marks.is_stale = marks.told + 1, False
         return [self._store(peer, Send(peer, Mark(self._run, marks.told, in_doubt)), None)]
@@ -213,14 +213,14 @@ class Witnesses(Mechanism):
     def on_mark(self, peer: bytes, message: Mark) -> list[Effect]:
         """Remember a member's mark, and answer with the highest one so far."""
         state, peer = self._state, NodeId(peer)
-        if not state.is_member(peer):
+        if not state.ring.is_member(peer):
             # It may be a former member, which will learn that from the topology.
-            return [Send(peer, Marked(message.run, 0, state.epoch))]
+            return [Send(peer, Marked(message.run, 0, state.ring.epoch))]
         marks = self.marks[peer]
         if not 0 < message.mark < marks.heard:
-            (state.peers_in_doubt.add if message.in_doubt else state.peers_in_doubt.discard)(peer)
+            (state.peers.in_doubt.add if message.in_doubt else state.peers.in_doubt.discard)(peer)
         marks.heard = max(marks.heard, message.mark)
-        answer = Send(peer, Marked(message.run, marks.heard, state.epoch))
+        answer = Send(peer, Marked(message.run, marks.heard, state.ring.epoch))
         if not message.mark:
             return [Write(NO_ROWS, answer, answer)]
         return [self._store(peer, answer, answer)]
@@ -228,14 +228,14 @@ class Witnesses(Mechanism):
     def on_marked(self, peer: bytes, message: Marked) -> list[Effect]:
         """Compare what a witness remembers with what the store holds."""
         state, peer = self._state, NodeId(peer)
-        if message.run != self._run or not state.is_member(peer):
+        if message.run != self._run or not state.ring.is_member(peer):
             return []
         marks, effects = self.marks[peer], list[Effect]()
         if message.mark > marks.told:
             marks.told = message.mark
-            is_damaged = state.store_damaged or marks.was_unreadable
+            is_damaged = state.health.store_damaged or marks.was_unreadable
             effects += self._on_loss(Cause.DAMAGE if is_damaged else Cause.OLDER_COPY)
-        if message.epoch > state.epoch and marks.confirmed is None:
+        if message.epoch > state.ring.epoch and marks.confirmed is None:
             # The answer counts with the topology that it was given under. The tick asks again.
             return [*effects, Send(peer, state.features.topology_request)]
         is_first = marks.confirmed is None
@@ -245,5 +245,5 @@ class Witnesses(Mechanism):
     def _store(self, peer: NodeId, then: Send, otherwise: Send | None) -> Write:
         """Write the marks for a member, together with the doubt that they may have caused."""
         state = self._state
-        rows = state.reader.stage([self.marks.row(peer), *state.doubt.rows()])
+        rows = state.reader.stage([self.marks.row(peer), *state.health.doubt.rows()])
         return Write(rows, then, otherwise)

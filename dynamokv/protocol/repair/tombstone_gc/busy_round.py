@@ -110,7 +110,7 @@ class BusyRoundDriver(RoundDriver):
             return super()._round(id, step, target, partitions)
         if step == RoundStep.SETTLE:
             return BusyRound(id, self.epoch, step, self.time, sorted(partitions), [], [])
-        owned = {p for p in partitions if target in self.state.owners[p]}
+        owned = {p for p in partitions if target in self.state.ring.owners[p]}
         keys = [key for key in self._keys if partition_of(key) in owned]
         asked = sorted(owned)
         return BusyRound(

@@ -111,7 +111,7 @@ class TombstoneCollector(Mechanism):
         those on the same change, so no message is needed."""
         driver = self._driver
         if driver is not None and (
-            driver.left & changed or driver.epoch < self.state.members_epoch
+            driver.left & changed or driver.epoch < self.state.ring.members_epoch
         ):
             self._driver = None
             self.state.counters["rounds_given_up"] += 1
@@ -119,7 +119,9 @@ class TombstoneCollector(Mechanism):
             self.sweeper.forget(changed)
             self.resync.on_topology_changed()
         state, moved = self.state, self._moving
-        self._moving = set(filter(state.is_moving, changed | moved)) if state.owners else set()
+        self._moving = (
+            set(filter(state.ring.is_moving, changed | moved)) if state.ring.owners else set()
+        )
         for partition in filter(state.trees.rows, moved - self._moving):
             state.horizons.wanted.setdefault(partition, time_at(state.clock.wall_ms()))
 
@@ -127,7 +129,7 @@ class TombstoneCollector(Mechanism):
 
     def _begin(self, now: float) -> list[Effect]:
         """Start a round, if there is something to collect and all members are up."""
-        state, topology = self.state, self.state.topology
+        state, topology = self.state, self.state.ring.topology
         if self._driver is not None or topology is None:
             return []
         grace_ms = round(state.settings.tombstone_grace * 1000)
@@ -135,10 +137,10 @@ class TombstoneCollector(Mechanism):
         time = time_at(max(0, state.clock.wall_ms() - grace_ms)) + state.new_id() % time_at(1)
         needed = {*self._collectable(time), *self._with_long_contexts(time)}
         partitions = sorted(needed)[: limits.ROUND_PARTITIONS_MAX]
-        all_up = state.up.issuperset(state.member_ids)
+        all_up = state.peers.up.issuperset(state.ring.member_ids)
         if not partitions or not all_up:
             return []
-        others = [member for member in state.member_ids if member != state.node_id]
+        others = [member for member in state.ring.member_ids if member != state.node_id]
         is_busy, features = self._is_busy(partitions), state.features
         if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
             self._driver = BusyRoundDriver(state, self._notes, self.serve_round, time, partitions)
@@ -157,10 +159,10 @@ class TombstoneCollector(Mechanism):
         state, sweeper = self.state, self.sweeper
         found = []
         latest = max([time, *state.horizons.collected.values()])
-        for partition, owners in enumerate(state.owners):
+        for partition, owners in enumerate(state.ring.owners):
             if state.node_id not in owners or not sweeper.has_dead(partition, latest):
                 continue
-            if state.is_moving(partition):
+            if state.ring.is_moving(partition):
                 continue
             sweeper.begin(partition)
             if sweeper.is_under_way(partition):
@@ -173,7 +175,11 @@ class TombstoneCollector(Mechanism):
         """Partitions that this member drives, in which this horizon would shorten a context."""
         state = self.state
         wanted = [p for p, above in state.horizons.wanted.items() if above < time]
-        return [p for p in wanted if state.owners[p][0] == state.node_id and not state.is_moving(p)]
+        return [
+            p
+            for p in wanted
+            if state.ring.owners[p][0] == state.node_id and not state.ring.is_moving(p)
+        ]
 
     def _after(self, effects: list[Effect]) -> list[Effect]:
         if self._driver is not None and self._driver.done:
@@ -193,16 +199,16 @@ class TombstoneCollector(Mechanism):
     def serve_round(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
         """Perform one step of a round of the current epoch."""
         state = self.state
-        if not state.is_member(peer):
+        if not state.ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
-        if message.epoch < state.members_epoch:
+        if message.epoch < state.ring.members_epoch:
             # The driver does not know all members yet.
             return [Send(peer, Agreed(message.id, []))] if message.id else []
         mine = [
             p
             for p in message.partitions
-            if state.node_id in state.owners_of(p) and not state.is_moving(p)
+            if state.node_id in state.ring.owners_of(p) and not state.ring.is_moving(p)
         ]
         match message.step:
             case RoundStep.SETTLE:
@@ -259,7 +265,7 @@ class TombstoneCollector(Mechanism):
         done = [
             p
             for p in message.partitions
-            if adopted.get(p, 0) >= time or state.node_id not in state.owners_of(p)
+            if adopted.get(p, 0) >= time or state.node_id not in state.ring.owners_of(p)
         ]
         self._barrier.hold(peer, Agreed(message.id, done), now)
         return self._release(now)
@@ -279,7 +285,7 @@ class TombstoneCollector(Mechanism):
         if type(message) is Horizons:
             return self.gossip.on_write_barrier(peer, message, drawn)
         assert isinstance(message, Round | BusyRound)
-        if not all(self.state.agrees(p, message.epoch) for p in message.partitions):
+        if not all(self.state.ring.agrees(p, message.epoch) for p in message.partitions):
             return []
         if message.step == RoundStep.SETTLE:
             self._notes.begin(message.partitions)
@@ -310,6 +316,6 @@ class TombstoneCollector(Mechanism):
         return [
             p
             for p in partitions
-            if state.node_id not in state.owners_of(p)
-            or (not state.is_moving(p) and root_of(p) == roots.get(p, b""))
+            if state.node_id not in state.ring.owners_of(p)
+            or (not state.ring.is_moving(p) and root_of(p) == roots.get(p, b""))
         ]

@@ -58,13 +58,13 @@ class HorizonGossip:
 
     def show_to_random_member(self) -> list[Effect]:
         """Send the horizons to a random member that is up."""
-        peers = sorted(self.state.up - {self.state.node_id})
+        peers = sorted(self.state.peers.up - {self.state.node_id})
         return self.show(peers[int(self.state.rng.random() * len(peers))]) if peers else []
 
     def _statement(self, partitions: list[int]) -> Horizons:
         horizons = self.state.horizons
         return Horizons(
-            self.state.epoch,
+            self.state.ring.epoch,
             horizons.watermark,
             partitions,
             [horizons.adopted[p] for p in partitions],
@@ -74,7 +74,7 @@ class HorizonGossip:
 
     def on_horizons(self, peer: bytes, message: Horizons) -> list[Effect]:
         state, horizons = self.state, self.state.horizons
-        if not state.is_member(peer):
+        if not state.ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
         horizons.heard.add(peer)
@@ -89,13 +89,13 @@ class HorizonGossip:
         equal = {
             p: collected
             for (p, horizon), collected in zip(theirs, message.collected, strict=True)
-            if horizon == ours.get(p) and state.agrees(p, message.epoch)
+            if horizon == ours.get(p) and state.ring.agrees(p, message.epoch)
         }
         ahead = [
             p
             for p, horizon in theirs
             if horizon < ours.get(p, 0)
-            and state.agrees(p, message.epoch)
+            and state.ring.agrees(p, message.epoch)
             and self._both_own(p, peer)
         ]
         effects += self.collect(equal)
@@ -107,7 +107,7 @@ class HorizonGossip:
         state = self.state
         if watermark <= state.horizons.watermark:
             return []
-        if not state.owns_data:
+        if not state.ring.owns_data:
             state.hybrid.pass_by(watermark)
         elif not state.hybrid.observe(watermark, state.clock.wall_ms()):
             if agreed <= state.horizons.watermark:
@@ -125,7 +125,9 @@ class HorizonGossip:
             horizon = message.horizons[at]
             if horizon <= horizons.adopted.get(partition, 0) or not self._both_own(partition, peer):
                 continue
-            if not self.state.agrees(partition, message.epoch) or self.state.is_moving(partition):
+            if not self.state.ring.agrees(partition, message.epoch) or self.state.ring.is_moving(
+                partition
+            ):
                 continue
             if self.state.trees.root(partition) == root:
                 horizons.fence(partition, horizon, peer)
@@ -166,7 +168,7 @@ class HorizonGossip:
         return [Write(self.state.reader.stage(rows))] if rows else []
 
     def _both_own(self, partition: int, peer: bytes) -> bool:
-        owners = self.state.owners_of(partition)
+        owners = self.state.ring.owners_of(partition)
         return self.state.node_id in owners and peer in owners
 
 

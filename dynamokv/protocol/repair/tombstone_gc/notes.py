@@ -60,7 +60,7 @@ class ChangeNotes:
                 if root := self._root_below(time, partition, keys[partition]):
                     roots[partition] = root
             except StorageError:
-                self._state.damaged_read([partition])
+                self._state.health.on_failed_read([partition])
             self._end(partition)
         return roots
 

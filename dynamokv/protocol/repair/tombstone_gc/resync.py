@@ -29,7 +29,8 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send, Write
-from dynamokv.protocol.node_state import ClockDrift, NodeState
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Fetch, Fetched, Same
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
@@ -90,7 +91,7 @@ class Resync:
         try:
             page = self._page()
         except StorageError:
-            self.state.damaged_read([self._partition])
+            self.state.health.on_failed_read([self._partition])
             return self._end()
         if not page:
             self.due = now + limits.COLLECT_STEP_SECONDS
@@ -98,7 +99,7 @@ class Resync:
         self._keys = [key for key, _ in page]
         digests = [records.digest(record) for _, record in page]
         return self._ask(
-            Fetch(self.state.new_id(), self.state.version, BUDGET_MS, self._keys, digests)
+            Fetch(self.state.new_id(), self.state.ring.version, BUDGET_MS, self._keys, digests)
         )
 
     def _page(self) -> list[tuple[bytes, bytes]]:
@@ -166,7 +167,7 @@ class Resync:
                 time, partitions = self._horizon, [self._partition]
                 step = RoundStep.HOLD
                 return self._ask(
-                    Round(self.state.new_id(), self.state.epoch, step, time, partitions, [])
+                    Round(self.state.new_id(), self.state.ring.epoch, step, time, partitions, [])
                 )
             case Agreed(partitions=[_]):
                 self._forget_question()
@@ -195,8 +196,8 @@ class Resync:
         """The new value of a row, or ``None`` if it does not change. Raises what
         ``NodeState.merge`` raises."""
         state = self.state
-        joined = state.merge(key, theirs) if theirs else None
-        held = state.held(key)
+        joined = state.store.merge(key, theirs) if theirs else None
+        held = state.store.read_for_write(key)
         if held is None:
             return (key, joined) if joined is not None else None
         known = records.context_of(theirs) if theirs else {}

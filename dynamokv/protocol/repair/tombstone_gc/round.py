@@ -65,7 +65,7 @@ class RoundDriver:
         self, state: NodeState, serve: Serve, time: int, partitions: Iterable[int]
     ) -> None:
         self.state = state
-        self.epoch = state.epoch
+        self.epoch = state.ring.epoch
         self.time = time
         self.left = set(partitions)
         self.dropped: set[int] = set()
@@ -148,7 +148,7 @@ class RoundDriver:
                 return self._collect()
 
     def _ask_to_settle(self) -> list[Effect]:
-        others = [member for member in self.state.member_ids if member != self.state.node_id]
+        others = [member for member in self.state.ring.member_ids if member != self.state.node_id]
         return self._ask(RoundStep.SETTLE, others) if others else self._settle()
 
     def _settle(self) -> list[Effect]:
@@ -158,7 +158,7 @@ class RoundDriver:
         return self._ask(RoundStep.CONFIRM, [self.state.node_id])
 
     def _adopt(self) -> list[Effect]:
-        return self._ask(RoundStep.ADOPT, self.state.member_ids)
+        return self._ask(RoundStep.ADOPT, self.state.ring.member_ids)
 
     def _collect(self) -> list[Effect]:
         self.state.counters["rounds"] += 1
@@ -166,7 +166,9 @@ class RoundDriver:
         return self._ask(RoundStep.COLLECT, self._owners(self.left))
 
     def _owners(self, partitions: set[int]) -> list[NodeId]:
-        return sorted({owner for partition in partitions for owner in self.state.owners[partition]})
+        return sorted(
+            {owner for partition in partitions for owner in self.state.ring.owners[partition]}
+        )
 
     def _ask(self, step: RoundStep, targets: Iterable[NodeId]) -> list[Effect]:
         """Send a step to each target, with the partitions that concern it."""
@@ -187,7 +189,7 @@ class RoundDriver:
     ) -> Round | BusyRound:
         asked = sorted(partitions)
         if step not in (RoundStep.SETTLE, RoundStep.ADOPT):
-            asked = [p for p in asked if target in self.state.owners[p]]
+            asked = [p for p in asked if target in self.state.ring.owners[p]]
         compared = step in (RoundStep.SETTLE, RoundStep.CONFIRM) and target != self.state.node_id
         roots = [self._roots[p] for p in asked] if compared else []
         return Round(id, self.epoch, step, self.time, asked, roots)

@@ -75,7 +75,7 @@ class TombstoneSweeper:
             try:
                 left -= limits.TREE_BEGIN_ROWS + self._sweep(partition, left, effects)
             except StorageError:
-                self.state.damaged_read([partition])
+                self.state.health.on_failed_read([partition])
                 del self._sweeps[partition]
         self.due = now + limits.COLLECT_STEP_SECONDS if self._sweeps else NEVER
         return effects

@@ -25,7 +25,7 @@ class CacheRing(LeasedRing):
         super().__init__(members, is_atomic=True, **settings)
         self.ask = self.cluster.ask
         self.cluster.run(1.5)
-        first = self.owners[0].state.owners[0][0]
+        first = self.owners[0].state.ring.owners[0][0]
         self.coordinator = next(it for it in self.owners if it.state.node_id == first)
         for member in self.owners if not sweeps else ():
             member.core.clearing._may_write = bool
@@ -60,4 +60,4 @@ class CacheRing(LeasedRing):
 
 def cleared_rows(member: Process) -> int:
     rows = member.engine.scan(bytes(3), END_OF_DATA)
-    return sum(has_cleared_value(member.state.clears, *row) for row in rows)
+    return sum(has_cleared_value(member.state.ring.clears, *row) for row in rows)

@@ -47,7 +47,7 @@ def test_every_kind_of_write_finds_a_cleared_key_empty() -> None:
     assert not after_clear(lambda version: write(expected=version)).applied
     assert not after_clear(lambda _: touch()).applied
     assert not after_clear(lambda _: delete()).applied
-    assert len(ring.coordinator.state.clears) == 1
+    assert len(ring.coordinator.state.ring.clears) == 1
 
 
 def test_a_write_that_is_repeated_across_a_clear_is_applied_once() -> None:
@@ -81,7 +81,7 @@ def test_a_coordinator_that_has_missed_the_clear_acknowledges_nothing_that_is_cl
     ring.clear(caller)
     for it in held:
         it.stop()
-    assert not stale.state.clears
+    assert not stale.state.ring.clears
     assert ring.ask(stale, increment(1)).code == m.FailedCode.INDETERMINATE
     assert ring.value(stale) == b""
 
@@ -118,7 +118,7 @@ def test_it_does_not_return_before_a_majority_has_the_mark() -> None:
     leader.core.clearing.calls._silent = {it.state.node_id for it in others}
     for other in others:
         ring.hold(leader, other, m.Announce, m.TopologyReply)
-    request = ASK._replace(after=leader.state.version, budget_ms=300)
+    request = ASK._replace(after=leader.state.ring.version, budget_ms=300)
     assert ring.ask(leader, request).code == m.FailedCode.INDETERMINATE
 
 
@@ -130,7 +130,7 @@ def with_a_deaf_holder():
     ring.isolate(holder)
     leader.core.clearing.calls._silent.add(holder.state.node_id)
     ticket = ring.begin_clear(leader)
-    ring.run_until(lambda: all(it.state.clears for it in ring.owners[:2]))
+    ring.run_until(lambda: all(it.state.ring.clears for it in ring.owners[:2]))
     assert ring.read_table(holder)
     return ring, leader, holder, ticket
 
@@ -156,7 +156,7 @@ def test_no_listing_leaves_out_what_a_holder_still_shows() -> None:
 def test_late_requests_clear_nothing_again() -> None:
     ring = CacheRing()
     leader, caller, _ = ring.owners
-    want = WantClear(leader.state.epoch, PREFIX, [], [])
+    want = WantClear(leader.state.ring.epoch, PREFIX, [], [])
     request = ring.clear(caller)
     ring.ask(leader, write())
     assert ring.ask(caller, request).is_done
@@ -181,8 +181,8 @@ def test_a_ring_with_an_earlier_release_makes_no_mark() -> None:
     caller, _, earlier = ring.owners
     caller.state.features.last_levels[earlier.state.node_id] = Feature.CLEARS - 1
     assert ring.ask(caller, ASK).code == m.FailedCode.UNSUPPORTED
-    ring.ask(caller, ASK._replace(after=caller.state.version, budget_ms=100))
-    assert not caller.state.clears
+    ring.ask(caller, ASK._replace(after=caller.state.ring.version, budget_ms=100))
+    assert not caller.state.ring.clears
     caller.state.features.on_peer_up(earlier.state.node_id)
     ring.cluster.run(1.1)
     assert type(ring.ask(caller, ASK)) is ClearReply
@@ -191,8 +191,8 @@ def test_a_ring_with_an_earlier_release_makes_no_mark() -> None:
 def test_members_with_full_disks_or_in_doubt_make_no_mark() -> None:
     ring = CacheRing()
     caller, full, _ = ring.owners
-    caller.state.full.add(full.state.node_id)
-    caller.state.doubt.begin([0], Cause.DAMAGE)
+    caller.state.peers.full.add(full.state.node_id)
+    caller.state.health.on_lost_writes([0], Cause.DAMAGE)
     assert caller.core.clearing.handlers[AskVersion](b"peer", AskVersion(1, 1)) == []
     assert ring.ask(caller, ASK).code == m.FailedCode.UNSUPPORTED
 
@@ -211,8 +211,11 @@ def test_a_client_clears_and_gets_a_record_that_earlier_releases_read() -> None:
     ring.cluster.run(0.1)
     ring.clear(client)
     assert ring.value(client) == b""
-    assert (client.state.epoch, client.state.clears) == (ring.owners[0].state.epoch, ())
-    client.state.features.levels = dict.fromkeys(client.state.member_ids, Feature.CLEARS - 1)
+    assert (client.state.ring.epoch, client.state.ring.clears) == (
+        ring.owners[0].state.ring.epoch,
+        (),
+    )
+    client.state.features.levels = dict.fromkeys(client.state.ring.member_ids, Feature.CLEARS - 1)
     assert ring.ask(client, ASK).code == m.FailedCode.UNSUPPORTED
 
 

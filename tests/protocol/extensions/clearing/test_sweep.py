@@ -7,7 +7,7 @@ import pytest
 from dynamokv.api.large import heads
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Received
-from dynamokv.protocol.base.ring_map import Ownership
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.clearing.proposals import CLEAN_ROUNDS, ClearProposals
 from dynamokv.protocol.extensions.clearing.sweep import ROWS_AT_ONCE
 from dynamokv.protocol.extensions.eviction.sampling import RowScanner, Sample
@@ -34,7 +34,7 @@ def test_the_values_go_and_then_the_mark() -> None:
         ring.ask(member, write(names=[name]))
     ring.clear(member)
     assert len(ring.ask(member, SCAN._replace(prefix=b"")).keys) == len(names) + 2
-    ring.cluster.run_until(lambda: not member.state.clears, 20)
+    ring.cluster.run_until(lambda: not member.state.ring.clears, 20)
     assert ring.listed(member) == 0
 
 
@@ -52,11 +52,11 @@ def test_the_mark_stays_until_an_absent_owner_has_lost_its_values() -> None:
     ring.cluster.run(1)
     ring.clear(leader)
     ring.cluster.run(15)
-    assert leader.state.clears
+    assert leader.state.ring.clears
     assert cleared_rows(leader) == cleared_rows(other) == 0
     back = ring.cluster.start(machine)
-    ring.cluster.run_until(lambda: not leader.state.clears, 90)
-    assert b"value" not in (back.state.readable(back.state.locate(ring.name)[0]) or b"")
+    ring.cluster.run_until(lambda: not leader.state.ring.clears, 90)
+    assert b"value" not in (back.state.store.peek(back.state.ring.locate(ring.name)[0]) or b"")
 
 
 def test_the_parts_of_a_large_entry_go_only_after_its_head() -> None:
@@ -100,11 +100,11 @@ def test_eviction_takes_cleared_values_and_no_live_one_beside_them() -> None:
 def test_a_copy_that_arrives_after_the_mark_has_gone_brings_nothing_back() -> None:
     ring = CacheRing(sweeps=True)
     state = ring.coordinator.state
-    row = state.locate(ring.name)[0]
-    record = state.readable(row)
+    row = state.ring.locate(ring.name)[0]
+    record = state.store.peek(row)
     ring.clear(ring.coordinator)
-    ring.cluster.run_until(lambda: not any(it.state.clears for it in ring.owners), 30)
-    late = Replicate(0, state.version, 0, [row], [record], REPAIR)
+    ring.cluster.run_until(lambda: not any(it.state.ring.clears for it in ring.owners), 30)
+    late = Replicate(0, state.ring.version, 0, [row], [record], REPAIR)
     for at, owner in enumerate(ring.owners):
         owner.feed(Received(ring.owners[at - 1].state.node_id, late))
     assert [ring.value(it) for it in ring.owners] == [b""] * 3
@@ -122,7 +122,7 @@ def test_the_sweep_waits_for_its_deletes() -> None:
 def test_a_full_member_sweeps_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """It refused the writes that followed a clear for half a second."""
     ring = CacheRing(1, sweeps=True)
-    monkeypatch.setattr(ring.coordinator.state, "memory_full", Refusal("full", "no room"))
+    monkeypatch.setattr(ring.coordinator.state.health, "memory_full", Refusal("full", "no room"))
     ring.clear(ring.coordinator)
     ring.cluster.run(0.05)
     assert cleared_rows(ring.coordinator) == 0
@@ -140,7 +140,7 @@ def test_a_watched_key_does_not_wait_for_the_background_rate() -> None:
     ring = CacheRing(1, sweeps=True)
     state = ring.coordinator.state
     state.load.background_rate.turn = lambda *_: False
-    state.watched[state.locate(ring.name)[0]] = {}
+    state.store.watched[state.ring.locate(ring.name)[0]] = {}
     ring.clear(ring.coordinator)
     ring.cluster.run(0.05)
     assert cleared_rows(ring.coordinator) == 0
@@ -155,7 +155,7 @@ def test_the_mark_stays_while_values_cannot_be_deleted_or_read() -> None:
         setattr(ring.coordinator.core.clearing._sweep, name, broken)
         ring.clear(ring.coordinator)
         ring.cluster.run(15)
-        assert ring.coordinator.state.clears
+        assert ring.coordinator.state.ring.clears
 
 
 def test_no_report_goes_to_a_leader_of_an_unknown_release() -> None:
@@ -167,7 +167,7 @@ def test_no_report_goes_to_a_leader_of_an_unknown_release() -> None:
 def test_marks_go_after_unbroken_rounds_of_all_owners_under_one_epoch() -> None:
     record = ring_record(3, partitions=1).cleared([(PREFIX, ())], ())
     owners = record.owners[0]
-    ring = Ownership(owners[0])
+    ring = RingMap(owners[0])
     ring.set_topology(record)
     proposals = ClearProposals(ring, bool)
 

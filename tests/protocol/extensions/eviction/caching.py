@@ -91,7 +91,7 @@ class Cache:
         return records.latest_value(record, self.first.clock.wall_ms()) if record else None
 
     def row(self, key):
-        return self.first.state.locate(self.name(key))[0]
+        return self.first.state.ring.locate(self.name(key))[0]
 
     def record(self, key, at=None):
         return (at or self.first).engine.get(self.row(key))

@@ -120,7 +120,7 @@ def test_a_barrier_waits_behind_the_writes_that_came_before_it(via):
 @pytest.mark.slow
 def test_a_write_of_a_key_of_other_members_does_not_wait():
     cache = stuck(bounds=(BYTES_MAX, None), n=1)
-    key = next(n for n in range(100) if not cache.first.state.owns(cache.name(n)))
+    key = next(n for n in range(100) if not cache.first.state.ring.owns(cache.name(n)))
     assert cache.first.core.step(Request(1, cache.writing(key, BYTES_MAX // 4)))
 
 

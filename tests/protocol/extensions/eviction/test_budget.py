@@ -32,11 +32,11 @@ def passed_over(cache):
 def test_one_full_member_is_passed_over_and_recovers(is_atomic):
     """It evicted the whole ring's cache, to make room on its own disk."""
     cache = filled(is_atomic=is_atomic)
-    full, actor = cache.first, cache.first.state.actor
+    full, actor = cache.first, cache.first.state.dots.actor
     leave_room(full, LITTLE)
     cache.put("at once")
     cache.run(3.0)
-    assert (passed_over(cache), full.state.writable) == ([full], False)
+    assert (passed_over(cache), full.state.health.writable) == ([full], False)
     for number, member in enumerate(cache.members):
         cache.put(f"new {number}", via=member)
         assert cache.get(f"new {number}", via=full)
@@ -44,7 +44,7 @@ def test_one_full_member_is_passed_over_and_recovers(is_atomic):
     assert cache.count("evicted") == cache.count("waited_for_room") == 0
     leave_room(full, BYTES_MAX)
     cache.run(FULL_SECONDS + 3)
-    assert (passed_over(cache), full.state.full, full.state.actor) == ([], set(), actor)
+    assert (passed_over(cache), full.state.peers.full, full.state.dots.actor) == ([], set(), actor)
     cache.put("later")
     assert cache.holds("later")
 
@@ -94,7 +94,7 @@ def test_a_member_whose_disk_refuses_writes_abstains_also_without_a_majority():
     leave_room(cache.first, LITTLE)
     seen = cache.first.core.eviction._budget
     assert seen.used_share > 1
-    cache.first.state.writable = False
+    cache.first.state.health.on_disk(takes_writes=False)
     assert seen.used_share == 0
 
 
@@ -134,5 +134,5 @@ def test_one_full_member_of_six_stays_in_the_ring_also_after_a_restart():
     cache.run(2.0)
     cache.members[5] = cache.cluster.start(cache.cluster.stop(cache.members[5]))
     cache.run(15.0)
-    assert (passed_over(cache), len(cache.first.state.member_ids)) == (cache.members[5:], 6)
+    assert (passed_over(cache), len(cache.first.state.ring.member_ids)) == (cache.members[5:], 6)
     assert all(cache.get(key, via=cache.members[5]) for key in PAGES)

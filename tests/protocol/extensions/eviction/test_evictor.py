@@ -133,7 +133,10 @@ def test_a_member_of_an_earlier_release_is_not_asked():
     cache.run(2.5)
     cache.push()
     assert not cache.holds(old[0])
-    assert (earlier.state.note_reads, bool(cache.members[2].state.note_reads)) == (None, True)
+    assert (earlier.state.store.note_reads, bool(cache.members[2].state.store.note_reads)) == (
+        None,
+        True,
+    )
 
 
 @pytest.mark.parametrize(
@@ -159,10 +162,10 @@ def test_a_member_far_from_its_bound_notes_nothing_until_it_is_half_full(monkeyp
     cache = Cache(bounds=(BYTES_MAX,), n=1)
     cache.fill(range(FITTING // 3))
     cache.run(2.0)
-    assert cache.first.state.note_reads is None
+    assert cache.first.state.store.note_reads is None
     cache.fill(range(FITTING * 2 // 3))
     cache.run(2.0)
-    assert cache.first.state.note_reads is not None
+    assert cache.first.state.store.note_reads is not None
     cache.fill(range(FITTING))
     cache.run(2.0)
     assert cache.share() < evictor.START

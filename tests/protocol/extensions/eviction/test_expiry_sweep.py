@@ -51,7 +51,7 @@ def away(monkeypatch, room):
     cache = Cache(is_atomic=False, bounds=(None,) * 3, tombstone_grace=1.0, partitions=1)
     cache.fill(range(6), evict=False, ttl_ms=1000)
     cache.put("lasting")
-    owners = cache.first.state.owners[0]
+    owners = cache.first.state.ring.owners[0]
     cache.members.sort(key=lambda member: owners.index(member.state.node_id))
     cache.first = cache.members[0]
     cache.cluster.kill(cache.members[2])

@@ -163,9 +163,9 @@ def test_a_member_that_may_not_write_removes_nothing(why):
     cache.put("key")
     state = cache.first.state
     if why == "in doubt":
-        state.doubt.begin(range(len(state.owners)), Cause.DAMAGE)
+        state.health.on_lost_writes(range(len(state.ring.owners)), Cause.DAMAGE)
     cache.first.core.life.phase = Phase.JOINING if why == "not ready" else Phase.SERVING
-    state.writable = why != "no disk"
+    state.health.on_disk(takes_writes=why != "no disk")
     assert remove(cache, judged(cache)) == 0
     assert cache.holds("key")
 
@@ -235,7 +235,7 @@ def test_a_tombstone_wins_against_its_value_beside_a_concurrent_write():
 def test_an_atomic_key_is_read_while_only_its_coordinator_has_yet_to_collect_it():
     """It proposed the tombstone again, and the read failed because the others refused that."""
     cache = unbounded(tombstone_grace=1.0, partitions=1)
-    leader = cache.first.state.owners[0][0]
+    leader = cache.first.state.ring.owners[0][0]
     cache.first = next(it for it in cache.members if it.state.node_id == leader)
     cache.put("key")
     assert remove(cache, judged(cache)) == 1

@@ -30,7 +30,7 @@ def handing_over(*, is_atomic=True, n=1):
 
 
 def readable(cache, keys):
-    cache.cluster.run_until(lambda: len(cache.first.state.member_ids) == 1, every=0.1)
+    cache.cluster.run_until(lambda: len(cache.first.state.ring.member_ids) == 1, every=0.1)
     return [key for key in keys if cache.get(key)]
 
 

@@ -31,7 +31,7 @@ def begin(client, number=1):
 def test_a_session_begins_at_the_first_owner_and_stays_there():
     client = Asking()
     [(member, sent_poll)] = sent(m.Poll, client.step(e.Request(9, poll()))).items()
-    assert member == client.client.state.locate(NAME)[1][0]
+    assert member == client.client.state.ring.locate(NAME)[1][0]
     assert reply(client.receive(member, news(sent_poll.id))) == news(9)
     assert list(sent(m.Poll, client.step(e.Request(10, poll(2))))) == [member]
 

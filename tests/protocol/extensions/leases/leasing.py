@@ -49,7 +49,7 @@ class Leasing(Coordinator):
 
     def lease_to(self, peer, without=(), **fields):
         """A peer asks for a lease."""
-        request = LeaseRequest(RUN, next(self._numbers), self.state.epoch, 0, 500)
+        request = LeaseRequest(RUN, next(self._numbers), self.state.ring.epoch, 0, 500)
         if without:
             request = PartialLeaseRequest(*request, without)
         effects = self.receive(peer, request._replace(**fields))
@@ -102,7 +102,7 @@ class Leasing(Coordinator):
 
     def replicate(self, new, key=None):
         return self.receive(
-            self.peers[0], m.Replicate(7, self.state.version, 5000, [key or self.row], [new])
+            self.peers[0], m.Replicate(7, self.state.ring.version, 5000, [key or self.row], [new])
         )
 
     def questions(self, renewals=1):

@@ -176,7 +176,7 @@ def test_the_notice_of_a_key_in_use_goes_with_the_next_write(name):
     holder = lone.holder_id = lone.peers[0]
     lone.lease_to(holder)
     lone.write(holder, names=[name])
-    key = lone.state.locate(name)[0]
+    key = lone.state.ring.locate(name)[0]
     notice = {holder: WritesSettled(RUN, 0, [key], digests(lone.store.rows[key]))}
     with_write = sent(WritesSettled, lone.receive(CLIENT, put_request(id=9)))
     assert (with_write, notices(lone)) == ((notice, {}) if name == NAME else ({}, notice))
@@ -260,7 +260,7 @@ def test_a_refused_write_shows_a_value_and_waits_too(written):
 def test_a_proposal_does_not_confirm_the_reads_of_its_batch(written):
     names = (atomic_name(b"", b"more %d" % number) for number in range(99))
     here = partition_of(written.key)
-    second = next(it for it in names if partition_of(written.state.locate(it)[0]) == here)
+    second = next(it for it in names if partition_of(written.state.ring.locate(it)[0]) == here)
     calls = [encode_call(read()), encode_call(write())]
     effects = written.step(
         e.Request(1, m.AtomicBatch(0, 0, 5000, [written.name_, second], calls, []))
@@ -279,7 +279,7 @@ def test_a_lock_waits_for_no_holder(written):
 
 
 def test_an_owner_waits_for_its_holder_in_place_of_a_former_owner(lone):
-    effects = lone.receive(CLIENT, Invalidate(7, lone.state.version, 5000, [lone.row], [NEW]))
+    effects = lone.receive(CLIENT, Invalidate(7, lone.state.ring.version, 5000, [lone.row], [NEW]))
     assert not sent(m.Replicated, effects)
     dropped = CopiesDropped(sent(DropCopies, effects)[lone.holder_id].id)
     assert sent(m.Replicated, lone.receive(lone.holder_id, dropped)) == {CLIENT: m.Replicated(7)}
@@ -287,5 +287,5 @@ def test_an_owner_waits_for_its_holder_in_place_of_a_former_owner(lone):
 
 def test_a_former_owners_damaged_record_is_refused(lone):
     for row, record in ((lone.row, b"\1"), (b"\x7f\xff" + NAME, NEW)):
-        request = Invalidate(7, lone.state.version, 5000, [row], [record])
+        request = Invalidate(7, lone.state.ring.version, 5000, [row], [record])
         assert sent(m.Refused, lone.receive(CLIENT, request))

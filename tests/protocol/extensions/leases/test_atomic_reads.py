@@ -68,7 +68,7 @@ def test_a_coordinators_answer_to_a_read_settles_the_same_own_record(surprise):
     name = lone.name_ = next(it for it in names if lone.owners_of(it)[0] != lone.me)
     [(first, request)] = sent(m.AtomicRequest, lone.ask(read())).items()
     if surprise == "written meanwhile":
-        lone.replicate(VALUE, lone.state.locate(name)[0])
+        lone.replicate(VALUE, lone.state.ring.locate(name)[0])
         lone.durable()
     lone.hold(VALUE, name)
     content = b"\0other" if surprise == "other value" else b"\0value"

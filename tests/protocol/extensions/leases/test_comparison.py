@@ -45,7 +45,7 @@ def is_local(lone, name=COLD):
 
 
 def bit_of(lone, name):
-    return 1 << branch_of(lone.state.locate(name)[0], lone.state.trees.seed)
+    return 1 << branch_of(lone.state.ring.locate(name)[0], lone.state.trees.seed)
 
 
 @pytest.fixture
@@ -79,11 +79,11 @@ def test_the_store_is_no_copy_once_a_lease_has_ended_by_either_clock(lone, clock
 
 
 def test_an_unreadable_row_is_not_a_missing_key(lone):
-    key = lone.state.locate(COLD)[0]
+    key = lone.state.ring.locate(COLD)[0]
     lone.store.disk.damaged.add(key)
     assert not is_local(lone)
     for _ in range(2):
-        lone.state.damaged_read([partition_of(key)])
+        lone.state.health.on_failed_read([partition_of(key)])
     lone.store.disk.damaged.clear()
     assert not is_local(lone)
 
@@ -91,7 +91,7 @@ def test_an_unreadable_row_is_not_a_missing_key(lone):
 def test_a_clear_mark_hides_its_values_and_no_others(lone):
     lone.hold(elsewhere(LOW, b"\0value"), lone.name_)
     lone.hold(NEW, COLD)
-    lone.state.clears = lone.topology.cleared([(lone.name_, ())], ()).clears
+    lone.state.ring.clears = lone.topology.cleared([(lone.name_, ())], ()).clears
     assert (is_local(lone, lone.name_), is_local(lone)) == (False, True)
 
 
@@ -157,7 +157,7 @@ def test_the_unsettled_keys_are_bounded_and_locks_do_not_count(lone, monkeypatch
     for module in (settled, comparison):
         monkeypatch.setattr(module, "UNSETTLED_MAX", 1)
     for name, left in ((NAME, 1), (LOCK, 1), (COLD, 0)):
-        lone.replicate(elsewhere(LOW, b"\0value"), lone.state.locate(name)[0])
+        lone.replicate(elsewhere(LOW, b"\0value"), lone.state.ring.locate(name)[0])
         lone.durable()
         lone.renew()
         assert (len(lone.state.leases.copies.settled.unsettled), is_local(lone, name)) == (
@@ -262,7 +262,7 @@ def test_the_coordinator_of_each_partition_takes_a_term_above_all_promises():
     assert (set(own), min(own[lone.peers[0]].terms) > HIGH) == (set(lone.peers), True)
     takers = sent(TakeTerms, effects) | {lone.me: own[lone.peers[0]]}
     found = {partition: peer for peer, it in takers.items() for partition in it.partitions}
-    assert found == {partition: it[0] for partition, it in enumerate(lone.state.owners)}
+    assert found == {partition: it[0] for partition, it in enumerate(lone.state.ring.owners)}
 
 
 # --- summaries
@@ -318,5 +318,5 @@ def test_only_owners_under_the_same_topology_are_served(lone, message):
     assert lone.receive(CLIENT, message) == []
     for change in ({"epoch": 2}, {"partitions": [8]}):
         assert lone.receive(lone.peers[0], message._replace(**change)) == []
-    lone.state.writable = False
+    lone.state.health.on_disk(takes_writes=False)
     assert bool(lone.receive(lone.peers[0], message)) is (type(message) is AskSummary)

@@ -77,7 +77,7 @@ def test_an_answer_that_confirms_nothing_does_not_wait(lone):
 
 @pytest.mark.parametrize("case", ["repair", "lock", "other owner", "full lease", "returned"])
 def test_other_writes_do_not_wait(lone, case):
-    lock = lone.state.locate(atomic_name(LEASE_BUCKET.encode(), b"job"))[0]
+    lock = lone.state.ring.locate(atomic_name(LEASE_BUCKET.encode(), b"job"))[0]
     request = m.Replicate(7, 1, 5000, [lock if case == "lock" else lone.key], [VALUE])
     if case == "repair":
         request = request._replace(purpose=next(it for it in type(m.CALL) if it is not m.CALL))
@@ -180,5 +180,5 @@ def test_a_barrier_of_the_absent_owner_drops_all_copies():
     lone = without_one()
     lone.compare()
     assert (lone.read(), lone.has_copy()) == (OLD, True)
-    lone.replicate(NEW, lone.state.locate(name_of(BARRIER_BUCKET, b"0"))[0])
+    lone.replicate(NEW, lone.state.ring.locate(name_of(BARRIER_BUCKET, b"0"))[0])
     assert sent(m.Fetch, lone.get())

@@ -39,8 +39,8 @@ def test_a_copy_gives_what_the_quorum_gave_without_a_message():
 
 def test_a_read_on_the_fast_path_makes_a_copy_too():
     lone = holding()
-    lone.state.returned.clear()
-    lone.state.slow.clear()
+    lone.state.peers.returned.clear()
+    lone.state.peers.slow.clear()
     peer, same = lone.begin_read(OTHER_NAME)
     assert type(lone.node.pending.operations[same.id]) is FastGet
     lone.receive(peer, same)
@@ -92,7 +92,7 @@ def test_a_write_drops_the_copy_before_it_is_durable():
 def test_a_read_that_a_write_has_overtaken_makes_no_copy():
     lone = holding()
     confirmation = lone.begin_read(OTHER_NAME)
-    lone.replicate(NEW, lone.state.locate(OTHER_NAME)[0])
+    lone.replicate(NEW, lone.state.ring.locate(OTHER_NAME)[0])
     lone.receive(*confirmation)
     assert not lone.has_copy(OTHER_NAME)
 
@@ -107,7 +107,7 @@ def test_a_result_that_the_holder_lacks_makes_no_copy():
 def test_a_record_that_has_become_unreadable_makes_no_copy():
     lone = holding()
     confirmation = lone.begin_read(OTHER_NAME)
-    lone.store.disk.damaged.add(lone.state.locate(OTHER_NAME)[0])
+    lone.store.disk.damaged.add(lone.state.ring.locate(OTHER_NAME)[0])
     lone.receive(*confirmation)
     assert not lone.has_copy(OTHER_NAME)
 
@@ -193,7 +193,7 @@ def test_a_notice_restores_the_copy_of_a_write(change, restores):
 
 def test_a_key_that_is_only_written_gets_no_copy():
     lone = holding()
-    key = lone.state.locate(OTHER_NAME)[0]
+    key = lone.state.ring.locate(OTHER_NAME)[0]
     lone.replicate(NEW, key)
     notice(lone, key=key)
     assert not lone.has_copy(OTHER_NAME)
@@ -268,6 +268,6 @@ def test_a_lock_has_no_copy():
     lone = holding()
     name = atomic_name(LEASE_BUCKET.encode(), b"job")
     lone.state.leases.copies.after_read(
-        lone.state.clock.monotonic(), [lone.state.locate(name)[0]], [b""], ()
+        lone.state.clock.monotonic(), [lone.state.ring.locate(name)[0]], [b""], ()
     )
     assert not lone.has_copy(name)

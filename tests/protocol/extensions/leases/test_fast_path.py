@@ -37,8 +37,8 @@ class LendingTwins(Twins):
         options = {"one_round_trip": False}
         self.short, self.long = (lending(fast_path=it, **options) for it in (True, False))
         for lone in (self.short, self.long):
-            lone.state.slow.clear()
-            lone.state.returned.clear()
+            lone.state.peers.slow.clear()
+            lone.state.peers.returned.clear()
 
     def do(self, action):
         super().do(action)
@@ -68,7 +68,10 @@ class LendingTwins(Twins):
     def serve(self):
         """The owner that the holder may go without coordinates."""
         self.tickets += 1
-        key, term = self.short.state.locate(self.random.choice(self.names))[0], term_of(1, 9, ELSE)
+        key, term = (
+            self.short.state.ring.locate(self.random.choice(self.names))[0],
+            term_of(1, 9, ELSE),
+        )
         head, new = (self.tickets, 1, 5000), [elsewhere(term, b"\0new", NOW + self.tickets)]
         request, held = m.Replicate(*head, [key], new), digests(self.short.store.rows.get(key))
         if is_atomic_row(key):

@@ -155,7 +155,7 @@ def test_a_member_that_has_heard_of_the_new_run_holds_no_earlier_lease():
     lone.write(lone.peers[0])
     assert not replies(lone.receive(lone.peers[1], m.Features(3)))
     run = lone.state.load.queue_delay.life
-    assert replies(lone.receive(lone.peers[1], Marked(run, 0, lone.state.epoch)))
+    assert replies(lone.receive(lone.peers[1], Marked(run, 0, lone.state.ring.epoch)))
 
 
 # --- moves
@@ -167,9 +167,9 @@ def moving():
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     lone.durable()
     lone.lease_to(lone.peers[0])
-    lone.learn(joint_with(lone.state.topology, *ids(0, 2, 3)))
+    lone.learn(joint_with(lone.state.ring.topology, *ids(0, 2, 3)))
     lone.durable()
-    lone.receive(lone.peers[2], CompareRoots(9, lone.state.epoch, [0], [bytes(16)]))
+    lone.receive(lone.peers[2], CompareRoots(9, lone.state.ring.epoch, [0], [bytes(16)]))
     assert lone.node.gate.parked
     return lone
 
@@ -196,7 +196,7 @@ def test_no_timer_is_left_for_an_earlier_lease_that_has_ended(is_returned, monke
     lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
     lone.durable()
     lone.lease_to(lone.peers[0], term_ms=1)
-    lone.learn(joint_with(lone.state.topology, *ids(0, 2, 3)))
+    lone.learn(joint_with(lone.state.ring.topology, *ids(0, 2, 3)))
     lone.durable()
     lone.after(0)
     monkeypatch.setattr(lone.state.trees, "unknown", {})

@@ -165,10 +165,10 @@ def test_beside_a_release_that_needs_all_owners_the_other_lease_is_returned():
 def test_with_a_member_down_other_partitions_keep_their_leases():
     lone = Leasing(count=5)
     lone.grant(lone.ask_for_leases(Feature.PARTIAL_LEASES - 1))
-    down = lone.state.other_owners(min(lone.state.leases.copies.partitions))[0]
+    down = lone.state.ring.other_owners(min(lone.state.leases.copies.partitions))[0]
     lone.step(e.PeerDown(down))
     assert down not in lone.renew()
-    owners = [set(it) for it in lone.state.owners]
+    owners = [set(it) for it in lone.state.ring.owners]
     rest = {at for at, it in enumerate(owners) if lone.me in it and down not in it}
     assert lone.state.leases.copies.partitions == rest != set()
 

@@ -42,7 +42,7 @@ def test_a_member_refuses_if_loans_are_off_or_it_has_a_rate_limit():
     for lone in (holding(), Leasing(read_lease=0, read_loans=True)):
         assert only(LoanRefused, lone.loan_to()) == (NoLoan.SWITCHED_OFF, 30_000)
     lone = lending()
-    lone.state.has_rate_limits = True
+    lone.state.load.has_rate_limits = True
     assert only(LoanRefused, lone.loan_to()) == (NoLoan.RATE_LIMITED, 30_000)
 
 
@@ -110,7 +110,7 @@ def test_a_borrowers_hits_count_for_leases_and_for_eviction():
     lone, noted = lending(), []
     lone.renew()
     lone.receive(lone.peers[0], AskUses(5, [lone.row]))
-    lone.state.note_reads = noted.extend
+    lone.state.store.note_reads = noted.extend
     lone.lend(used=[NAME], hits=9)
     lone.wait(limits.READ_LEASE_IDLE_SECONDS)
     assert (noted, set(lone.renew())) == ([NAME], set(lone.peers))

@@ -58,7 +58,9 @@ def ticking(lone, seconds):
 
 
 def recall(lone, name):
-    return lone.receive(lone.peers[0], DropCopies(5, [lone.state.locate(name)[0]], digests(NEW)))
+    return lone.receive(
+        lone.peers[0], DropCopies(5, [lone.state.ring.locate(name)[0]], digests(NEW))
+    )
 
 
 def test_a_write_waits_for_each_borrower_of_its_key_and_for_no_other(lone):

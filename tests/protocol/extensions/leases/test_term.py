@@ -27,7 +27,7 @@ LONGEST = TERM * limits.READ_LEASE_STRETCH_MAX
 
 def with_a_far_peer(round_trip, level=Feature.LONG_LEASES, **options):
     lone = Leasing(**options)
-    lone.state.topology = replace(lone.state.topology, level=int(level))
+    lone.state.ring.topology = replace(lone.state.ring.topology, level=int(level))
     lone.state.round_trips.forget(lone.peers[0])
     lone.state.round_trips.measure(lone.peers[0], round_trip)
     return lone

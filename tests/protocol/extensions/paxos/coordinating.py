@@ -35,10 +35,10 @@ class Coordinator(SingleNode):
         super().__init__(**options)
         names = (atomic_name(b"", b"%d" % number) for number in range(99))
         self.name_ = next(it for it in names if self.owners_of(it)[0] == self.me)
-        self.key = self.state.locate(self.name_)[0]
+        self.key = self.state.ring.locate(self.name_)[0]
 
     def owners_of(self, name: bytes) -> tuple[bytes, ...]:
-        return self.state.owners[partition_of(self.state.locate(name)[0])]
+        return self.state.ring.owners[partition_of(self.state.ring.locate(name)[0])]
 
     def ask(self, request: AtomicRequest) -> list[Effect]:
         """The application asks. This node has tried in vain to read by itself."""

@@ -101,8 +101,8 @@ class DistantRing:
         """The names of a key's owners, the first owner first."""
         state = self.members[0].state
         names = {it.state.node_id: it.name for it in self.cluster.running.values()}
-        partition = partition_of(state.locate(named(key)["names"][0])[0])
-        return [names.get(it, "") for it in state.owners[partition]]
+        partition = partition_of(state.ring.locate(named(key)["names"][0])[0])
+        return [names.get(it, "") for it in state.ring.owners[partition]]
 
     def key_of(self, *first_owners: str) -> int:
         """A key whose first owners are these."""

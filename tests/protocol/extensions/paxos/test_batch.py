@@ -245,7 +245,7 @@ def test_the_keys_move_meanwhile() -> None:
 def test_a_node_that_owns_no_copy() -> None:
     one = Together()
     one.learn(owned_by(one.topology, *one.peers))
-    message = AtomicBatch(5, one.state.version, 1_000, [one.name_], [encode_call(read())], [])
+    message = AtomicBatch(5, one.state.ring.version, 1_000, [one.name_], [encode_call(read())], [])
     answered = only(m.Failed, one.receive(b"client", message))
     assert answered.code == FailedCode.REGROUP
 
@@ -254,8 +254,10 @@ def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
     """Its calls may have been applied."""
     lone = SingleNode(5)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
-    owners = lone.state.owners
-    name = next(n for n in names if lone.me not in owners[partition_of(lone.state.locate(n)[0])])
+    owners = lone.state.ring.owners
+    name = next(
+        n for n in names if lone.me not in owners[partition_of(lone.state.ring.locate(n)[0])]
+    )
     batch = AtomicBatch(0, 0, 1_000, [name, name], [encode_call(increment(1))] * 2, [])
     ((owner, _),) = sent(AtomicBatch, lone.step(e.Request(1, batch))).items()
     assert failed(lone.step(e.PeerDown(owner))) == FailedCode.REPEAT
@@ -263,7 +265,7 @@ def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
 
 def test_what_an_earlier_release_has_confirmed_in_advance_is_claimed_all_the_same() -> None:
     one = Together()
-    batch = AtomicBatch(7, one.state.version, 1_000, [one.name_], [encode_call(read())], [1])
+    batch = AtomicBatch(7, one.state.ring.version, 1_000, [one.name_], [encode_call(read())], [1])
     assert len(sent(ClaimAll, one.receive(one.peers[0], batch))) == 1
 
 
@@ -277,7 +279,7 @@ def test_an_owner_confirms_only_what_it_has(fields: dict[str, Any]) -> None:
     one = Together()
     term = one.state.terms.stored[partition_of(one.key)]
     digest = records.digest(one.store.newest(one.key) or b"")
-    claim = ClaimAll(7, one.state.version, 1_000, [term], [one.key], [digest])
+    claim = ClaimAll(7, one.state.ring.version, 1_000, [term], [one.key], [digest])
     assert only(m.Same, one.receive(one.peers[0], claim)) == m.Same(7)
     other = one.receive(one.peers[0], claim._replace(**fields))
     assert only(m.Refused, other).reason == m.RefusedReason.DIFFERS
@@ -288,7 +290,7 @@ def test_an_owner_confirms_only_what_it_has(fields: dict[str, Any]) -> None:
 
 def test_an_owner_accepts_no_lower_term_for_any_key() -> None:
     one = Together()
-    term, version = one.state.terms.stored[partition_of(one.key)], one.state.version
+    term, version = one.state.terms.stored[partition_of(one.key)], one.state.ring.version
     record = elsewhere(term, b"\0theirs")
     proposal = ProposeAll(8, version, 1_000, [term], [one.key], [record])
     one.receive(one.peers[0], proposal)

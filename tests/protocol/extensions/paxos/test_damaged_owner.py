@@ -29,8 +29,8 @@ def damaged() -> Coordinator:
 
 def test_it_refuses_claims_of_any_term_until_it_is_restored() -> None:
     one = damaged()
-    term = atomic.term_of(one.state.version + 1, 1, OTHER)
-    claim = Claim(7, one.state.version, 1_000, term, [one.key], [0])
+    term = atomic.term_of(one.state.ring.version + 1, 1, OTHER)
+    claim = Claim(7, one.state.ring.version, 1_000, term, [one.key], [0])
     assert only(m.Refused, one.receive(one.peers[0], claim)).detail == DAMAGED
     one.state.trees.unreadable.clear()
     one.receive(one.peers[0], claim)
@@ -41,7 +41,7 @@ def test_it_confirms_nothing_until_it_is_restored() -> None:
     one = damaged()
     state, digest = one.state, records.digest(one.store.newest(one.key))
     term = state.terms.stored[partition_of(one.key)]
-    claim = ClaimAll(7, state.version, 1_000, [term], [one.key], [digest])
+    claim = ClaimAll(7, state.ring.version, 1_000, [term], [one.key], [digest])
     assert not agrees(state, claim)
     state.trees.unreadable.clear()
     assert agrees(state, claim)
@@ -54,8 +54,8 @@ def test_it_passes_its_own_calls_on() -> None:
 
 def test_it_coordinates_nothing_for_others() -> None:
     one = damaged()
-    single = write(names=[one.name_])._replace(id=7, version=one.state.version)
-    batch = AtomicBatch(8, one.state.version, 1_000, [one.name_], [encode_call(single)], [])
+    single = write(names=[one.name_])._replace(id=7, version=one.state.ring.version)
+    batch = AtomicBatch(8, one.state.ring.version, 1_000, [one.name_], [encode_call(single)], [])
     codes = [only(m.Failed, one.receive(one.peers[0], it)).code for it in (single, batch)]
     assert codes == [m.FailedCode.UNAVAILABLE, m.FailedCode.REGROUP]
 
@@ -82,7 +82,7 @@ def test_it_waits_for_all_owners_though_the_first_has_made_all_readable() -> Non
     one.put()
     record = one.store.newest(one.key)
     one.store.disk.damaged.add(one.key)
-    one.receive(one.peers[0], m.Replicate(0, one.state.version, 1_000, [one.key], [record]))
+    one.receive(one.peers[0], m.Replicate(0, one.state.ring.version, 1_000, [one.key], [record]))
     one.after(1.5)
     assert one.state.trees.tree(partition_of(one.key)) is None
     one.store.begin()

@@ -32,7 +32,7 @@ def test_a_write_takes_one_round_trip_and_half_a_one_more_for_read_leases(
 ):
     ring = DistantRing(per_zone, round_trip, read_lease=read_lease)
     # The first long lease raises the level of the ring, which ends all terms once.
-    ring.members[0].state.may_use(Feature.LONG_LEASES)
+    ring.members[0].state.ring.may_use(Feature.LONG_LEASES)
     ring.cluster.run(3.0)
     ring.warm_up()
     for _ in range(6 if read_lease else 0):
@@ -54,8 +54,8 @@ def test_most_writes_take_one_round_trip_while_a_member_joins(per_zone, round_tr
     state, calls = ring["a0"].state, {ring["a0"]: [], ring.client: []}
     ring.writes(ring.client, range(0, 200, 2))
     ring.add(joiner)
-    ring.cluster.run_until(lambda: any(state.topology.moves))
-    while any(state.topology.moves):
+    ring.cluster.run_until(lambda: any(state.ring.topology.moves))
+    while any(state.ring.topology.moves):
         for caller, made in calls.items():
             made += [Call(ring, caller, write(**named(len(made) + more))) for more in (0, 1)]
         ring.cluster.run(round_trip / 2)
@@ -84,7 +84,7 @@ def test_a_client_with_an_earlier_topology_keeps_the_short_path_for_keys_that_ha
     key = ring.key_of("b0", "c0")
     ring.writes(ring["b0"], [key])
     assert ring.writes(ring.client, [key]) == [1.0]
-    assert ring.client.state.version < ring["a0"].state.version
+    assert ring.client.state.ring.version < ring["a0"].state.ring.version
 
 
 @pytest.mark.slow
@@ -126,7 +126,7 @@ def test_a_detour_needs_an_owner_that_is_up_clearly_nearer_and_of_this_release()
         assert route_of(ring, ring.client, key) == ["b0", "c0", "a0"]
         known[near] = before
     for owner in ring.members:
-        state.up.discard(owner.state.node_id)
+        state.peers.up.discard(owner.state.node_id)
         assert route_of(ring, ring.client, key) == ["b0", "c0", "a0"]
 
 

@@ -33,7 +33,9 @@ def owners(ring):
     """The numbers of the members, in the order in which they coordinate the lease."""
     states = [node.session.running().state for node in ring]
     ids = [state.node_id for state in states]
-    return [ids.index(it) for it in states[0].owners[partition_of(states[0].locate(NAME)[0])]]
+    return [
+        ids.index(it) for it in states[0].ring.owners[partition_of(states[0].ring.locate(NAME)[0])]
+    ]
 
 
 def set_clock(ring, number, seconds):
@@ -113,7 +115,7 @@ def test_a_lease_whose_holder_is_gone_is_collected():
         assert take(ring[0], ttl=1)
         ring.advance(40)
         states = [node.session.running().state for node in ring]
-        assert [state.reader.newest(state.locate(NAME)[0]) for state in states] == [None] * 3
+        assert [state.reader.newest(state.ring.locate(NAME)[0]) for state in states] == [None] * 3
 
 
 @pytest.mark.slow
@@ -183,7 +185,9 @@ def test_a_lease_is_kept_by_the_later_of_wall_clock_and_hybrid_time():
 
 def test_a_malformed_proposal_for_a_lease_is_refused_and_not_timed():
     one = Coordinator()
-    proposal = Propose(7, one.state.version, 1_000, b"", [one.state.locate(NAME)[0]], [b"junk"])
+    proposal = Propose(
+        7, one.state.ring.version, 1_000, b"", [one.state.ring.locate(NAME)[0]], [b"junk"]
+    )
     assert sent(
         Refused, serve_propose(LockTimers(one.state.clock), one.state, one.peers[0], proposal)
     )

@@ -24,7 +24,7 @@ class FarCoordinator(Surveyor):
         super().__init__(**options)
         for peer in self.peers:
             self.state.round_trips.measure(peer, ROUND_TRIP)
-        led = {at for at, owners in enumerate(self.state.owners) if owners[0] == self.me}
+        led = {at for at, owners in enumerate(self.state.ring.owners) if owners[0] == self.me}
         self.others = led - {self.partition}
 
     def claims_in(self, effects):
@@ -103,7 +103,7 @@ def test_claims_without_answers_are_replaced_and_do_not_pile_up():
 def test_the_next_partition_is_claimed_when_a_claim_ends(monkeypatch, is_won):
     monkeypatch.setattr(lookahead, "CLAIMS_MAX", 1)
     one = FarCoordinator(partitions=16)
-    one.state.up.discard(one.peers[1])
+    one.state.peers.up.discard(one.peers[1])
     [claim] = one.look_ahead().values()
     one.durable()
     answer = m.Same(claim.id) if is_won else m.Refused(claim.id, 0, "damaged")

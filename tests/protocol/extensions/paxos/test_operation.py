@@ -182,7 +182,7 @@ def test_a_promise_to_another_ends_the_own_term() -> None:
     claim = claim_in(one.ask(write()))
     one.durable()
     rival = atomic.next_term(1, claim.term, OTHER)
-    theirs = Claim(77, one.state.version, 1_000, rival, [one.key], [0])
+    theirs = Claim(77, one.state.ring.version, 1_000, rival, [one.key], [0])
     one.receive(one.peers[1], theirs)
     assert sent(Propose, one.agree(claim.id)) == {}
     assert claim_in(one.after(RIVAL_SECONDS)).term > rival
@@ -192,8 +192,8 @@ def test_another_owner_leaves_the_request_to_the_first_one() -> None:
     one = Coordinator()
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     one.name_ = next(it for it in names if one.owners_of(it)[1] == one.me)
-    one.key = one.state.locate(one.name_)[0]
-    request = write(names=[one.name_], id=5, version=one.state.version)
+    one.key = one.state.ring.locate(one.name_)[0]
+    request = write(names=[one.name_], id=5, version=one.state.ring.version)
     claim = next(iter(sent(Claim, one.receive(b"client", request)).values()))
     rival = atomic.next_term(1, claim.term, OTHER)
     effects = one.receive(one.peers[0], Outbid(claim.id, rival))
@@ -315,10 +315,12 @@ def test_a_clock_ahead_does_not_stop_it() -> None:
 def test_the_application_of_another_member_asks_the_first_owner(up: list[int]) -> None:
     lone = SingleNode(up=up)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
-    owners = lone.state.owners
-    name = next(n for n in names if owners[partition_of(lone.state.locate(n)[0])][0] != lone.me)
+    owners = lone.state.ring.owners
+    name = next(
+        n for n in names if owners[partition_of(lone.state.ring.locate(n)[0])][0] != lone.me
+    )
     effects = lone.step(e.Request(1, write(names=[name])))
-    first = owners[partition_of(lone.state.locate(name)[0])][0]
+    first = owners[partition_of(lone.state.ring.locate(name)[0])][0]
     if up:
         assert set(sent(AtomicRequest, effects)) == {first}
     else:
@@ -329,8 +331,10 @@ def test_a_busy_first_owner_keeps_its_term() -> None:
     """Another coordinator would have to claim the key, and then the first one again."""
     lone = SingleNode(5)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
-    owners = lone.state.owners
-    name = next(n for n in names if lone.me not in owners[partition_of(lone.state.locate(n)[0])])
+    owners = lone.state.ring.owners
+    name = next(
+        n for n in names if lone.me not in owners[partition_of(lone.state.ring.locate(n)[0])]
+    )
     ((first, request),) = sent(AtomicRequest, lone.step(e.Request(1, write(names=[name])))).items()
     busy = m.Failed(request.id, FailedCode.OVERLOADED, 0, 0, [], "busy")
     assert failed(lone.receive(first, busy)) == FailedCode.OVERLOADED
@@ -340,8 +344,10 @@ def test_a_request_whose_coordinator_is_lost_is_applied_once() -> None:
     """The next owner recognises it. If there is none left, its outcome is unknown."""
     lone = SingleNode(5)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
-    owners = lone.state.owners
-    name = next(n for n in names if lone.me not in owners[partition_of(lone.state.locate(n)[0])])
+    owners = lone.state.ring.owners
+    name = next(
+        n for n in names if lone.me not in owners[partition_of(lone.state.ring.locate(n)[0])]
+    )
     effects = lone.step(e.Request(1, write(names=[name])))
     for again in (False, True, True):
         ((owner, request),) = sent(AtomicRequest, effects).items()
@@ -354,15 +360,15 @@ def test_a_request_that_arrives_twice_is_served_once(monkeypatch: pytest.MonkeyP
     """One that did nothing might do something the second time."""
     monkeypatch.setattr(dispatch, "SEEN_MAX", 2)
     one = Coordinator()
-    requests = [read(names=[one.name_], id=id, version=one.state.version) for id in (5, 6, 7)]
+    requests = [read(names=[one.name_], id=id, version=one.state.ring.version) for id in (5, 6, 7)]
     assert [bool(sent(Claim, one.receive(b"client", it))) for it in requests] == [True] * 3
     assert [one.receive(b"client", it) for it in requests] == [[]] * 3
 
 
 def test_an_owner_whose_disk_refuses_writes_takes_no_request() -> None:
     one = Coordinator()
-    one.state.writable = False
-    request = write(names=[one.name_], id=5, version=one.state.version)
+    one.state.health.on_disk(takes_writes=False)
+    request = write(names=[one.name_], id=5, version=one.state.ring.version)
     (answer,) = of(e.Send, one.receive(b"client", request))
     assert isinstance(answer.message, m.Refused)
     assert answer.message.reason == RefusedReason.NOT_READY
@@ -430,7 +436,7 @@ def test_writes_go_on_while_a_second_member_copies_its_share() -> None:
     for turn in range(3000):
         if newcomer.ready:
             break
-        early += newcomer.state.topology is not None and newcomer.state.owns_data
+        early += newcomer.state.ring.topology is not None and newcomer.state.ring.owns_data
         ticket = first.request(write(names=[atomic_name(b"", f"key {turn}".encode())]))
         ring.cluster.run_until(partial(first.replies.__contains__, ticket), SECONDS)
         assert type(first.replies[ticket]) is not m.Failed, first.replies[ticket]

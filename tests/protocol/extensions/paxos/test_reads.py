@@ -40,14 +40,14 @@ class Reader(Coordinator):
         super().__init__()
         names = (atomic_name(b"", b"%d" % number) for number in range(99))
         self.name_ = next(it for it in names if self.owners_of(it)[0] != self.me)
-        self.key = self.state.locate(self.name_)[0]
-        self.term = atomic.term_of(self.state.version, 1, OTHER)
+        self.key = self.state.ring.locate(self.name_)[0]
+        self.term = atomic.term_of(self.state.ring.version, 1, OTHER)
         self.promise(self.term)
         self.hold(elsewhere(self.term, b"\0value"))
 
     def promise(self, term: bytes) -> None:
         """The coordinator of this term has claimed the partition."""
-        self.receive(self.peers[0], Claim(7, self.state.version, 1_000, term, [self.key], [0]))
+        self.receive(self.peers[0], Claim(7, self.state.ring.version, 1_000, term, [self.key], [0]))
         self.durable()
 
     def hold(self, record: bytes) -> None:
@@ -174,7 +174,7 @@ def test_an_unreadable_key() -> None:
 
 def test_a_copy_that_is_still_to_be_deleted_is_not_read() -> None:
     one = Reader()
-    one.state.unprepared = {partition_of(one.key)}
+    one.state.ring.unprepared = {partition_of(one.key)}
     assert failed(one.read()) == FailedCode.REPEAT
 
 
@@ -216,8 +216,8 @@ def test_a_proposal_that_the_own_disk_refused_ends_the_term(together: bool, how:
             for peer in one.peers:
                 one.step(event(peer))
     one.durable(failing="full")
-    one.state.writable = True  # there is room again
-    one.state.full.clear()
+    one.state.health.on_disk(takes_writes=True)  # there is room again
+    one.state.peers.full.clear()
     effects = one.ask(increment(1))
     assert sent(Propose, effects) == {}
     assert claim_in(effects).term > one.held().term
@@ -233,10 +233,10 @@ def test_an_owner_that_could_not_read_a_row_confirms_nothing() -> None:
     one.hold(elsewhere(one.term, b"\0next", time=NOW + 5))
     one.store.disk.damaged.add(one.key)
     assert failed(one.read_alone()) == FailedCode.REPEAT
-    one.receive(one.peers[1], m.Replicate(0, one.state.version, 1_000, [one.key], [older]))
+    one.receive(one.peers[1], m.Replicate(0, one.state.ring.version, 1_000, [one.key], [older]))
     one.durable()
     one.state.trees.unreadable.clear()
-    one.state.doubt.partitions.clear()
+    one.state.health.on_caught_up([*one.state.health.doubt.partitions])
     assert sent(ClaimAll, one.read_alone()) == {}
 
 
@@ -244,7 +244,7 @@ def test_reads_of_a_damaged_row_refuse_no_later_term() -> None:
     """Otherwise each of them would hold up all atomic keys of the ring."""
     one = Reader()
     one.store.disk.damaged.add(one.key)
-    partition, version, promised = partition_of(one.key), one.state.version, []
+    partition, version, promised = partition_of(one.key), one.state.ring.version, []
     for id in (8, 9):
         one.receive(one.peers[0], m.Fetch(id, version, 1_000, [one.key], []))
         promised.append(one.state.terms.promised_in(partition, version))
@@ -272,7 +272,9 @@ def test_an_owner_that_lost_its_last_second_confirms_nothing() -> None:
     state = first.state
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     name = next(
-        it for it in names if state.owners[partition_of(state.locate(it)[0])][0] == state.node_id
+        it
+        for it in names
+        if state.ring.owners[partition_of(state.ring.locate(it)[0])][0] == state.node_id
     )
     assert asked(cluster, first, increment(1, names=[name])) == 1
     cluster.run(2.5)
@@ -282,5 +284,5 @@ def test_an_owner_that_lost_its_last_second_confirms_nothing() -> None:
     cluster.network.mend(first.address, second.address)
     third = cluster.start(machine)
     others = {first.state.node_id, second.state.node_id}
-    cluster.run_until(lambda: third.ready and others <= third.state.up)
+    cluster.run_until(lambda: third.ready and others <= third.state.peers.up)
     assert asked(cluster, third, read(names=[name])) == 2

@@ -26,14 +26,14 @@ class Owner(SingleNode):
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
-        self.key = self.state.locate(atomic_name(b"", b"key"))[0]
+        self.key = self.state.ring.locate(atomic_name(b"", b"key"))[0]
 
     def claim(self, term: bytes = TERM, digest: int = 0) -> list[Effect]:
-        message = Claim(7, self.state.version, 1_000, term, [self.key], [digest])
+        message = Claim(7, self.state.ring.version, 1_000, term, [self.key], [digest])
         return self.receive(self.peers[0], message)
 
     def propose(self, term: bytes = TERM) -> list[Effect]:
-        message = Propose(8, self.state.version, 1_000, term, [self.key], [VALUE])
+        message = Propose(8, self.state.ring.version, 1_000, term, [self.key], [VALUE])
         return self.receive(self.peers[0], message)
 
 

@@ -48,7 +48,7 @@ class Surveyor(Coordinator):
         self.names = (it for it in names if partition_of(self.row_of(it)) == self.partition)
 
     def row_of(self, name):
-        return self.state.locate(name)[0]
+        return self.state.ring.locate(name)[0]
 
     def next_key(self):
         self.name_ = next(self.names)

@@ -147,7 +147,7 @@ def test_an_own_attempt_that_its_own_vote_refuses_ends() -> None:
 def test_a_closing_member_counts_no_votes() -> None:
     voting = Voting()
     voting.propose()
-    voting.state.closing = True
+    voting.state.health.on_closing()
     assert voting.node.life.on_vote_answer(voting.peers[0], Superseded(5)) == []
 
 

@@ -38,13 +38,13 @@ class Leader(Copying):
 
     def settles_with(self, *complete: NodeId, mark: int = 0) -> bool:
         """Whether these reports end the move, when the leader has waited for others in vain."""
-        mark = mark or self.state.topology.versions[PARTITION]
+        mark = mark or self.state.ring.topology.versions[PARTITION]
         for member in complete:
-            self.receive(member, m.CopyReport(0, self.state.version, [PARTITION], [mark]))
+            self.receive(member, m.CopyReport(0, self.state.ring.version, [PARTITION], [mark]))
         self.wait(READY_SECONDS)
         self.step(e.Tick())
         self.durable()
-        return NEW in self.state.owners[PARTITION]
+        return NEW in self.state.ring.owners[PARTITION]
 
 
 def test_a_move_waits_for_its_new_owner() -> None:
@@ -77,13 +77,13 @@ def test_partitions_that_have_caught_up_share_a_record() -> None:
     def joint_after(*reports: tuple[NodeId, range, int]) -> list[int]:
         for member, partitions, mark in reports:
             marks = [mark] * len(partitions)
-            leader.receive(member, m.CopyReport(0, leader.state.version, [*partitions], marks))
+            leader.receive(member, m.CopyReport(0, leader.state.ring.version, [*partitions], marks))
         leader.settle()
-        return [p for p in range(ring.partitions) if len(leader.state.groups(p)) == 2]
+        return [p for p in range(ring.partitions) if len(leader.state.ring.groups(p)) == 2]
 
     assert joint_after((NEW, range(3), began)) == []
     assert joint_after((NEW, range(4), began)) == [0, 1, 2, 3]
-    complete = [(member, range(4), leader.state.version) for member in (STAYS, STAYS_TOO, NEW)]
+    complete = [(member, range(4), leader.state.ring.version) for member in (STAYS, STAYS_TOO, NEW)]
     assert joint_after((NEW, range(4, 5), began), *complete) == []
     leader.wait(READY_SECONDS)
     assert joint_after() == [4]
@@ -99,7 +99,7 @@ def proposed(record: RingRecord, up: set[NodeId]) -> RingRecord | None:
     """What the first voter proposes."""
     state = Bench(FIRST, None).state
     state.adopt(record)
-    state.stored_epoch, state.up = record.epoch, up
+    state.ring.stored_epoch, state.peers.up = record.epoch, up
     ballots = Ballots(state, None)
     ballots.adopt(record.epoch)
     changes = Changes(state, ballots, Reachability(state))

@@ -23,12 +23,12 @@ from tests.ring.rings import node_id
 def test_the_link_to_a_former_member_is_kept_for_a_while() -> None:
     now = 100.0
     state = ProcessState(Settings(), SimpleNamespace(monotonic=lambda: now), Random(0))
-    state.seen_up.add(node_id(1))
+    state.peers.seen_up.add(node_id(1))
     former = FormerMembers(state)
     former.add([node_id(1)])
     assert former.tick(now + LINGER_SECONDS / 2) == []
     assert former.tick(now + LINGER_SECONDS) == [Disconnect(node_id(1))]
-    assert not state.seen_up
+    assert not state.peers.seen_up
     assert former.tick(now + 2 * LINGER_SECONDS) == []
 
 
@@ -38,7 +38,7 @@ def test_the_link_to_a_former_member_is_kept_for_a_while() -> None:
 def known_to(process: Process) -> list[int]:
     """How many members, present or former, each part of a member has entries for."""
     state, anti_entropy = process.state, core_of(process).anti_entropy
-    members = (state.seen_up, state.greeted_by, state.horizons.heard)
+    members = (state.peers.seen_up, state.peers.greeted_by, state.horizons.heard)
     exchanges = (anti_entropy._scheduled, anti_entropy._under_way)
     return [len(known) for known in (*members, *exchanges)]
 

@@ -65,7 +65,9 @@ def test_the_voter_leads_again_when_its_disk_has_space() -> None:
     everyone = [full, *ring.members]
     assert {member.state.leader() for member in everyone} == {second.state.node_id}
     fill(ring, full, "")
-    ring.cluster.run_until(lambda: not any(m.state.full or m.state.slow for m in everyone), 15.0)
+    ring.cluster.run_until(
+        lambda: not any(m.state.peers.full or m.state.peers.slow for m in everyone), 15.0
+    )
     assert {member.state.leader() for member in everyone} == {full.state.node_id}
 
 

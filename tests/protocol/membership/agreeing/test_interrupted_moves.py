@@ -21,7 +21,7 @@ def moving(ring: ChangingRing, phase: MovePhase, name: str = "n4") -> Process:
         lambda: (
             phase in phases(first)
             and phase in phases(newcomer)
-            and newcomer.state.stored_epoch == newcomer.state.epoch
+            and newcomer.state.ring.stored_epoch == newcomer.state.ring.epoch
         )
     )
     assert not newcomer.ready
@@ -34,16 +34,16 @@ def test_a_newcomer_that_is_killed_continues_when_it_is_back(phase: MovePhase) -
     ring = ChangingRing(3)
     newcomer = moving(ring, phase)
     began = {move.began for move in record_of(newcomer).moves if move is not None}
-    copying = dict(core_of(newcomer).state.copying)
+    copying = dict(core_of(newcomer).state.ring.copying)
     ring.cluster.kill(newcomer)
     ring.cluster.run(0.5)
     ring.write(10)
     again = ring.back(newcomer)
-    assert core_of(again).state.copying.items() <= copying.items()
+    assert core_of(again).state.ring.copying.items() <= copying.items()
     moves = [move for move in record_of(again).moves if move is not None]
     assert began.issuperset(move.began for move in moves)
     ring.until(lambda: again.ready)
-    assert core_of(again).state.owns_data, "it was ready before it had anything"
+    assert core_of(again).state.ring.owns_data, "it was ready before it had anything"
     ring.members.append(again)
     ring.until(ring.settled)
     ring.check()
@@ -77,7 +77,7 @@ def test_a_move_settles_without_a_next_owner_that_is_lost() -> None:
     ring.kill(gone)
     ring.cluster.run(1.0)
     caller = ring.members[0]
-    ring.until(lambda: gone.state.node_id not in core_of(caller).state.up)
+    ring.until(lambda: gone.state.node_id not in core_of(caller).state.peers.up)
     assert ring.result(caller, ring.call(caller, Management.REMOVE, gone.address)) == {}
     ring.until(lambda: newcomer.ready)
 

@@ -187,7 +187,7 @@ def recovering() -> SingleNode:
     """A member that does not decide, and was asked to give up one that is down."""
     number = next(n for n in range(4) if rings.node_id(n) != RING.voters[0])
     lone = SingleNode(number=number, topology=RING)
-    lone.state.slow.clear()
+    lone.state.peers.slow.clear()
     lost = next(peer for peer in lone.peers if peer != RING.voters[0])
     lone.step(e.PeerDown(lost))
     assert sent(m.ManageRequest, ask(lone, 5)).keys() == {RING.voters[0]}
@@ -195,7 +195,7 @@ def recovering() -> SingleNode:
 
 
 def ask(lone: SingleNode, ticket: int) -> list[e.Effect]:
-    (lost,) = set(lone.peers) - lone.state.up
+    (lost,) = set(lone.peers) - lone.state.peers.up
     request = m.ManageRequest(0, 0, 0, Management.RECOVER, [lost.hex()], 0, True)
     return lone.step(e.Manage(ticket, request))
 
@@ -203,7 +203,7 @@ def ask(lone: SingleNode, ticket: int) -> list[e.Effect]:
 def test_the_topology_shows_that_it_is_done() -> None:
     """The answer was lost."""
     lone = recovering()
-    (lost,) = set(lone.peers) - lone.state.up
+    (lost,) = set(lone.peers) - lone.state.peers.up
     left = [peer for peer in RING.voters if peer != lost]
     lone.learn(replace(RING.with_voters(left).marked(lost, MemberState.LOST), epoch=9))
     assert type(reply(lone.after(UPKEEP_SECONDS))) is m.StatusReply
@@ -217,7 +217,7 @@ def test_it_ends_if_no_record_is_chosen() -> None:
     lone = recovering()
     for peer in lone.peers:
         lone.step(e.PeerDown(peer))
-    lone.state.up.discard(lone.me)
+    lone.state.peers.up.discard(lone.me)
     assert no_reply(lone.after(UPKEEP_SECONDS)), "a voter may return"
     assert reply(lone.after(CHOICE_SECONDS)).code == m.FailedCode.INDETERMINATE
 
@@ -230,7 +230,7 @@ def test_the_member_that_decides_refuses() -> None:
     for undecided in (closing, refusal._replace(detail=SUPERSEDED)):
         assert no_reply(lone.receive(RING.voters[0], undecided))
     assert reply(lone.receive(RING.voters[0], refusal)).detail == "too few"
-    assert encode(RING) == encode(lone.state.topology)
+    assert encode(RING) == encode(lone.state.ring.topology)
 
 
 # --- A forced recovery, by hand: which answers count, and which record goes on.
@@ -252,8 +252,8 @@ def forcing_recovery() -> tuple[SingleNode, bytes, int]:
 
 
 def topology(lone: SingleNode) -> RingRecord:
-    assert lone.state.topology is not None
-    return lone.state.topology
+    assert lone.state.ring.topology is not None
+    return lone.state.ring.topology
 
 
 def test_a_record_that_was_accepted_only_may_have_been_chosen() -> None:

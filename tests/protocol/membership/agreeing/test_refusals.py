@@ -37,7 +37,7 @@ def voter(place):
     lone = SingleNode(number=number, topology=RING)
     [lost] = set(lone.peers) - set(RING.voters)
     lone.step(e.PeerDown(lost))
-    lone.state.slow.clear()
+    lone.state.peers.slow.clear()
     return lone, RING.voters[2], lost
 
 
@@ -66,7 +66,7 @@ def test_a_change_is_not_refused_while_its_proposal_may_be_chosen(action):
     leader.after(0.01)
     assert leader.node.life.ballots.is_busy
     # The member returns, and no voter answers. Only these parts tick, so that all stay up.
-    leader.state.up.add(lost)
+    leader.state.peers.up.add(lost)
     life = leader.node.life
 
     def after(seconds):

@@ -40,7 +40,7 @@ def answering(count: int = 3) -> SingleNode:
     lone = SingleNode(count)
     for peer in lone.peers:
         ack(lone, peer)
-    assert lone.state.slow == set()
+    assert lone.state.peers.slow == set()
     return lone
 
 
@@ -54,18 +54,18 @@ def reports(effects: list[Effect]) -> list[str]:
 def test_a_link_is_probed_and_an_answer_makes_its_member_up() -> None:
     lone = SingleNode()
     first, second = lone.peers
-    assert lone.state.linked == lone.state.up == {lone.me, first, second}
-    assert lone.state.slow == {first, second}, "no member has answered yet"
+    assert lone.state.peers.linked == lone.state.peers.up == {lone.me, first, second}
+    assert lone.state.peers.slow == {first, second}, "no member has answered yet"
     assert reports(ack(lone, first)) == [f"member {first.hex()[:8]} is up: answers"]
-    assert lone.state.slow == {second}
-    assert lone.state.up == {lone.me, first, second}
+    assert lone.state.peers.slow == {second}
+    assert lone.state.peers.up == {lone.me, first, second}
 
 
 def test_a_link_that_breaks_takes_its_member_away_at_once() -> None:
     lone = answering()
     peer = lone.peers[0]
     effects = lone.step(e.PeerDown(peer))
-    assert lone.state.up == lone.state.linked == {lone.me, lone.peers[1]}
+    assert lone.state.peers.up == lone.state.peers.linked == {lone.me, lone.peers[1]}
     [text] = reports(effects)
     assert text.startswith(f"member {peer.hex()[:8]} is down: no link to it")
     assert ProbeFor in {type(probe.message) for probe in lone.probes}, "do others reach it?"
@@ -77,14 +77,14 @@ def test_who_does_not_answer_over_a_link_that_works_is_slow_and_up() -> None:
     for _ in range(8):
         lone.after(max(0.0, lone.node.next_deadline() - lone.state.clock.monotonic()))
         ack(lone, other)
-    assert lone.state.slow == {held}
-    assert held in lone.state.up
+    assert lone.state.peers.slow == {held}
+    assert held in lone.state.peers.up
     assert lone.state.counters["peers_slow"] == 1
     assert lone.node.reach.member_status(held).why == "does not answer in time"
     assert lone.node.reach.member_status(held).since > lone.node.reach.member_status(other).since
     # It returns, and answers all that it was asked.
     assert reports(ack(lone, held)) == [f"member {held.hex()[:8]} is up: answers"]
-    assert lone.state.slow == set()
+    assert lone.state.peers.slow == set()
 
 
 def test_only_serving_members_probe_and_all_answer() -> None:
@@ -94,8 +94,8 @@ def test_only_serving_members_probe_and_all_answer() -> None:
     newcomer.step(e.PeerUp(peer))
     newcomer.after(5.0)
     assert newcomer.probes == []
-    assert newcomer.state.up == {newcomer.me, peer}
-    assert newcomer.state.slow == set()
+    assert newcomer.state.peers.up == {newcomer.me, peer}
+    assert newcomer.state.peers.slow == set()
     assert newcomer.node.reach.member_status(peer)[:2] == (MemberVerdict.UP, "linked")
     assert newcomer.node.reach.member_status(newcomer.peers[1]).verdict is MemberVerdict.DOWN
     assert newcomer.node.reach.loop_lag_of(peer) == 0.0
@@ -124,7 +124,7 @@ def test_who_has_another_address_is_not_ready_and_heard_without_a_link_is_not_up
     ack(lone, lone.peers[0])
     silent = lone.peers[1]
     lone.receive(silent, Probe(7, False, *columns([word(silent, lag=40)])))
-    assert silent not in lone.state.up
+    assert silent not in lone.state.peers.up
     assert lone.node.reach.member_status(silent)[:2] == (MemberVerdict.DOWN, "no link to it yet")
     assert lone.node.reach.loop_lag_of(silent) == 0.04
     assert lone.node.reach.loop_lag_of(lone.me) == 0.0
@@ -154,7 +154,7 @@ def test_a_topology_brings_and_takes_members() -> None:
     lone.learn(lone.topology.with_member(newcomer(7)))
     lone.step(e.PeerUp(new))
     assert {probe.peer for probe in lone.probes} >= {new}
-    assert new in lone.state.up
+    assert new in lone.state.peers.up
 
 
 # --- returns --------------------------------------------------------------------------------------
@@ -171,11 +171,11 @@ def test_a_member_that_comes_up_is_reported_to_repair_and_handoff() -> None:
 
     lone.node.reach.on_return.append(made_good)
     lone.step(e.PeerDown(peer))
-    assert peer not in lone.state.returned
+    assert peer not in lone.state.peers.returned
     effects = lone.step(e.PeerUp(peer))
     assert seen == [peer]
     assert "delivered" in reports(effects)
-    assert lone.state.returned == {peer: lone.state.clock.monotonic()}
+    assert lone.state.peers.returned == {peer: lone.state.clock.monotonic()}
     ack(lone, peer)
     assert seen == [peer], "once"
 
@@ -194,10 +194,10 @@ def test_a_member_that_was_slow_for_long_is_reported_without_further_reads() -> 
         for pause, reported in ((seconds, ProbedState.SLOW), (0.0, ProbedState.ALIVE)):
             own = word(late, reported)._replace(counter=2 * at + 2 - (reported == ProbedState.SLOW))
             lone.receive(late, Probe(1, False, *columns([own])))
-            assert lone.state.slow == ({late} if reported == ProbedState.SLOW else set())
+            assert lone.state.peers.slow == ({late} if reported == ProbedState.SLOW else set())
             lone.wait(pause)
         assert seen == told
-    assert lone.state.returned == {}
+    assert lone.state.peers.returned == {}
 
 
 def test_who_was_declared_down_and_answers_after_all_has_returned() -> None:
@@ -209,13 +209,13 @@ def test_who_was_declared_down_and_answers_after_all_has_returned() -> None:
     lone.receive(
         other, Probe(9, False, *columns([word(other), word(peer, ProbedState.DOWN, by=other)]))
     )
-    assert peer in lone.state.linked
-    assert peer not in lone.state.up
-    lone.state.returned.clear()
+    assert peer in lone.state.peers.linked
+    assert peer not in lone.state.peers.up
+    lone.state.peers.returned.clear()
     known.linked = True
     lone.receive(peer, Probe(10, False, *columns([word(peer)])))
-    assert peer in lone.state.up
-    assert peer in lone.state.returned
+    assert peer in lone.state.peers.up
+    assert peer in lone.state.peers.returned
 
 
 # --- requests -------------------------------------------------------------------------------------
@@ -231,7 +231,7 @@ def slow(lone: SingleNode, *peers: NodeId) -> None:
                 *columns([word(peer)._replace(counter=1, state=ProbedState.SLOW, lag_ms=900)]),
             ),
         )
-    assert lone.state.slow == set(peers)
+    assert lone.state.peers.slow == set(peers)
 
 
 def test_reads_ask_slow_owners_last() -> None:
@@ -260,13 +260,13 @@ def test_who_is_late_for_a_read_is_probed_at_once_and_not_for_each() -> None:
     lone.after(0.04)
     assert asked[0] in [probe.peer for probe in lone.probes]
     assert len({probe.peer for probe in lone.probes}) == len(lone.probes)
-    assert lone.state.late_peers == {}
+    assert lone.state.peers.late == {}
 
 
 def test_a_forward_prefers_owners_that_are_not_slow() -> None:
     lone = answering(5)
     name = lone.name(mine=False)
-    owners = lone.state.locate(name)[1]
+    owners = lone.state.ring.locate(name)[1]
     slow(lone, *owners[1:])
     for number in range(4):
         effects = lone.put(names=[name], ticket=number)
@@ -326,7 +326,7 @@ def test_in_a_larger_ring_every_partition_counts() -> None:
 
 def test_a_member_that_stays_slow_does_not_answer() -> None:
     lone = SingleNode(2)
-    assert lone.state.slow == set(lone.peers)
+    assert lone.state.peers.slow == set(lone.peers)
     assert QUORUM in levels(lone), "it has not been asked for long"
     lone.wait(SLOW_MISSES_SECONDS)
     assert levels(lone) == [ONE]

@@ -42,7 +42,7 @@ def test_others_know_of_a_full_member_while_it_is_up():
     ring = ChangingRing()
     full, other, _ = ring.members
     ring.cluster.run(5)
-    full.state.memory_full = BEHIND
+    full.state.health.on_bound(BEHIND)
     ring.cluster.run(2)
     assert core_of(other).reach.vitals.full[full.state.node_id]
     assert ready(ring) == [True] * 3

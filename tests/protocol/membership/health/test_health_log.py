@@ -72,9 +72,9 @@ def test_empty_hosts_at_the_lost_addresses_do_not_pass_for_a_restart():
     assert sum(RECOVER_ADVICE in text for text in warnings(ring, 25)) == 1
     for _ in range(4000):  # also in the moments in which it tries their addresses again
         ring.cluster.run(0.0003)
-        if len(first.state.up) > 1:
+        if len(first.state.peers.up) > 1:
             break
-    assert len(first.state.up) > 1
+    assert len(first.state.peers.up) > 1
     assert RECOVER_ADVICE in judge(core_of(first).life).reason
     assert not judge(core_of(first).life).ready
     ring.cluster.run(0.1)
@@ -84,7 +84,7 @@ def test_empty_hosts_at_the_lost_addresses_do_not_pass_for_a_restart():
 
 def test_a_full_store_is_logged_once():
     ring = ChangingRing(1)
-    ring.members[0].state.memory_full = memory_full("n1:1", Bound.of("memory", "its bound", 1))
+    ring.members[0].state.health.on_bound(memory_full("n1:1", Bound.of("memory", "its bound", 1)))
     [text] = warnings(ring)
     assert "n1:1 is full" in text
 

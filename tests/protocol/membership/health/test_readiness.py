@@ -84,7 +84,7 @@ def test_one_that_copies() -> None:
         (second, "reachable"),
         (third, "not reached"),
     ):
-        assert f"{bench.state.address_of(node_id)} ({state})" in said
+        assert f"{bench.state.ring.address_of(node_id)} ({state})" in said
     assert "0 rows so far, 8 partitions left" in said
     assert "continues where it stopped" in said
 

@@ -140,7 +140,7 @@ def test_a_misspelt_region_is_reported_and_only_its_member_is_not_ready():
 def test_a_region_in_memory_is_told_that_it_needs_data_directories():
     with Ring(2, n=2, regions=["eu"] * 2) as ring:
         state = ring.add(region="us").session.process.state
-        record = state.topology
+        record = state.ring.topology
         members = [replace(it, durable=it.region == "eu") for it in record.members]
         record = replace(record, members=tuple(members), durable=True)
         assert "no data_dir" in region_fault(record, region_healths(state)[-1])[1]
@@ -156,8 +156,8 @@ def test_a_member_is_ready_only_while_its_region_serves():
     seen = set()
 
     def note(process, *_):
-        if process is us.session.process and process.state.topology is not None:
-            seen.add((stage_of(process.state.topology, "us"), judge(process.core.life).ready))
+        if process is us.session.process and process.state.ring.topology is not None:
+            seen.add((stage_of(process.state.ring.topology, "us"), judge(process.core.life).ready))
 
     with Ring(2, n=2, regions=["eu", "eu"], round_trip=0.06) as ring:
         us = ring.add(region="us")

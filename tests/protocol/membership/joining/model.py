@@ -177,10 +177,10 @@ def remembered(world, at):
         settings=SimpleNamespace(address=str(at)),
         seeds={"name": seeds},
         reader=SimpleNamespace(newest={UNCONFIRMED_ROW: host.store.unconfirmed}.get),
-        topology=as_record(host.store.members),
+        ring=SimpleNamespace(topology=as_record(host.store.members)),
     )
     addresses = RememberedAddresses(state)
-    addresses.load(state.topology, ())
+    addresses.load(state.ring.topology, ())
     return addresses
 
 

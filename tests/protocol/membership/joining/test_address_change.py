@@ -79,7 +79,7 @@ def test_without_a_majority_it_asks_the_fellows_at_its_seeds(is_fellow: bool) ->
     """All members may have moved. Each took itself for the leader, and they never met."""
     number = [rings.node_id(number) for number in range(3)].index(RING.voters[0])
     bench, link = elsewhere(number, up=2, seeds=("seed:1",)), b"seed seed:1"
-    for peer in [peer for peer in bench.state.linked if peer != bench.me]:
+    for peer in [peer for peer in bench.state.peers.linked if peer != bench.me]:
         bench.step(e.PeerDown(peer))
     bench.receive(link, m.Identified(0, RING.voters[1], RING.epoch if is_fellow else 0))
     assert (link in sent(m.JoinRequest, bench.after(FOUND_GRACE_SECONDS))) == is_fellow
@@ -129,8 +129,8 @@ def test_a_disk_that_refuses_the_record_is_tried_again() -> None:
     for _ in range(10):
         bench.after(1.0)
         bench.durable()
-    assert bench.state.topology is not None
-    assert bench.state.topology.members[0].address == "moved:1"
+    assert bench.state.ring.topology is not None
+    assert bench.state.ring.topology.members[0].address == "moved:1"
     assert bench.node.ready
     assert decided(bench.last) is None
 
@@ -141,7 +141,7 @@ def test_another_zone_needs_no_look_at_the_old_address() -> None:
     assert of(e.Connect, effects) == []
     bench.after(TICK)
     bench.durable()
-    topology = bench.state.topology
+    topology = bench.state.ring.topology
     assert topology is not None
     assert topology.members[0].zone == "b"
     assert encode(topology) != encode(ALONE)

@@ -58,8 +58,8 @@ def test_a_process_that_started_twice_counts_once(second: str) -> None:
     other = machine if second == machine.name else cluster.machine(second)
     others = [cluster.start(other, **settings), cluster.member("n3", **settings)]
     cluster.run(3.0)
-    assert first.state.topology is not None
-    names = {member.address for member in first.state.topology.members}
+    assert first.state.ring.topology is not None
+    names = {member.address for member in first.state.ring.topology.members}
     assert names == {"n1:1", f"{second}:1", "n3:1"}
     assert all(member.ready for member in (first, *others))
 
@@ -127,7 +127,7 @@ def test_restarting_the_processes_one_by_one_founds_a_new_ring(
             processes[number] = restart_without_data(cluster, processes[number], down=1.0)
             cluster.run(20.0)
     assert all(process.ready for process in processes)
-    (topology,) = {process.state.topology for process in processes}
+    (topology,) = {process.state.ring.topology for process in processes}
     assert topology is not None
     assert len(topology.members) == 3
 
@@ -163,7 +163,7 @@ MOST = {"seeds": SEEDS, "expect_members": 2}
 
 def assert_one_ring(members, size):
     assert all(member.ready for member in members)
-    (topology,) = {member.state.topology for member in members}
+    (topology,) = {member.state.ring.topology for member in members}
     assert len(topology.members) == size
 
 
@@ -172,7 +172,7 @@ def test_the_others_found_the_ring_if_the_least_seed_does_not_come():
     cluster = plain_cluster()
     members = [cluster.member(name, **MOST) for name in ("n2", "n3")]
     cluster.run(SILENT_SECONDS - 0.5)
-    assert not any(member.state.topology for member in members), "it may be restarting"
+    assert not any(member.state.ring.topology for member in members), "it may be restarting"
     cluster.run(3.0)
     assert_one_ring(members, 2)
 
@@ -186,7 +186,7 @@ def test_a_minority_founds_nothing_and_says_what_is_missing():
     cluster = plain_cluster()
     alone = cluster.member("n2", **MOST)
     cluster.run(60.0)
-    assert alone.state.topology is None
+    assert alone.state.ring.topology is None
     assert "2 processes are running, and it has found 1" in alone.core.why_not_ready()
 
 
@@ -206,7 +206,7 @@ def test_no_other_process_stands_in_for_the_least_seed(settings):
     cluster = plain_cluster()
     members = [cluster.member(name, **settings) for name in ("n2", "n3")]
     cluster.run(60.0)
-    assert not any(member.state.topology for member in members)
+    assert not any(member.state.ring.topology for member in members)
 
 
 @pytest.mark.slow
@@ -240,7 +240,7 @@ def test_a_vote_outlives_a_restart_so_that_no_second_ring_is_founded():
     cluster, first, third = founded_behind_a_cut()
     members = [cluster.start(cluster.power_cut(third)), cluster.member("n2", **MOST)]
     cluster.run(60.0)
-    assert not any(member.state.topology for member in members)
+    assert not any(member.state.ring.topology for member in members)
     assert "elected n1:1" in members[1].core.why_not_ready()
 
     cluster.network.heal()
@@ -263,7 +263,7 @@ def test_a_winner_that_has_restarted_is_told_that_it_has_won():
     members = [first, cluster.start(machine), third]
     cluster.run(10.0)
     assert_one_ring(members, 3)
-    assert first.state.topology.members[0].address == "n2:1"
+    assert first.state.ring.topology.members[0].address == "n2:1"
 
 
 def test_only_the_winner_takes_the_news_of_an_election():
@@ -317,7 +317,7 @@ def test_one_ring_is_founded_whatever_is_cut_or_restarted(seed):
 
     def run(seconds):
         cluster.run(seconds)
-        records = [process.state.topology for process in cluster.running.values()]
+        records = [process.state.ring.topology for process in cluster.running.values()]
         founded.update(record.cluster_id for record in records if record)
 
     for _ in range(40):

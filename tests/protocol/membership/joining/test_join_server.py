@@ -57,7 +57,7 @@ def test_a_lost_member_needs_an_empty_directory() -> None:
 
 def test_a_follower_names_the_leader() -> None:
     lone = SingleNode(number=OTHER, topology=RING)
-    lone.state.slow.clear()
+    lone.state.peers.slow.clear()
     address = rings.member(LEADER).address
     assert answered(lone.receive(ROUTE, request(7))) == (JoinReason.ASK, address)
 
@@ -72,7 +72,7 @@ def test_without_a_leader_a_member_that_has_moved_is_connected_to() -> None:
 
 def test_a_member_that_answers_at_its_address_has_not_moved() -> None:
     lone = leading()
-    lone.state.slow.clear()
+    lone.state.peers.slow.clear()
     moved = request(OTHER, address="moved:1")
     assert answered(lone.receive(ROUTE, moved))[0] == JoinReason.BUSY
     lone.wait(OLD_PLACE_SECONDS)
@@ -85,7 +85,7 @@ def test_a_member_that_answers_at_its_address_has_not_moved() -> None:
 def test_a_silent_process_at_the_old_address_is_waited_for() -> None:
     """It may be the member, or a host that has died without closing its connections."""
     lone = leading()
-    lone.state.slow.add(OTHER_ID)
+    lone.state.peers.slow.add(OTHER_ID)
     moved = request(OTHER, address="moved:1")
     for _ in range(round(3 * OLD_PLACE_SECONDS)):
         assert answered(lone.receive(ROUTE, moved))[0] == JoinReason.BUSY
@@ -132,7 +132,7 @@ def test_a_copy_of_the_leader_is_refused_by_itself() -> None:
 
 def test_a_leader_that_has_moved_ignores_its_own_request() -> None:
     lone = leading()
-    lone.state.settings = lone.state.settings._replace(address="moved:1")
+    lone.state.change_settings(address="moved:1")
     assert lone.receive(ROUTE, request(LEADER, address="moved:1")) == []
 
 
@@ -209,7 +209,7 @@ def test_a_member_that_stays_after_all_is_marked_by_the_member_that_decides() ->
     leaving = RING.marked(OTHER_ID, MemberState.LEAVING)
     assert [step(leaving).members for step in change.steps] == [RING.members]
     follower = SingleNode(number=OTHER, topology=RING)
-    follower.state.slow.clear()
+    follower.state.peers.slow.clear()
     asked = sent(m.JoinAnswer, follower.receive(RING.voters[0], back))
     assert asked[RING.voters[0]].reason == JoinReason.ASK
 

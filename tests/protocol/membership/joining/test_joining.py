@@ -145,7 +145,7 @@ def test_while_it_founds_it_asks_and_takes_nobody() -> None:
     assert of(e.Send, bench.after(TICK)) == []
     assert answered(bench.receive(ROUTE, request()))[0] == JoinReason.NO_RING
     bench.durable()
-    topology = bench.state.topology
+    topology = bench.state.ring.topology
     assert topology is not None
     assert len(topology.members) == 1
 
@@ -269,7 +269,7 @@ def test_a_topology_without_secrets_is_no_place() -> None:
     bench = seeking()
     record = encode(replace(ring_record(2), context_key=b""))
     assert bench.receive(LINK, m.TopologyReply(0, record)) == []
-    assert bench.state.topology is None
+    assert bench.state.ring.topology is None
 
 
 def test_a_topology_that_names_it_is_its_ring() -> None:

@@ -75,7 +75,7 @@ def test_a_fellow_that_serves_ends_the_wait_for_other_seeds(reach):
 
 def test_a_seed_with_a_newer_record_is_asked_for_it_first():
     member = restarted(3)
-    effects = member.receive(LINK, fellow(member, epoch=member.state.epoch + 1))
+    effects = member.receive(LINK, fellow(member, epoch=member.state.ring.epoch + 1))
     assert effects == [e.Send(LINK, m.TopologyRequest(NAMES_LEVEL, "test"))]
     [again] = of(e.AskAnyRing, member.after(0.1))
     assert (again.peer, again.message.intent) == (LINK, Intent.QUESTION)
@@ -84,15 +84,15 @@ def test_a_seed_with_a_newer_record_is_asked_for_it_first():
 
 def test_a_process_with_an_older_record_is_told_the_newer_one():
     member = serving(3)
-    effects = member.receive(LINK, fellow(member, member=NOBODY, epoch=member.state.epoch - 1))
-    assert decode(sent(m.TopologyReply, effects)[LINK].topology).epoch == member.state.epoch
+    effects = member.receive(LINK, fellow(member, member=NOBODY, epoch=member.state.ring.epoch - 1))
+    assert decode(sent(m.TopologyReply, effects)[LINK].topology).epoch == member.state.ring.epoch
 
 
 @pytest.mark.parametrize("is_equal", [True, False])
 def test_equal_hosts_tell_a_seed_without_a_ring_of_theirs(is_equal):
     member = restarted(1, finds_address=is_equal)
     effects = member.receive(LINK, m.Identified(ASKS_INTRODUCTION, NOBODY, 0))
-    told = m.TopologyReply(0, encode(replace(member.state.topology, context_key=b"")))
+    told = m.TopologyReply(0, encode(replace(member.state.ring.topology, context_key=b"")))
     assert effects == [e.Send(LINK, told)] * is_equal + [e.Ready()]
     assert e.Send(LINK, HELLO) in member.after(1.0)
 
@@ -113,15 +113,15 @@ def test_the_address_of_a_member_is_asked_while_another_process_answers_there(an
 def test_a_clone_that_runs_an_earlier_release_does_not_displace_the_original(count, start):
     """The original set its store aside, and then the clone was refused by its own rules."""
     member = start(count, leave_on_exit=True)
-    member.receive(LINK, m.Identified(ASKS_INTRODUCTION, member.me, member.state.epoch))
+    member.receive(LINK, m.Identified(ASKS_INTRODUCTION, member.me, member.state.ring.epoch))
     assert not of(e.JoinFailed, member.after(REFUSAL_SECONDS))
-    assert (member.node.ready, member.state.refusal) == (True, "")
+    assert (member.node.ready, member.state.health.refusal) == (True, "")
     assert SEED in member.node.life.meetings.split
 
 
 def test_a_copy_of_an_earlier_release_with_a_later_record_has_taken_the_place():
     member = restarted(1)
-    member.receive(LINK, m.Identified(ASKS_INTRODUCTION, member.me, member.state.epoch + 1))
+    member.receive(LINK, m.Identified(ASKS_INTRODUCTION, member.me, member.state.ring.epoch + 1))
     [refusal] = of(e.JoinFailed, member.after(REFUSAL_SECONDS))
     assert refusal.reason == m.JoinReason.DUPLICATE
 
@@ -170,7 +170,7 @@ def test_an_outranked_member_serves_nothing_and_its_calls_wait_for_the_outcome()
     replicate = sent(m.Replicate, SingleNode(3).step(e.Request(1, put_request())))[SECOND]
     assert sent(m.Refused, member.receive(SECOND, replicate))
     for use in (eligibility.READ_ALONE, eligibility.HOLD_LEASE):
-        assert eligibility.why_not(member.state, use) is eligibility.REFUSING
+        assert member.state.health.why_not(use) is eligibility.REFUSING
     member.receive(SECOND, fellow(member, address="n2:1", stake=Stake.WRITES))
     [again] = of(e.Requeue, member.after(0.1))
     assert of(e.Write, member.step(again.event))
@@ -183,7 +183,10 @@ def test_a_former_member_belongs_to_no_site():
     assert of(e.JoinFailed, member.after(OBJECTION_SECONDS))
     [answer] = member.receive(LINK, rival(member, intent=Intent.QUESTION))
     assert answer.message.cluster == ""
-    assert member.learn(member.state.topology.with_member(RingMember(NOBODY, "n9:1", "", 1))) == []
+    assert (
+        member.learn(member.state.ring.topology.with_member(RingMember(NOBODY, "n9:1", "", 1)))
+        == []
+    )
 
 
 @pytest.mark.parametrize("row", [ROW, row_keys.hint_row(SECOND, ROW), row_keys.horizon_row(0)])

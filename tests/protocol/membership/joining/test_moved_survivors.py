@@ -31,7 +31,7 @@ def test_no_survivor_takes_one_that_has_moved_for_lost():
     ring.kill(*lost, moved)
     moved = ring.back(moved, address="new:1")
     ring.cluster.run(3)
-    assert moved.state.node_id in other.state.up
+    assert moved.state.node_id in other.state.peers.up
 
 
 def test_a_client_calls_a_member_at_a_seed_only_while_it_is_there():

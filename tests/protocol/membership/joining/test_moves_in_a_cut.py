@@ -43,8 +43,8 @@ def test_members_serve_at_new_addresses_which_are_recorded_after_the_cut(order):
     cluster.network.heal()
     cluster.run(10)
     for member in cluster.running.values():
-        assert {it.address for it in us} < {*addresses_of(member.state.topology).values()}
-        assert len(member.state.up) == 6
+        assert {it.address for it in us} < {*addresses_of(member.state.ring.topology).values()}
+        assert len(member.state.peers.up) == 6
 
 
 @pytest.mark.parametrize(
@@ -74,5 +74,5 @@ def test_only_one_serves_if_the_original_returns():
     cluster.run_until(lambda: copy.ready, 8)
     original = cluster.start(machine)
     cluster.run(8)
-    [left] = [it for it in (copy, original) if not it.state.refusal]
+    [left] = [it for it in (copy, original) if not it.state.health.refusal]
     assert type(cluster.ask(left, put_request(level=LOCAL_QUORUM))) is m.PutDone

@@ -51,7 +51,7 @@ def test_hosts_that_have_left_wait_for_the_last_member(settings, address, empty)
     ]
     publish(hosts)
     cluster.run(SILENT_SECONDS + 1)
-    assert not any(host.state.topology for host in hosts)
+    assert not any(host.state.ring.topology for host in hosts)
     assert_all_join(cluster, [*hosts, cluster.start(last, **settings, address=address)])
 
 

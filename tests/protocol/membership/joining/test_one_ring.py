@@ -45,7 +45,7 @@ def test_the_order_of_the_seeds_does_not_matter(
     ]
     cluster.run(10.0)
     assert all(member.ready for member in members)
-    (topology,) = {member.state.topology for member in members}
+    (topology,) = {member.state.ring.topology for member in members}
     assert topology is not None
     assert len(topology.members) == 3
 
@@ -61,7 +61,7 @@ def test_the_least_address_is_found_by_comparing_text() -> None:
         for number in range(3)
     ]
     cluster.run(10.0)
-    (topology,) = {member.state.topology for member in members}
+    (topology,) = {member.state.ring.topology for member in members}
     assert topology is not None
     assert {member.address for member in topology.members} == set(seeds)
     assert topology.members[0].address == "n1:10000"
@@ -78,11 +78,11 @@ def test_a_founder_without_data_waits_until_the_other_seeds_answer() -> None:
     cluster.member("n4", seeds=("n1:1",))  # with it, the founder would have enough members
     cluster.run(60.0)
     assert not again.ready
-    assert again.state.topology is None
+    assert again.state.ring.topology is None
     cluster.network.heal()
     cluster.run(REPLACE_SECONDS + 5.0)
     assert again.ready
-    assert again.state.topology == second.state.topology
+    assert again.state.ring.topology == second.state.ring.topology
 
 
 def test_a_ring_of_two_is_founded_when_both_seeds_are_up() -> None:
@@ -95,7 +95,7 @@ def test_a_ring_of_two_is_founded_when_both_seeds_are_up() -> None:
     cluster.run(10.0)
     assert first.ready
     assert second.ready
-    assert first.state.topology == second.state.topology
+    assert first.state.ring.topology == second.state.ring.topology
 
 
 SEEDS = ("n1:1", "n2:1", "n3:1")
@@ -115,11 +115,11 @@ def test_a_founder_without_data_is_told_of_the_ring_by_a_waiting_member() -> Non
         cluster.network.cut("n2:1", other)
     again = cluster.start(machine, expect_members=None)
     cluster.run(20.0)
-    assert again.state.topology is None
+    assert again.state.ring.topology is None
     cluster.network.heal()
     cluster.run(30.0)
     # It may have been the only voter of the two. Then the ring needs a recovery.
-    assert again.state.topology in (None, second.state.topology)
+    assert again.state.ring.topology in (None, second.state.ring.topology)
 
 
 @pytest.mark.parametrize("reason", [JoinReason.ASK, JoinReason.BUSY])

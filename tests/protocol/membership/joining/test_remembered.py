@@ -34,7 +34,7 @@ def production(count=3):
 
 
 def assert_untouched(cluster, hosts, record):
-    assert [host.state.topology for host in hosts] == [record] * len(hosts)
+    assert [host.state.ring.topology for host in hosts] == [record] * len(hosts)
     assert [values(cluster, host, "banner") for host in hosts] == [["live"]] * len(hosts)
 
 
@@ -45,7 +45,7 @@ def assert_untouched(cluster, hosts, record):
 def test_copies_stay_out_of_a_ring_that_their_seeds_do_not_name(seeds, count, copied, down):
     """They joined it as new members, or took the places of those that were down."""
     cluster, hosts, images = production(count)
-    record, machines = hosts[0].state.topology, [cluster.kill(host) for host in hosts[:down]]
+    record, machines = hosts[0].state.ring.topology, [cluster.kill(host) for host in hosts[:down]]
     copies = [cluster.start(image, seeds=seeds) for image in images[:copied]]
     others = [cluster.client("app", *DRILL), cluster.member("new", seeds=DRILL)]
     cluster.run(8.0)
@@ -62,7 +62,7 @@ def test_copies_stay_out_of_a_ring_that_their_seeds_do_not_name(seeds, count, co
 @pytest.mark.parametrize("copied", [2, 3])
 def test_copies_that_began_while_the_ring_was_down_stay_apart_after_a_restart(copied):
     cluster, hosts, images = production()
-    record, machines = hosts[0].state.topology, [*map(cluster.kill, hosts)]
+    record, machines = hosts[0].state.ring.topology, [*map(cluster.kill, hosts)]
     copies = [cluster.start(image, seeds=DRILL) for image in images[:copied]]
     cluster.run_until(lambda: all(copy.ready for copy in copies), 20)
     put(cluster, copies[0], "banner", "test")
@@ -121,7 +121,7 @@ def test_seeds_go_on_naming_the_ring_after_their_members_have_moved():
 def two_copies_of_three():
     """They have begun while the ring was down, so their record has its third member's address."""
     cluster, hosts, images = production()
-    record, machines = hosts[0].state.topology, [*map(cluster.kill, hosts)]
+    record, machines = hosts[0].state.ring.topology, [*map(cluster.kill, hosts)]
     copies = [cluster.start(image, seeds=DRILL) for image in images[:2]]
     cluster.run_until(lambda: all(copy.ready for copy in copies), 20)
     return cluster, record, machines, copies
@@ -138,7 +138,7 @@ def test_copies_lead_no_client_and_no_new_member_to_the_original_ring():
     hosts = [*map(cluster.start, machines)]
     cluster.run(3.0)
     put(cluster, client, "banner", "test")
-    assert hosts[2].state.node_id not in client.state.up
+    assert hosts[2].state.node_id not in client.state.peers.up
     assert_untouched(cluster, hosts, record)
     removal = m.ManageRequest(0, 0, 9000, m.Management.REMOVE, [hosts[2].address], 0, False)
     client.do(lambda: client.executor.step(e.Manage(-1, removal)))
@@ -153,7 +153,7 @@ def test_a_client_gets_an_address_once_it_is_confirmed():
     client = cluster.client("app", *DRILL)
     cluster.run(2.0)
     cluster.start(machines[2], seeds=DRILL)
-    cluster.run_until(lambda: len(client.state.up) == 3, 20)
+    cluster.run_until(lambda: len(client.state.peers.up) == 3, 20)
 
 
 # --- one member, by hand --------------------------------------------------------------------------

@@ -131,7 +131,7 @@ def test_a_write_known_to_the_lost_member_and_one_other_is_read() -> None:
     ring.write(KEYS)
     again = wiped(ring, 0)
     ring.cluster.network.heal()
-    ring.cluster.run_until(lambda: again.state.topology is not None)
+    ring.cluster.run_until(lambda: again.state.ring.topology is not None)
     ring.cluster.network.partition([second.address], [again.address, third.address])
     ring.cluster.run(REPLACE_SECONDS)
     assert not again.ready
@@ -215,7 +215,7 @@ def test_one_member_is_replaced_at_a_time() -> None:
     ring.cluster.run(REPLACE_SECONDS * 3)
     members = record_of(ring.members[0]).members
     (lost,) = [member for member in members if member.state is MemberState.LOST]
-    (waiting,) = [process for process in again if process.state.topology is None]
+    (waiting,) = [process for process in again if process.state.ring.topology is None]
     assert "another member is being replaced" in core_of(waiting).why_not_ready()
     caller = ring.members[0]
     ticket = ring.call(caller, Management.RECOVER, waiting.address, accept_loss=True)

@@ -125,7 +125,7 @@ def test_a_ring_that_is_outranked_admits_nobody():
     cluster.run(1.0)
     newcomer = cluster.member("n4", seeds=("n1:1",))
     cluster.run(3.0)
-    assert newcomer.state.topology is None
+    assert newcomer.state.ring.topology is None
 
 
 @pytest.mark.slow
@@ -157,7 +157,7 @@ def test_a_surviving_region_outranks_a_younger_ring_that_has_run_for_hours(monke
     cluster.run(2.0)
     cluster.network.heal()
     cluster.run(10.0)
-    assert [bool(host.state.refusal) for host in (*us, *eu)] == [False] * 3 + [True] * 3
+    assert [bool(host.state.health.refusal) for host in (*us, *eu)] == [False] * 3 + [True] * 3
     assert not any(gave_way(*us, *eu))
 
 
@@ -293,13 +293,13 @@ def test_a_clone_of_the_only_voter_admits_no_newcomer():
     """It chose a record while it was outranked, and then displaced the original."""
     cluster = plain_cluster()
     hosts = cluster.ring(2, **CATTLE)
-    (voter,) = [it for it in hosts if it.state.node_id in it.state.topology.voters]
+    (voter,) = [it for it in hosts if it.state.node_id in it.state.ring.topology.voters]
     put(cluster, voter, "session", "ada")
     clone = cluster.start(cluster.clone(voter.machine, "n3"))
     cluster.member("n4", seeds=("n3:1",), **CATTLE)
-    epoch = voter.state.epoch
+    epoch = voter.state.ring.epoch
     cluster.run(0.9)
-    assert clone.state.epoch <= voter.state.epoch == epoch
+    assert clone.state.ring.epoch <= voter.state.ring.epoch == epoch
     cluster.run(4.0)
     assert gave_way(voter, clone) == [False, True]
 
@@ -310,14 +310,14 @@ def test_a_clone_that_is_stopped_does_not_hand_over_for_the_original(action):
     """The original left the ring, and refused all requests."""
     cluster = plain_cluster()
     other, original = cluster.ring(2, **CATTLE)
-    record = other.state.topology
+    record = other.state.ring.topology
     assert record.voters == (other.state.node_id,)
     cluster.network.latencies["n2:1", "n3:1"] = Delay(cluster.random, SECOND // 2, SECOND // 2)
     clone = cluster.start(cluster.clone(original.machine, "n3"))
     request = m.ManageRequest(0, 0, 10_000, action, [clone.state.node_id.hex()])
     ticket = clone.request(request, together=True)
     cluster.run(4.0)
-    assert (other.state.topology, ready(original, other)) == (record, [True, True])
+    assert (other.state.ring.topology, ready(original, other)) == (record, [True, True])
     assert "run twice" in clone.replies[ticket].detail
 
 
@@ -351,7 +351,7 @@ def test_hosts_that_a_recovery_has_removed_never_serve_again(settings):
     cluster.run(2.0)
     request = m.ManageRequest(0, 0, 5000, m.Management.RECOVER, ["n1:1", "n2:1"], 0, True)
     survivor.request(request, together=True)
-    cluster.run_until(lambda: survivor.state.topology.recoveries, 10)
+    cluster.run_until(lambda: survivor.state.ring.topology.recoveries, 10)
     heir = cluster.member("n4", seeds=("n3:1",))
     cluster.run_until(lambda: heir.ready, 20)
     cluster.stop(survivor)

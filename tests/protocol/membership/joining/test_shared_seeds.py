@@ -43,7 +43,7 @@ def founded(cluster: Cluster, **settings: Any) -> list[Process]:
 
 def assert_one_ring(members: list[Process], count: int = 3) -> None:
     assert [member.ready for member in members] == [True] * len(members)
-    (topology,) = {member.state.topology for member in members}
+    (topology,) = {member.state.ring.topology for member in members}
     assert topology is not None
     assert len(topology.members) == count
 
@@ -150,12 +150,12 @@ def test_an_empty_host_in_place_of_the_only_seed_joins_the_ring(seed: str) -> No
     tell("n1:1", to=members * (seed == SERVICE))
     cluster.run(SETTLE_SECONDS + 5.0)
     assert_one_ring(members)
-    ring = first.state.topology.cluster_id
+    ring = first.state.ring.topology.cluster_id
     address = "n0:1" if seed == SERVICE else seed
     members = [cluster.start(kill_and_wipe(cluster, first), address=address), *others]
     tell(address, to=members * (seed == SERVICE))
     cluster.run(SETTLE_SECONDS + 10.0)
-    assert {member.state.topology.cluster_id for member in members} == {ring}
+    assert {member.state.ring.topology.cluster_id for member in members} == {ring}
 
 
 @pytest.mark.slow
@@ -169,8 +169,8 @@ def test_empty_hosts_in_place_of_all_seeds_join_the_ring_of_the_other_hosts() ->
     empty = [*map(cluster.start, machines)]
     cluster.run(SETTLE_SECONDS)
     for host in empty:
-        topology = host.state.topology
-        assert topology is None or topology.cluster_id == other.state.topology.cluster_id
+        topology = host.state.ring.topology
+        assert topology is None or topology.cluster_id == other.state.ring.topology.cluster_id
 
 
 @pytest.mark.slow

@@ -22,13 +22,13 @@ def test_most_seeds_found_no_ring_while_they_connect_to_a_distant_one(expect_mem
     cluster.network.set_round_trip(0.4)
     survivor = cluster.member("far")
     new = [cluster.member(name, seeds=seeds, expect_members=expect_members) for name in "ab"]
-    cluster.run_until(lambda: new[0].state.topology is not None, seconds=20)
-    assert new[0].state.topology.cluster_id == survivor.state.topology.cluster_id
+    cluster.run_until(lambda: new[0].state.ring.topology is not None, seconds=20)
+    assert new[0].state.ring.topology.cluster_id == survivor.state.ring.topology.cluster_id
 
 
 def founder_with_a_slow_seed():
     bench = seeking(expect_members=1)
-    bench.state.link_has_failed = lambda _: False
+    bench.state.peers.link_has_failed = lambda _: False
     assert not decided(bench.after(SLOW_SECONDS - 1))
     return bench
 
@@ -41,7 +41,7 @@ def test_the_wait_of_a_founder_is_bounded_and_names_the_seed():
 
 def test_it_ends_when_the_connection_fails():
     bench = founder_with_a_slow_seed()
-    bench.state.link_has_failed = lambda _: True
+    bench.state.peers.link_has_failed = lambda _: True
     assert decided(bench.after(TICK))
 
 
@@ -54,7 +54,7 @@ def test_a_seed_of_another_site_has_answered():
 @pytest.mark.parametrize(("timeout", "seconds"), [(30, SLOW_SECONDS), (8, 4)])
 def test_a_returning_member_waits_too_but_starts_within_its_timeout(timeout, seconds):
     member = SingleNode(3, seeds=("far:1",), join_timeout=timeout)
-    member.state.link_has_failed = lambda _: False
+    member.state.peers.link_has_failed = lambda _: False
     member.after(seconds - FOUND_GRACE_SECONDS)
     assert not member.node.ready
     member.after(FOUND_GRACE_SECONDS)

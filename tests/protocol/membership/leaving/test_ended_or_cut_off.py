@@ -225,7 +225,7 @@ def test_members_of_a_newer_topology_at_the_addresses_are_no_reason_to_recover()
     peer = ring.members[1].state.node_id
     departures.on_identified(peer, m.Identified(0, bytes(16), 0))
     assert (departures.ended(), departures.confirmed()) == ({peer}, set())
-    departures.on_identified(peer, m.Identified(0, bytes(16), lonely.state.epoch + 1))
+    departures.on_identified(peer, m.Identified(0, bytes(16), lonely.state.ring.epoch + 1))
     assert not departures.ended()
 
 

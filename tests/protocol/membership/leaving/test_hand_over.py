@@ -104,7 +104,7 @@ def test_newcomers_hand_over_at_any_point_of_their_join(old, new, action, owned)
     joining = [ring.start(f"new{number}") for number in range(new)]
 
     def have_come_so_far():
-        records = [it.state.topology for it in joining]
+        records = [it.state.ring.topology for it in joining]
         mine = joining[0].state.node_id
         return all(records) and sum(mine in it for it in records[0].owners) >= owned
 
@@ -250,7 +250,7 @@ def test_each_of_two_members_restarts_while_the_other_serves():
         ring.cluster.run(12.0)
         assert stepped_aside(record_of(ring.members[0])) == {member.state.node_id}
         ring.members.append(again := ring.back(member))
-        ring.cluster.run_until(lambda again=again: again.ready and len(again.state.up) == 2)
+        ring.cluster.run_until(lambda again=again: again.ready and len(again.state.peers.up) == 2)
         ring.check()
         restored(ring, 2, NOTICE_SECONDS)
         assert again.state.counters["repaired_by_exchange_fetched"] <= 5, "it has kept its rows"
@@ -262,7 +262,7 @@ def test_a_member_that_has_stepped_aside_starts_alone_but_counts_nowhere():
     assert finish(ring, begin(ring, STEP_ASIDE, second), 0.1) == [NO_HEIR]
     again = ring.back(first)
     ring.cluster.run_until(lambda: again.ready, 3.0)
-    assert not again.state.owns_data
+    assert not again.state.ring.owns_data
     ring.members = [again, ring.back(second)]
     restored(ring, 2)
 
@@ -271,7 +271,7 @@ def test_the_only_owner_waits_until_the_other_has_caught_up():
     ring, first, second = ring_of(2)
     stop(ring, STEP_ASIDE, first)
     ring.members.append(ring.back(first))
-    ring.cluster.run_until(lambda: len(second.state.up) == 2)
+    ring.cluster.run_until(lambda: len(second.state.peers.up) == 2)
     stop(ring, STEP_ASIDE, second, seconds=5.0)
 
 

@@ -43,7 +43,7 @@ def why(observer, away):
 
 
 def is_member(observer, process):
-    return observer.state.is_member(process.state.node_id)
+    return observer.state.ring.is_member(process.state.node_id)
 
 
 def is_gone(ring, process):
@@ -66,7 +66,7 @@ def overdue(ring, leader, away):
 
 def doubt(process):
     """It cannot catch up while an owner is away."""
-    process.state.doubt.begin(range(len(process.state.owners)), Cause.DAMAGE)
+    process.state.health.on_lost_writes(range(len(process.state.ring.owners)), Cause.DAMAGE)
 
 
 # --- it is removed --------------------------------------------------------------------------------
@@ -97,7 +97,7 @@ def test_without_the_setting_it_stays():
 def test_the_setting_of_the_leader_counts():
     """A leader of an earlier release has none."""
     ring, leader, other, _, away = ring_of(4)
-    leader.state.settings = leader.state.settings._replace(remove_after=0.0)
+    leader.state.change_settings(remove_after=0.0)
     ring.kill(away)
     ring.cluster.run(ENOUGH)
     assert f"waits for the leader, {leader.address}" in why(other, away)
@@ -144,7 +144,7 @@ def test_a_member_that_returns_for_a_moment_gets_the_whole_time_again():
     ticked_at = removals(leader)._ticked_at
     ring.cluster.run_until(lambda: removals(leader)._ticked_at > ticked_at)
     again = ring.back(away)
-    ring.cluster.run_until(lambda: away.state.node_id in leader.state.up, 0.9)
+    ring.cluster.run_until(lambda: away.state.node_id in leader.state.peers.up, 0.9)
     ring.kill(again)
     ring.cluster.run(AFTER - 0.5)
     assert is_member(leader, away)
@@ -153,7 +153,7 @@ def test_a_member_that_returns_for_a_moment_gets_the_whole_time_again():
 def test_the_time_in_which_the_leader_was_paused_does_not_count():
     ring, leader, *others, away = ring_of(4)
     for other in others:
-        other.state.settings = other.state.settings._replace(remove_after=0.0)
+        other.state.change_settings(remove_after=0.0)
     ring.kill(away)
     ring.cluster.run(AFTER - 2.0)
     ring.cluster.pause(leader, frozen=False)
@@ -239,7 +239,7 @@ def test_a_member_that_reaches_nobody_logs_that_only_when_the_time_is_over():
 def test_without_most_voters_it_says_so():
     ring, first, second, _, away = ring_of(4)
     overdue(ring, first, away)
-    first.state.full.update((first.state.node_id, second.state.node_id))
+    first.state.peers.full.update((first.state.node_id, second.state.node_id))
     assert "voters cannot vote" in why(first, away)
 
 

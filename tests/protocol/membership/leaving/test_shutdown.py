@@ -60,7 +60,7 @@ def test_a_stopping_replica_refuses_records() -> None:
     of the Merkle trees that the replica kept."""
     lone = stopping()
     lone.store.begin()
-    copy = m.Replicate(5, lone.state.epoch, 5000, [lone.row], [LATE])
+    copy = m.Replicate(5, lone.state.ring.epoch, 5000, [lone.row], [LATE])
     refused = only(m.Refused, lone.receive(lone.peers[0], copy))
     assert refused == m.Refused(5, m.RefusedReason.NOT_READY, "closing")
     for after in lone.store.finish():

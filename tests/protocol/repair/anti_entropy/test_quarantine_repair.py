@@ -106,7 +106,7 @@ def test_reads_that_fail_again_do_not_restart_the_repair() -> None:
     state, disk = ring.members[0].state, ring.disks[0]
     tried = state.counters["trees_unreadable"]
     for _ in range(200):
-        state.damaged_read(map(partition_of, disk.damaged))
+        state.health.on_failed_read(map(partition_of, disk.damaged))
         ring.cluster.run(0.1)
     assert state.counters["trees_unreadable"] >= tried
     assert not ring.unreadable(), "n2 was asked long ago"
@@ -127,13 +127,15 @@ def test_rows_lost_as_the_quarantine_ends_are_not_given_up() -> None:
     ring.cut(("n1", "n2"))
     ring.cluster.run(4.0)
     disk.damaged = {ring.keys[0] + NOWHERE}
-    state.damaged_read(map(partition_of, disk.damaged))
+    state.health.on_failed_read(map(partition_of, disk.damaged))
     # n3 sends what it has. It will never see what n2 has besides.
     ring.cluster.run(15.0)
     assert ring.unreadable()
     ring.cut(*WITHOUT_N3)
     peer = ring.members[1].state
-    ring.cluster.run_until(lambda: peer.node_id in state.up and state.node_id in peer.up, 10)
+    ring.cluster.run_until(
+        lambda: peer.node_id in state.peers.up and state.node_id in peer.peers.up, 10
+    )
     ring.put(1, ring.names[1])
     heal = disk.heal
 

@@ -29,7 +29,7 @@ def test_only_members_are_answered() -> None:
 
 def test_another_topology_ends_the_question() -> None:
     lone, peer, question = asking()
-    lone.learn(renewed(lone.state.topology))
+    lone.learn(renewed(lone.state.ring.topology))
     before = lone.state.counters["trees_compared"]
     lone.receive(peer, SameRoots(question.id, question.partitions))
     assert lone.state.counters["trees_compared"] == before
@@ -52,7 +52,7 @@ def test_roots_that_differed_are_asked_for_again_only_if_their_partitions_have_c
     lone = SingleNode(topology=ring_record(2, n=2, partitions=count), n=2, partitions=count)
     for partition in range(count):
         lone.state.trees.begin_empty(partition)
-    roots, (peer,) = lone.node.anti_entropy._roots, set(lone.state.member_ids) - {lone.me}
+    roots, (peer,) = lone.node.anti_entropy._roots, set(lone.state.ring.member_ids) - {lone.me}
 
     def differing() -> list[int]:
         question = sent(CompareRoots, roots.ask(peer, range(count), 0.0))[peer]

@@ -186,7 +186,7 @@ def test_partitions_with_unhinted_writes_are_compared() -> None:
 @pytest.mark.unmeasured
 def test_a_member_compares_only_partitions_that_it_owns() -> None:
     lone = SingleNode(5, n=1)
-    theirs = next(p for p in range(8) if lone.me not in lone.state.owners[p])
+    theirs = next(p for p in range(8) if lone.me not in lone.state.ring.owners[p])
     wanted = lone.node.anti_entropy.waiting
     lone.node.anti_entropy.schedule(theirs)
     lone.node.anti_entropy.schedule(999)

@@ -14,10 +14,10 @@ from dynamokv.merkle.messages import Branches, CompareLeaves, CompareRoot, Diffe
 from dynamokv.merkle.tree import FAN_OUT
 from dynamokv.ports import Range
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.node_state import ClockDrift
 from dynamokv.protocol.repair.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.replica.damage import UNREADABLE
 from dynamokv.protocol.replica.horizons import KeptOut
+from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.fakes import Store
@@ -63,7 +63,7 @@ def rot(side: Side, *keys: bytes) -> list[e.LiftQuarantine]:
     store.rows.update(side.store.rows)
     store.rot.update(keys)
     store.change_listener = side.state.trees
-    side.store = side.state.reader = store
+    side.store = side.state.reader = side.state.store._reader = store
     side.state.trees._reader = side.state.trees.unreadable._reader = store
     mended: list[e.LiftQuarantine] = []
     step = side.node.step
@@ -92,10 +92,10 @@ def up(pair: Pair) -> None:
     """The third member has nothing, and says so at once."""
     for side in (pair.one, pair.other):
         third = next(p for p in side.peers if p not in (pair.one.me, pair.other.me))
-        assert side.state.topology is not None
-        two = tuple(tuple(o for o in owners if o != third) for owners in side.state.owners)
-        side.state.topology = replace(side.state.topology, owners=two)
-        side.state.owners = two
+        assert side.state.ring.topology is not None
+        two = tuple(tuple(o for o in owners if o != third) for owners in side.state.ring.owners)
+        side.state.ring.topology = replace(side.state.ring.topology, owners=two)
+        side.state.ring.owners = two
 
 
 @pytest.mark.slow
@@ -116,7 +116,7 @@ def test_damage_that_shows_later_is_brought_back_at_once_as_well() -> None:
     up(pair)
     pair.run(8.0)
     mended = rot(pair.one, row(3), row(4))
-    pair.one.state.damaged_read(map(partition_of, [row(3)]))
+    pair.one.state.health.on_failed_read(map(partition_of, [row(3)]))
     pair.run(2.0)
     assert mended == [e.LiftQuarantine(ranges(row(3), row(4)))]
     assert pair.equal
@@ -156,7 +156,7 @@ def test_what_was_written_again_and_is_lost_again_is_another_damage() -> None:
     lost = ranges(row(1))
     lone.store.quarantined = lambda: lost
     lone.state.load.background_rate.spend(0.0, 1 << 40)
-    lone.state.damaged_read(map(partition_of, [row(1)]))
+    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
     [again] = lost
     damage = lone.state.trees.unreadable[3]
     lost.clear()
@@ -211,30 +211,30 @@ def test_two_who_cannot_read_everything_tell_each_other_what_they_can() -> None:
 def test_a_damaged_read_makes_its_partition_unreadable() -> None:
     lone = SingleNode()
     trees = lone.state.trees
-    lone.state.damaged_read(map(partition_of, [row(1), row(2, partition=5)]))
+    lone.state.health.on_failed_read(map(partition_of, [row(1), row(2, partition=5)]))
     assert trees.unreadable.keys() == {3, 5}
     assert list(trees.fresh) == [3, 5]
     assert trees.root(3) is None
-    lone.state.damaged_read(map(partition_of, [row(1)]))
+    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
     assert list(trees.fresh) == [3, 5], "it is known already"
     lone.after(1.0)
     assert not trees.unreadable, "it could be read after all"
-    trees.adopt(lone.topology, [0], lone.state.actor)
-    lone.state.damaged_read(map(partition_of, [row(1)]))
+    trees.adopt(lone.topology, [0], lone.state.dots.actor)
+    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
     assert not trees.unreadable, "it is not this member's"
 
 
 def test_a_partition_that_goes_takes_its_damage_along() -> None:
     lone = SingleNode()
-    lone.state.damaged_read(map(partition_of, [row(1)]))
-    lone.state.trees.adopt(lone.topology, [0], lone.state.actor)
+    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
+    lone.state.trees.adopt(lone.topology, [0], lone.state.dots.actor)
     assert not lone.state.trees.unreadable
 
 
 def test_one_who_cannot_read_everything_answers_only_another_such_one() -> None:
     lone = SingleNode()
     lone.state.load.background_rate.spend(0.0, 1 << 40)
-    lone.state.damaged_read(map(partition_of, [row(1)]))
+    lone.state.health.on_failed_read(map(partition_of, [row(1)]))
     peer = lone.peers[0]
     whole = lone.receive(peer, CompareRoot(7, 1, 3, b"not an empty one"))
     assert sent(m.Refused, whole)
@@ -255,7 +255,7 @@ def test_a_key_that_is_not_taken_in_keeps_the_quarantine(
     up(pair)
     state = pair.one.state
 
-    def refused(key: bytes, incoming: bytes) -> bytes | KeptOut | None:
+    def refused(*_) -> bytes | KeptOut | None:
         if why == "stamp":
             raise ClockDrift("an hour ahead")
         if why == "poison":
@@ -263,7 +263,7 @@ def test_a_key_that_is_not_taken_in_keeps_the_quarantine(
         return KeptOut.FENCED
 
     with monkeypatch.context() as patched:
-        patched.setattr(state, "take_in", refused)
+        patched.setattr(state.store, "merge_valid", refused)
         pair.run(5.0)
         assert not mended
         assert state.counters["exchange_keys_skipped"] >= 2

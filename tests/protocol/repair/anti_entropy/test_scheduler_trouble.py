@@ -245,7 +245,7 @@ def test_a_peer_without_a_tree_is_left_alone_until_it_has_one() -> None:
 def test_only_what_both_own_is_compared_on_a_return() -> None:
     lone = SingleNode(5, n=2)
     for peer in lone.peers:
-        shared = sum(lone.me in owners and peer in owners for owners in lone.state.owners)
+        shared = sum(lone.me in owners and peer in owners for owners in lone.state.ring.owners)
         wanted = lone.node.anti_entropy.waiting
         lone.node.anti_entropy.on_return(peer)
         assert lone.node.anti_entropy.waiting - wanted == shared

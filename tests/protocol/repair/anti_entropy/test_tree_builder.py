@@ -102,7 +102,7 @@ def test_nothing_is_built_while_other_work_goes_first() -> None:
 
 def test_a_partition_that_cannot_be_read_is_tried_again_and_holds_up_no_other() -> None:
     lone = SingleNode(tree_check_interval=10.0)
-    lone.state.greeted_by.update(lone.peers)
+    lone.state.peers.greeted_by.update(lone.peers)
     anew(lone)
     readable = lone.store.scan_visible
 
@@ -128,7 +128,7 @@ def test_a_partition_that_cannot_be_read_is_tried_again_and_holds_up_no_other() 
 def test_a_member_without_a_share_builds_nothing() -> None:
     lone = SingleNode(5, n=1)
     assert len(lone.state.trees.by_partition) < 8
-    lone.state.trees.adopt(lone.topology, [], lone.state.actor)
+    lone.state.trees.adopt(lone.topology, [], lone.state.dots.actor)
     assert lone.node.builder.due > 1e9
 
 
@@ -150,7 +150,7 @@ def test_every_tree_is_compared_with_the_store_in_turn() -> None:
 
 def test_a_tree_that_was_wrong_is_counted_said_and_mended() -> None:
     lone = SingleNode(tree_check_interval=10.0)
-    lone.state.greeted_by.update(lone.peers)
+    lone.state.peers.greeted_by.update(lone.peers)
     rows(lone, 0, 1)  # which no write has told
     effects = lone.after(10.0)
     [report] = [it for it in of(e.Report, effects) if it.area == "trees"]

@@ -23,9 +23,11 @@ class Holder(SingleNode):
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(6, up=(), **settings)
-        self.partition = next(p for p, row in enumerate(self.state.owners) if self.me not in row)
-        self.target = self.state.owners[self.partition][0]
-        self.asker = self.state.owners[self.partition][1]
+        self.partition = next(
+            p for p, row in enumerate(self.state.ring.owners) if self.me not in row
+        )
+        self.target = self.state.ring.owners[self.partition][0]
+        self.asker = self.state.ring.owners[self.partition][1]
         self.key = self.row_of(0)
         self.durable()
 
@@ -35,7 +37,7 @@ class Holder(SingleNode):
     def hint(self, *held: bytes, id: int = 7, target: bytes = b"") -> list[e.Effect]:
         """Be asked to keep these for the target, each under another key."""
         keys = [self.row_of(number) for number in range(len(held))]
-        message = m.Hint(id, self.state.epoch, 5000, target or self.target, keys, list(held))
+        message = m.Hint(id, self.state.ring.epoch, 5000, target or self.target, keys, list(held))
         return self.receive(self.asker, message)
 
     def keep(self, count: int = 1, target: bytes = b"") -> None:
@@ -75,6 +77,6 @@ class Holder(SingleNode):
 
     def adopt(self, **changes: Any) -> list[e.Effect]:
         """There is a newer topology."""
-        assert self.state.topology is not None
-        ring = replace(self.state.topology, epoch=self.state.epoch + 1, **changes)
+        assert self.state.ring.topology is not None
+        ring = replace(self.state.ring.topology, epoch=self.state.ring.epoch + 1, **changes)
         return self.receive(self.asker, m.Announce(ring.encode()))

@@ -79,12 +79,12 @@ class ReadableAgain(Holder):
 
     def __init__(self, each: int) -> None:
         super().__init__(partitions=64)
-        rows = enumerate(self.state.owners)
+        rows = enumerate(self.state.ring.owners)
         self.both = [p for p, row in rows if self.me not in row and self.target in row][:2]
         for partition in self.both:
             keys = [row_key(partition, name_of(b"", b"%d" % number)) for number in range(each)]
-            asker = next(o for o in self.state.owners[partition] if o != self.target)
-            hint = m.Hint(7, self.state.epoch, 5000, self.target, keys, [OLD] * each)
+            asker = next(o for o in self.state.ring.owners[partition] if o != self.target)
+            hint = m.Hint(7, self.state.ring.epoch, 5000, self.target, keys, [OLD] * each)
             self.receive(asker, hint)
             self.durable()
         damaged = self.store.disk.damaged
@@ -138,7 +138,7 @@ def test_hints_around_an_unreadable_one_are_delivered() -> None:
     holder.keep(5)
     other = next(
         partition
-        for partition, row in enumerate(holder.state.owners)
+        for partition, row in enumerate(holder.state.ring.owners)
         if partition > holder.partition and holder.target in row and holder.me not in row
     )
     mine = [holder.row_of(number) for number in range(5)]

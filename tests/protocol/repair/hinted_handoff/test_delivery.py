@@ -370,7 +370,7 @@ def test_a_topology_that_moves_nothing_interrupts_no_delivery() -> None:
 def test_what_is_kept_for_one_that_is_gone_is_kept_for_the_next_owners_as_well() -> None:
     holder = Holder()
     holder.keep(target=rings.node_id(50))
-    owners = holder.state.owners[holder.partition]
+    owners = holder.state.ring.owners[holder.partition]
     new = next(peer for peer in holder.peers if peer not in owners)
     holder.learn(joint_with(owned_by(holder.topology, *owners), *owners[1:], new))
     holder.after(LATER)
@@ -388,7 +388,7 @@ def test_what_is_kept_for_one_that_is_gone_is_kept_for_the_owners() -> None:
     holder.step(e.WriteFailed(0, "so that they are looked through"))
     holder.after(LATER)
     holder.durable()
-    owners = holder.state.owners[holder.partition]
+    owners = holder.state.ring.owners[holder.partition]
     rows = [row_keys.split_hint_row(at) for at in holder.kept()]
     assert sorted(rows) == sorted(
         (owner, holder.row_of(number)) for owner in owners for number in (0, 1)
@@ -404,7 +404,7 @@ def test_an_owner_that_kept_something_takes_it_over_itself() -> None:
     gone = NodeId(rings.node_id(50))
     lone.hold(NEW)
     other = lone.name(mine=True)
-    keys = [lone.row, lone.state.locate(other)[0]]
+    keys = [lone.row, lone.state.ring.locate(other)[0]]
     lone.store.write(e.Write(lone.state.hints.add_data(gone, keys, [OLD, OLD]) or []))
     lone.durable()
     lone.state.hints.recount()
@@ -433,7 +433,7 @@ def test_a_former_owner_is_sent_only_what_it_still_owns() -> None:
     others = (name_of(b"", b"%d" % number) for number in range(99))
     moved = row_keys.partition_of(lone.row)
     stays = next(
-        name for name in others if row_keys.partition_of(lone.state.locate(name)[0]) != moved
+        name for name in others if row_keys.partition_of(lone.state.ring.locate(name)[0]) != moved
     )
     for name in (NAME, stays):
         lone.put(names=[name])
@@ -444,7 +444,7 @@ def test_a_former_owner_is_sent_only_what_it_still_owns() -> None:
     lone.step(e.PeerUp(target))
     effects = [*lone.after(LATER), *lone.after(0.02)]
     (page,) = [it for it in sent(m.Replicate, effects).values() if it.id]
-    assert page.keys == [lone.state.locate(stays)[0]]
+    assert page.keys == [lone.state.ring.locate(stays)[0]]
 
 
 def test_looking_through_goes_on_at_once_until_it_is_done() -> None:

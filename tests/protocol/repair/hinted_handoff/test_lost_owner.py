@@ -14,7 +14,7 @@ def hints_of_a_put(*, n: int, lost: bool) -> tuple[int, int]:
     """Those by reference and those with data, while one owner is away."""
     lone = SingleNode(5, n=n)
     name = lone.name(mine=True)
-    away = next(owner for owner in lone.state.locate(name)[1] if owner != lone.me)
+    away = next(owner for owner in lone.state.ring.locate(name)[1] if owner != lone.me)
     lone.step(e.PeerDown(away))
     if lost:
         lone.learn(lone.topology.with_voters([lone.me]).marked(away, MemberState.LOST))
@@ -35,7 +35,7 @@ def beside_a_lost_owner() -> tuple[SingleNode, bytes, bytes]:
     """A coordinator with one fallback replica, a name, and the other owner of it that is left."""
     lone = SingleNode(4)
     name = lone.name(mine=True)
-    lost, other = [owner for owner in lone.state.locate(name)[1] if owner != lone.me]
+    lost, other = [owner for owner in lone.state.ring.locate(name)[1] if owner != lone.me]
     lone.step(e.PeerDown(lost))
     lone.learn(lone.topology.with_voters([lone.me]).marked(lost, MemberState.LOST))
     return lone, name, other

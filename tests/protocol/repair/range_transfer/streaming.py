@@ -60,7 +60,7 @@ class Streaming:
 
     def rows(self, process):
         """The rows of the partitions that a member holds."""
-        held = filter(process.state.holds, range(self.settings["partitions"]))
+        held = filter(process.state.ring.holds, range(self.settings["partitions"]))
         return dict(row for p in held for row in process.engine.scan(*partition_range(p)))
 
     def settle(self):
@@ -68,7 +68,7 @@ class Streaming:
         members = list(self.cluster.running.values())
 
         def is_settled():
-            records = [member.state.topology for member in members]
+            records = [member.state.ring.topology for member in members]
             return all(it and len(it.members) == 4 and not any(it.moves) for it in records)
 
         self.cluster.run_until(lambda: self.new.ready and is_settled(), 120.0, every=0.05)

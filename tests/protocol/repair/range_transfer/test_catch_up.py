@@ -99,5 +99,5 @@ def test_rows_that_are_unreadable_or_gone_are_left_out(monkeypatch):
     source, peer = ring.owners[0], ring.owners[1].state.node_id
     source.state.trees.tree(0).written = {b"\0\0\1\0key 1", b"\0\0\1\0key 2"}
     monkeypatch.setattr(source.committer, "visible", visible)
-    effects = source.core.receive(peer, FetchChanges(7, source.state.version, [0, 99], b""))
+    effects = source.core.receive(peer, FetchChanges(7, source.state.ring.version, [0, 99], b""))
     assert effects == [e.Send(peer, ChangesFetched(7, b"", [], []))]

@@ -104,7 +104,7 @@ def test_a_copy_is_reported_when_it_is_on_the_disk() -> None:
     (write,) = [x for x in effects if type(x) is e.Write and type(x.then) is e.CopiesStored]
     assert write.synced
     assert reports(copying.durable(failing="DiskFull")) == []
-    version = copying.state.version
+    version = copying.state.ring.version
     told = reports(copying.settle(UPKEEP_SECONDS + 0.1))
     assert told[0] == m.CopyReport(0, version, [PARTITION], [version])
 
@@ -132,7 +132,7 @@ def test_a_late_word_from_the_disk_counts_for_its_own_move_only(then: str) -> No
 def test_copies_are_not_reported_without_a_leader() -> None:
     copying = Copying()
     copying.settle()
-    for member in copying.state.member_ids:
+    for member in copying.state.ring.member_ids:
         if member != NEW:
             copying.step(e.PeerDown(member))
     copying.copies.moving[PARTITION].done = True
@@ -178,7 +178,7 @@ def test_a_write_of_the_damaged_row_lets_the_copy_continue() -> None:
     for name in NAMES:
         assert type(cluster.ask(source, put_request(names=[name], values=[b"v"]))) is m.PutDone
     bad = NAMES[7]
-    disk.damaged = {source.state.locate(bad)[0]}
+    disk.damaged = {source.state.ring.locate(bad)[0]}
     newcomer = start(cluster, "n2", QuarantineDisk())
     cluster.run(60.0)
     assert not newcomer.ready
@@ -187,7 +187,7 @@ def test_a_write_of_the_damaged_row_lets_the_copy_continue() -> None:
     assert type(cluster.ask(source, put)) is m.PutDone
     cluster.run_until(lambda: newcomer.ready, 60.0)
     for name in NAMES:
-        assert newcomer.state.reader.visible(newcomer.state.locate(name)[0])
+        assert newcomer.state.reader.visible(newcomer.state.ring.locate(name)[0])
 
 
 @pytest.mark.parametrize("is_damaged", [False, True])
@@ -198,7 +198,7 @@ def test_only_a_readable_copy_becomes_the_only_one(is_damaged: bool) -> None:
     lone.learn(pair)
     if is_damaged:
         lone.store.disk.damaged = {lone.row}
-        lone.state.damaged_read([partition_of(lone.row)])
+        lone.state.health.on_failed_read([partition_of(lone.row)])
     lone.learn(joint_with(pair, *ids(0)))
     lone.after(UPKEEP_SECONDS)
     assert lone.node.life.transfers.moving[partition_of(lone.row)].done != is_damaged
@@ -286,7 +286,7 @@ def test_records_of_a_faster_clock_are_copied_later() -> None:
     assert newcomer.state.counters["clock_drift_refused"]
     assert not newcomer.ready
     cluster.run_until(lambda: newcomer.ready, 60.0)
-    assert all(len(owners) == 2 for owners in newcomer.state.owners)
+    assert all(len(owners) == 2 for owners in newcomer.state.ring.owners)
 
 
 def test_an_owner_that_stays_alone_compares_with_all_that_go():

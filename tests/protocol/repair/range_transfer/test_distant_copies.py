@@ -59,7 +59,7 @@ def test_each_importer_is_asked_for_several_blocks_at_a_time():
 
     def note(process, _):
         asked = Counter(it.source for it in process.core.streams._requests.values())
-        for source in asked.keys() - process.state.abroad:
+        for source in asked.keys() - process.state.ring.abroad:
             most[process.name, source] = max(most[process.name, source], asked[source])
 
     ring.rules.append(note)
@@ -99,7 +99,7 @@ def test_a_member_that_joins_copies_from_the_nearest_owner(kind, memory):
 
 def window_to(level):
     node = SingleNode(3)
-    peer = next(it for it in node.state.member_ids if it != node.me)
+    peer = next(it for it in node.state.ring.member_ids if it != node.me)
     node.state.round_trips.measure(peer, ROUND_TRIP)
     node.state.features.levels[peer] = level
     return StreamWindow(node.state), peer, node.state

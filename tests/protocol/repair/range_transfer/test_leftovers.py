@@ -37,11 +37,11 @@ def left(copying: Copying) -> list[bytes]:
 def test_a_copy_begins_with_nothing_and_a_new_actor() -> None:
     """Under the old id, the next write would cover what this member has forgotten."""
     copying = Copying(store=with_leftovers())
-    assert not copying.state.holds(PARTITION)
+    assert not copying.state.ring.holds(PARTITION)
     copying.settle()
     assert left(copying) == []
-    assert copying.state.holds(PARTITION)
-    assert copying.state.actor != ACTOR
+    assert copying.state.ring.holds(PARTITION)
+    assert copying.state.dots.actor != ACTOR
     move = moving_ring().moves[PARTITION]
     assert move is not None
     row = copying.store.rows[row_keys.copy_row(PARTITION)]
@@ -51,8 +51,8 @@ def test_a_copy_begins_with_nothing_and_a_new_actor() -> None:
 def test_a_copy_of_a_partition_that_was_never_here_keeps_the_actor() -> None:
     copying = Copying()
     copying.settle()
-    assert copying.state.holds(PARTITION)
-    assert copying.state.actor == ACTOR
+    assert copying.state.ring.holds(PARTITION)
+    assert copying.state.dots.actor == ACTOR
 
 
 def test_the_horizon_goes_before_the_rows() -> None:
@@ -71,7 +71,7 @@ def test_a_restart_continues_the_same_copy() -> None:
     store = Store()
     store.rows.update(copying.store.rows)
     again = Copying(store=store)
-    assert again.state.holds(PARTITION)
+    assert again.state.ring.holds(PARTITION)
     again.settle()
     assert copied in again.store.rows
 
@@ -85,10 +85,10 @@ def test_a_restart_does_not_continue_the_copy_of_another_move() -> None:
     ring = moving_ring().aborted([PARTITION])
     ring = ring.begun({PARTITION: (*ring.owners[PARTITION][:2], NEW)})
     again = Copying(ring, store=store)
-    assert not again.state.holds(PARTITION)
+    assert not again.state.ring.holds(PARTITION)
     again.settle()
     assert left(again) == []
-    assert again.state.actor != ACTOR
+    assert again.state.dots.actor != ACTOR
 
 
 def after_the_move() -> RingRecord:
@@ -104,7 +104,7 @@ def test_a_former_owner_deletes_its_rows() -> None:
     copying.settle()
     assert left(copying) == []
     assert copying.store.rows[row_keys.copy_row(PARTITION)] == pack(">BQ", 1, 0)
-    assert copying.state.actor == ACTOR, "it takes no partition"
+    assert copying.state.dots.actor == ACTOR, "it takes no partition"
 
 
 def test_nothing_is_deleted_before_the_topology_is_on_the_disk() -> None:
@@ -114,7 +114,9 @@ def test_nothing_is_deleted_before_the_topology_is_on_the_disk() -> None:
     copying = Copying(moving_ring(joint=True), node_id=former, store=with_leftovers())
     copying.settle()
     now = copying.state.clock.monotonic()
-    copying.after(copying.state.next_upkeep(now) - now)  # the next one stores the topology again
+    copying.after(
+        copying.state.deadlines.next_upkeep(now) - now
+    )  # the next one stores the topology again
     copying.learn(after_the_move())
     copying.durable(failing="DiskFull")
     for _ in range(20):
@@ -137,14 +139,14 @@ def test_a_refused_deletion_is_repeated_before_the_copy_begins(*, drops: bool) -
     copying.store.begin()
     for _ in range(5):
         copying.after(0.02)
-        assert not copying.state.holds(PARTITION)
+        assert not copying.state.ring.holds(PARTITION)
     copying.store.disk.failing = "DiskFull"
     for after in copying.store.finish():
         copying.step(after)
     copying.store.disk.failing = ""
     assert left(copying) == KEYS
     copying.settle()
-    assert copying.state.holds(PARTITION)
+    assert copying.state.ring.holds(PARTITION)
     assert left(copying) == []
 
 
@@ -156,7 +158,7 @@ def test_a_copy_waits_for_a_leftover_that_is_still_on_its_way_to_the_disk() -> N
     copying.store.begin()
     for _ in range(5):
         copying.after(0.02)
-        assert not copying.state.holds(PARTITION)
+        assert not copying.state.ring.holds(PARTITION)
     copying.store.finish()
     copying.settle()
     assert left(copying) == []
@@ -167,17 +169,17 @@ def test_rows_that_cannot_be_read_are_tried_again() -> None:
     copying = Copying(store=with_leftovers())
     copying.store.disk.damaged = {KEYS[1]}
     copying.settle()
-    assert not copying.state.holds(PARTITION)
+    assert not copying.state.ring.holds(PARTITION)
     copying.store.disk.damaged = set()
     copying.settle()
-    assert copying.state.holds(PARTITION)
+    assert copying.state.ring.holds(PARTITION)
 
 
 @pytest.mark.parametrize("row", [b"\2" + bytes(8), b"short", b""])
 def test_notes_of_another_format_are_ignored(row: bytes) -> None:
     store = Store()
     store.rows[row_keys.copy_row(PARTITION)] = row
-    assert Copying(store=store).state.copying == {}
+    assert Copying(store=store).state.ring.copying == {}
 
 
 def test_a_partition_that_was_here_before_a_restart_needs_a_new_actor() -> None:
@@ -186,7 +188,7 @@ def test_a_partition_that_was_here_before_a_restart_needs_a_new_actor() -> None:
     store.rows[row_keys.copy_row(PARTITION)] = pack(">BQ", 1, 0)
     copying = Copying(store=store)
     copying.settle()
-    assert copying.state.actor != ACTOR
+    assert copying.state.dots.actor != ACTOR
 
 
 def test_some_notes_that_cannot_be_read_make_all_copies_begin_anew() -> None:
@@ -194,7 +196,7 @@ def test_some_notes_that_cannot_be_read_make_all_copies_begin_anew() -> None:
     store.rows[row_keys.copy_row(0)] = pack(">BQ", 1, 2)
     store.rows[row_keys.copy_row(PARTITION)] = pack(">BQ", 1, 2)
     store.disk.damaged = {row_keys.copy_row(PARTITION)}
-    assert Copying(store=store).state.copying == {}
+    assert Copying(store=store).state.ring.copying == {}
 
 
 def test_copies_whose_notes_cannot_be_read_begin_anew() -> None:
@@ -204,7 +206,7 @@ def test_copies_whose_notes_cannot_be_read_begin_anew() -> None:
     store.rows.update({**first.store.rows, KEYS[0]: OLD})
     store.disk.damaged = {row_keys.copy_row(PARTITION)}
     again = Copying(store=store)
-    assert again.state.copying == {}
+    assert again.state.ring.copying == {}
     again.settle()
     assert left(again) == []
 
@@ -285,4 +287,4 @@ def test_a_copy_outlives_its_move_only_if_the_next_one_begins_at_once(in_one_rec
     if not in_one_record:
         after = ring.aborted(again).begun(again)
     bench.receive(bench.owners[0], m.Announce(encode(after)))
-    assert bench.state.holds(PARTITION) == in_one_record
+    assert bench.state.ring.holds(PARTITION) == in_one_record

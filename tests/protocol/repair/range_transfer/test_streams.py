@@ -142,7 +142,7 @@ def test_after_some_failures_the_exchange_copies_the_partition():
 @pytest.mark.slow
 def test_owners_of_an_earlier_release_get_no_message_of_streams():
     def as_earlier(process, send):
-        reply = m.TopologyReply(ASKS_FEATURES, encode(process.state.topology))
+        reply = m.TopologyReply(ASKS_FEATURES, encode(process.state.ring.topology))
         return [e.Send(send.peer, reply)]
 
     ring = Streaming()
@@ -229,7 +229,7 @@ def test_a_staged_row_that_needs_no_merge_or_cannot_be_read_is_left_alone(monkey
 
 def aborted(ring):
     """Tell the newcomer alone that all its moves are aborted."""
-    topology = ring.new.state.topology
+    topology = ring.new.state.ring.topology
     without = topology.aborted([p for p, move in enumerate(topology.moves) if move])
     ring.rules.append(lambda process, effect: [] if type(effect) is e.Send else None)
     ring.new.feed(e.Received(ring.owners[0].state.node_id, m.Announce(encode(without))))
@@ -258,7 +258,7 @@ def test_a_move_that_is_aborted_and_begun_again_leaves_the_other_streams_running
     ring = Streaming(stream_block_bytes=10**4)
     ring.join()
     ring.until(e.BuildTable)
-    topology, source = ring.new.state.topology, ring.owners[0].state.node_id
+    topology, source = ring.new.state.ring.topology, ring.owners[0].state.node_id
     first, *others = ring.new.core.streams.by_partition
     without = topology.aborted([first])
     again = without.begun({first: topology.moves[first].next_owners})
@@ -288,7 +288,7 @@ def test_a_stream_that_ends_in_a_joint_move_proves_nothing():
     ring = Streaming(stream_block_bytes=10**4)
     ring.join()
     ring.until(e.InstallTable)
-    topology = ring.new.state.topology
+    topology = ring.new.state.ring.topology
     joint = topology.joint([p for p, move in enumerate(topology.moves) if move])
     ring.rules.append(lambda process, effect: [] if type(effect) is e.Send else None)
     ring.new.feed(e.Received(ring.owners[0].state.node_id, m.Announce(encode(joint))))
@@ -336,9 +336,9 @@ def test_a_timestamp_far_ahead_is_not_taken_in():
 def test_a_streamed_write_of_the_own_actor_is_amnesia():
     ring = Streaming()
     ring.join()
-    actor = ring.new.state.actor = ring.owners[0].state.actor
+    actor = ring.new.state.dots.actor = ring.owners[0].state.dots.actor
     ring.until(e.BuildTable, 2)
-    assert ring.new.state.actor != actor
+    assert ring.new.state.dots.actor != actor
 
 
 @pytest.mark.slow
@@ -400,7 +400,7 @@ def test_an_owner_reads_one_window_at_a_time_and_only_for_members(monkeypatch):
     first, end = partition_range(1)
 
     def answer(to, partition=1, start=first):
-        fetch = FetchBlock(7, source.state.version, partition, start, 1 << 40)
+        fetch = FetchBlock(7, source.state.ring.version, partition, start, 1 << 40)
         [effect] = source.core.receive(to, fetch)
         return type(getattr(effect, "message", effect))
 

@@ -98,7 +98,7 @@ def test_leftovers_are_deleted_at_the_background_rate_and_hold_up_no_copy() -> N
     copying = Copying(store=store, background_bytes_per_second=a_page)
     copying.settle(1.5)
     assert 0 < len(keys - store.rows.keys()) <= limits.COLLECT_STEP_ROWS
-    assert copying.state.holds(PARTITION)
+    assert copying.state.ring.holds(PARTITION)
 
 
 def test_leftovers_do_not_starve_the_tree_builder() -> None:
@@ -220,7 +220,7 @@ def test_one_step_begins_many_copies_only_if_they_are_urgent(pace: Pace, left: i
     copying.state.load.background_rate.pace = pace
     waiting = copying.copies.leftovers
     waiting.partitions = dict.fromkeys(range(64))
-    waiting.delete_some(dict.fromkeys(range(64), copying.state.epoch))
+    waiting.delete_some(dict.fromkeys(range(64), copying.state.ring.epoch))
     assert len(waiting.partitions) == left
 
 

@@ -69,7 +69,9 @@ class ForgetfulRing:
 
     def in_doubt(self):
         running = self.cluster.running.items()
-        return sorted(name for name, it in running if it.engine and it.state.doubt.partitions)
+        return sorted(
+            name for name, it in running if it.engine and it.state.health.doubt.partitions
+        )
 
 
 def after_a_lost_log():

@@ -36,7 +36,7 @@ def in_doubt(count=3):
     lone = SingleNode(count)
     for _ in range(20):
         lone.after(0.01)
-    lone.state.doubt.begin(range(8), Cause.DAMAGE)
+    lone.state.health.on_lost_writes(range(8), Cause.DAMAGE)
     lone.after(0)
     lone.durable()
     return lone
@@ -87,9 +87,9 @@ def test_no_timeout_makes_a_read_pass_for_repair():
 @pytest.mark.slow
 def test_only_owners_compare_with_it():
     lone = in_doubt(4)
-    partition = partition_of(lone.state.locate(lone.name(mine=True))[0])
-    [other] = set(lone.peers) - set(lone.state.owners[partition])
-    [owner, _] = lone.state.other_owners(partition)
+    partition = partition_of(lone.state.ring.locate(lone.name(mine=True))[0])
+    [other] = set(lone.peers) - set(lone.state.ring.owners[partition])
+    [owner, _] = lone.state.ring.other_owners(partition)
     root = lone.state.trees.root(partition)
     assert is_refused(lone.receive(other, CompareRoot(1, 1, partition, root)))
     assert not sent(m.Refused, lone.receive(owner, CompareRoot(2, 1, partition, root)))
@@ -101,7 +101,7 @@ def test_a_listing_under_way_does_not_use_its_rows():
     lone = SingleNode()
     asked = lone.step(e.Request(1, m.Scan(0, 1, 5000, False, b"\0\0\0", 8, b"")))
     [(peer, roots)] = sent(CompareRoots, asked).items()
-    lone.state.doubt.begin(range(8), Cause.OLDER_COPY)
+    lone.state.health.on_lost_writes(range(8), Cause.OLDER_COPY)
     assert not of(e.Reply, lone.receive(peer, SameRoots(roots.id, roots.partitions)))
     assert len(sent(m.Scan, lone.after(0.01))) == 2
 
@@ -115,7 +115,9 @@ def test_a_key_that_replaces_an_unreadable_one_puts_its_partition_in_doubt():
     assert lone.store.rows[DOUBT_ROW] == b"\x01\x01" + lone.row[:2]
     assert is_refused(lone.receive(CLIENT, get_request(NAME, id=1)))
     other = next(
-        n for n in (b"\0%d" % n for n in range(99)) if lone.state.locate(n)[0][:2] != lone.row[:2]
+        n
+        for n in (b"\0%d" % n for n in range(99))
+        if lone.state.ring.locate(n)[0][:2] != lone.row[:2]
     )
     assert not sent(m.Refused, lone.receive(CLIENT, get_request(other, id=2)))
 
@@ -124,7 +126,7 @@ def test_the_only_owner_is_never_in_doubt():
     lone = SingleNode(1)
     lone.store.disk.damaged.add(lone.row)
     lone.put()
-    assert not lone.state.doubt.partitions
+    assert not lone.state.health.doubt.partitions
 
 
 @pytest.mark.parametrize(
@@ -144,7 +146,7 @@ def test_an_unreadable_row_puts_all_in_doubt_also_before_there_is_a_ring():
     store = Store()
     store.disk.damaged.add(DOUBT_ROW)
     seeker = Bench(rings.member(0).node_id, None, store=store, address="10.0.0.0:7401")
-    assert seeker.state.doubt.partitions
+    assert seeker.state.health.doubt.partitions
     assert doubt_status(seeker.state) is None
     seeker.learn(ring_record(3, n=3, partitions=8))
-    assert sorted(seeker.state.doubt.partitions) == list(range(8))
+    assert sorted(seeker.state.health.doubt.partitions) == list(range(8))

@@ -62,7 +62,7 @@ def test_it_says_what_it_waits_for(caplog):
     ring.start("n2", seconds=5.0)
     assert (doubt_status(state), why_in_doubt(state), state.counters["doubts"]) == (None, "", 1)
     assert "has caught up" in caplog.text
-    assert ring["n3"].state.peers_in_doubt == set()
+    assert ring["n3"].state.peers.in_doubt == set()
 
 
 @pytest.mark.slow
@@ -108,7 +108,9 @@ def test_it_does_not_wait_for_a_member_that_was_removed():
     ring = after_a_lost_log()
     request = m.ManageRequest(0, 0, 60_000, m.Management.REMOVE, ["n2:1"], 0, False)
     ring["n3"].feed(Manage(10**6, request))
-    ring.cluster.run_until(lambda: len(ring["n1"].state.topology.members) == 2, 120.0, every=0.5)
+    ring.cluster.run_until(
+        lambda: len(ring["n1"].state.ring.topology.members) == 2, 120.0, every=0.5
+    )
     assert ring.in_doubt() == []
 
 
@@ -119,7 +121,7 @@ def test_the_others_serve_its_calls(count):
     ring.stop("n1")
     ring.lose_log("n1")
     ring.start("n1", seconds=0)
-    ring.cluster.run_until(lambda: len(ring["n1"].state.up) == count)
+    ring.cluster.run_until(lambda: len(ring["n1"].state.peers.up) == count)
     assert ring.in_doubt() == ["n1"]
     assert type(ring.put("n1", b"new")) is m.PutDone
     assert (ring.get("n1"), ring.incr("n1")) == ([b"new"], 1)
@@ -133,9 +135,13 @@ def test_a_clean_stop_keeps_the_refusal_of_lost_promises():
     ring.cluster.kill(ring["n1"])
     ring.start("n1")
     state = ring["n1"].state
-    refused_below = state.terms.promised_in(0, state.topology.versions[0])
+    refused_below = state.terms.promised_in(0, state.ring.topology.versions[0])
     ring.restart("n1")
-    assert ring["n1"].state.terms.promised_in(0, state.topology.versions[0]) == refused_below != b""
+    assert (
+        ring["n1"].state.terms.promised_in(0, state.ring.topology.versions[0])
+        == refused_below
+        != b""
+    )
 
 
 @pytest.mark.slow

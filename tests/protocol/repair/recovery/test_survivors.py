@@ -39,14 +39,14 @@ def test_the_doubt_is_stored_in_one_batch_with_the_record():
 def test_a_loss_that_needs_no_comparison_begins_no_doubt(after):
     lone = SingleNode(topology=FIVE)
     lone.learn(after)
-    assert (lone.state.epoch, lone.state.doubt.partitions) == (after.epoch, {})
+    assert (lone.state.ring.epoch, lone.state.health.doubt.partitions) == (after.epoch, {})
 
 
 def test_a_copy_that_a_move_has_proved_is_not_in_doubt():
     joint = FIVE.begun(dict.fromkeys(BOTH, ids(0, 1))).joint(BOTH)
     state = SingleNode(topology=joint).state
     doubt_after_loss(state, without(joint.settled(BOTH), 2, 3, 4), complete={0})
-    assert [*state.doubt.partitions] == [1]
+    assert [*state.health.doubt.partitions] == [1]
 
 
 def test_the_next_owner_in_a_joint_move_is_a_survivor():
@@ -77,7 +77,7 @@ def test_a_drop_keeps_what_only_one_survivor_has(lost, left, monkeypatch):
         monkeypatch.setattr(
             AntiEntropyScheduler,
             "_schedule",
-            lambda self, *due: self.state.doubt.partitions and schedule(self, *due),
+            lambda self, *due: self.state.health.doubt.partitions and schedule(self, *due),
         )
         for member in behind:
             ring.restart(member)

@@ -105,10 +105,12 @@ class Restarted(SingleNode):
 
     def answer(self, peer, mark=0, **fields):
         self.receive(peer, m.Features(Feature.MARKS))
-        return self.receive(peer, Marked(self.run, mark, self.state.epoch)._replace(**fields))
+        return self.receive(peer, Marked(self.run, mark, self.state.ring.epoch)._replace(**fields))
 
     def fetch(self, peer):
-        return self.receive(peer, m.Fetch(next(self.ids), self.state.version, 999, [self.row], []))
+        return self.receive(
+            peer, m.Fetch(next(self.ids), self.state.ring.version, 999, [self.row], [])
+        )
 
 
 def test_no_request_overtakes_the_answer_of_a_witness():
@@ -117,7 +119,7 @@ def test_no_request_overtakes_the_answer_of_a_witness():
     lone.after(GRACE_SECONDS)
     assert lone.fetch(lone.peers[0]) == []
     assert "in doubt" in only(m.Refused, lone.answer(lone.peers[0], mark=7)).detail
-    assert lone.state.doubt.cause is Cause.OLDER_COPY
+    assert lone.state.health.doubt.cause is Cause.OLDER_COPY
 
 
 def test_an_own_read_begins_again_without_the_own_copy():
@@ -215,14 +217,14 @@ def test_a_member_of_an_earlier_release_is_no_witness():
 def test_an_answer_to_another_run_or_under_a_later_topology_does_not_count(fields):
     lone = Restarted()
     lone.answer(lone.peers[0], **fields)
-    assert lone.peers[0] in lone.state.unheard
+    assert lone.peers[0] in lone.state.peers.unheard
     assert sent(Mark, lone.after(1.0))[lone.peers[0]].mark == 0
 
 
 def test_a_mark_is_sent_only_when_it_is_stored():
     lone = Restarted()
     lone.receive(lone.peers[0], m.Features(Feature.MARKS))
-    assert not sent(Mark, lone.receive(lone.peers[0], Marked(lone.run, 0, lone.state.epoch)))
+    assert not sent(Mark, lone.receive(lone.peers[0], Marked(lone.run, 0, lone.state.ring.epoch)))
     assert not sent(Mark, lone.durable(failing="full"))
     lone.after(1.0)
     assert only(Mark, lone.durable()).mark == 2
@@ -232,8 +234,8 @@ def test_a_witness_remembers_the_highest_mark():
     lone, peer = SingleNode(), rings.member(1).node_id
     for mark, in_doubt in ((5, True), (3, False)):
         lone.receive(peer, Mark(77, mark, in_doubt))
-        assert only(Marked, lone.durable()) == Marked(77, 5, lone.state.epoch)
-    assert lone.state.peers_in_doubt == {peer}
+        assert only(Marked, lone.durable()) == Marked(77, 5, lone.state.ring.epoch)
+    assert lone.state.peers.in_doubt == {peer}
     assert lone.store.rows[marks_row(peer)] == bytes.fromhex(GOLDEN_MARKS)
     assert only(Marked, lone.receive(CLIENT, Mark(77, 9, False))).mark == 0
     assert marks_row(CLIENT) not in lone.store.rows
@@ -246,7 +248,7 @@ def test_a_former_member_is_forgotten():
     lone.learn(replace(ring_record(3, n=3, partitions=8), epoch=9))
     lone.after(1.0)
     lone.durable()
-    assert gone not in {*lone.state.unheard, *lone.state.peers_in_doubt}
+    assert gone not in {*lone.state.peers.unheard, *lone.state.peers.in_doubt}
     assert marks_row(gone) not in lone.store.rows
 
 
@@ -254,7 +256,10 @@ def test_a_damaged_mark_is_called_damage():
     lone = Restarted()
     lone.store.disk.damaged.add(marks_row(lone.peers[0]))
     lone.answer(lone.peers[0], mark=7)
-    assert (len(lone.state.doubt.partitions), lone.state.doubt.cause) == (8, Cause.DAMAGE)
+    assert (len(lone.state.health.doubt.partitions), lone.state.health.doubt.cause) == (
+        8,
+        Cause.DAMAGE,
+    )
 
 
 def test_waiting_messages_are_bounded_and_end_with_their_link(monkeypatch):

@@ -39,7 +39,7 @@ def test_a_put_replaces_the_value_that_an_owner_cannot_read(coordinator, fast_pa
     cluster = plain_cluster()
     damaged, behind, current = cluster.ring(3, partitions=8, fast_path=fast_path)
     cluster.run(0.5)
-    row, old = damaged.state.locate(NAME)[0], record((ELSE, NOW, b"old"))
+    row, old = damaged.state.ring.locate(NAME)[0], record((ELSE, NOW, b"old"))
     disk_of(damaged).rows[row] = disk_of(current).rows[row] = old
     damage(damaged, row)
     cluster.pause(current)
@@ -59,7 +59,7 @@ def test_a_put_that_outlasts_the_doubt_replaces_what_repair_has_brought():
     old = record((ELSE, NOW - 5, b"old"))
     lone.receive(lone.peers[0], m.Replicate(0, 1, 0, [lone.row], [old], m.REPAIR))
     lone.durable()
-    lone.state.doubt.partitions.clear()
+    lone.state.health.on_caught_up([*lone.state.health.doubt.partitions])
     again = lone._perform(lone.node.pending.restart_coordinated())
     lone.durable()
     assert no_reply(lone.receive(lone.peers[1], m.Replicated(request_id(again))))

@@ -101,8 +101,8 @@ class Seat:
         self.state.horizons.load(forgot=False, partitions=8)
         self.state.hybrid.pass_by(self.state.horizons.watermark)
         self.state.adopt(council.topology)
-        self.state.up = {mb.node_id for mb in council.topology.members}
-        self.state.last_id = number * 1000
+        self.state.peers.up = {mb.node_id for mb in council.topology.members}
+        self.state.requests.last_id = number * 1000
         self.state.hints = self.hints
         self.state.trees.root = self.trees.root
         self.state.trees.expiry_index = self.trees.expiry_index
@@ -124,7 +124,7 @@ class Seat:
         collector = self.collector
         match message:
             case rounds.Round() | rounds.BusyRound():
-                if message.epoch == self.state.epoch:
+                if message.epoch == self.state.ring.epoch:
                     self.do(collector.serve_round(peer, message))
             case rounds.Agreed():
                 self.do(collector.on_agreed(peer, message))
@@ -157,14 +157,14 @@ class Seat:
 
     def hold(self, record: bytes | None, name: bytes = NAME) -> None:
         """Its store has this."""
-        key = self.state.locate(name)[0]
+        key = self.state.ring.locate(name)[0]
         if record is None:
             self.store.rows.pop(key, None)
         else:
             self.store.rows[key] = record
 
     def held(self, name: bytes = NAME) -> bytes | None:
-        return self.store.newest(self.state.locate(name)[0])
+        return self.store.newest(self.state.ring.locate(name)[0])
 
 
 class Council:
@@ -182,8 +182,8 @@ class Council:
         self.answers: list[m.Message] = []
         self.seats = [Seat(self, number, Store()) for number in range(count)]
         self.by_id = {seat.id: seat for seat in self.seats}
-        self.partition = self.seats[0].state.locate(NAME)[0][1]
-        first = self.seats[0].state.owners_of(self.partition)[0]
+        self.partition = self.seats[0].state.ring.locate(NAME)[0][1]
+        first = self.seats[0].state.ring.owners_of(self.partition)[0]
         self.driver = self.by_id[first]
         self.others = [seat for seat in self.seats if seat is not self.driver]
 

@@ -56,13 +56,13 @@ class BusyCouncil(Council):
             del state.trees.root, state.trees.expiry_index
             seat.collector.state.features.levels = dict.fromkeys(self.by_id, level)
         self.tombstone, self.hot, self.key = self.keys_in(self.partition, 3)
-        self.owners = [self.by_id[it] for it in self.driver.state.owners[self.partition]]
+        self.owners = [self.by_id[it] for it in self.driver.state.ring.owners[self.partition]]
         self.sent: list[int] = []
         self._writes = 0
         self.write(self.tombstone, GONE, *self.owners)
 
     def keys_in(self, partition: int, how_many: int) -> list[bytes]:
-        keys = (self.driver.state.locate(name_of(b"", b"%d" % it))[0] for it in count())
+        keys = (self.driver.state.ring.locate(name_of(b"", b"%d" % it))[0] for it in count())
         found = (key for key in keys if partition_of(key) == partition)
         return [next(found) for _ in range(how_many)]
 
@@ -352,7 +352,7 @@ def test_partitions_take_turns_if_there_is_no_room_for_all(
     monkeypatch.setattr(busy_round, "BUSY_BYTES_MAX", room_for * (busy_round.KEY_COST_BYTES + 20))
     council = BusyCouncil()
     driver = council.driver
-    driven = [p for p, owners in enumerate(driver.state.owners) if owners[0] == driver.id]
+    driven = [p for p, owners in enumerate(driver.state.ring.owners) if owners[0] == driver.id]
     keys = [council.keys_in(partition, 2) for partition in driven[:2]]
     council.hot = keys[0][1]
     # Both partitions have something to collect in every round.

@@ -46,7 +46,7 @@ def test_a_member_whose_disk_keeps_refusing_large_writes_collects() -> None:
     council = Council()
     council.everywhere(GONE)
     for seat in council.seats:
-        seat.state.writable = False
+        seat.state.health.on_disk(takes_writes=False)
     council.go_on(4 * GRACE)
     assert [seat.held() for seat in council.seats] == [None] * len(council.seats)
 
@@ -131,9 +131,9 @@ def test_no_round_ends_while_a_member_is_away(away: int) -> None:
     """An owner that is away may lack the tombstone, and any other member may keep a hint."""
     council = Council(count=4)
     council.everywhere(GONE)
-    owners = council.driver.state.owners_of(council.partition)
+    owners = council.driver.state.ring.owners_of(council.partition)
     who = next(seat for seat in council.others if (seat.id in owners) is bool(away))
-    council.driver.state.up.discard(who.id)
+    council.driver.state.peers.up.discard(who.id)
     council.go_on(6 * GRACE)
     assert council.driver.held() == GONE
     assert council.driver.state.counters["rounds"] == 0
@@ -189,10 +189,10 @@ def test_no_owner_makes_older_writes_after_a_round() -> None:
     (time,) = {message.time for *_, message in council.under_way if type(message) is rounds.Round}
     for seat in council.seats:
         seat.state.clock.jump(-20_000)  # type: ignore[attr-defined]
-        assert seat.state.mint() > time
+        assert seat.state.dots.mint() > time
         again = council.restart(seat)
         again.state.clock.jump(-20_000)  # type: ignore[attr-defined]
-        assert again.state.mint() > time
+        assert again.state.dots.mint() > time
 
 
 # --- what happens meanwhile -----------------------------------------------------------------------
@@ -200,7 +200,7 @@ def test_no_owner_makes_older_writes_after_a_round() -> None:
 
 def late(council: Council, seat: Seat, old: bytes = BEFORE, id: int = 0) -> None:
     """A message from long ago arrives."""
-    key = seat.state.locate(NAME)[0]
+    key = seat.state.ring.locate(NAME)[0]
     seat.receive(council.others[0].id, m.Replicate(id, 1, 0, [key], [old], m.REPAIR))
 
 
@@ -449,7 +449,7 @@ def delete(ring: ChangingRing, key: str) -> None:
 
 def held(process: Process, key: str) -> bool:
     """Whether a member has a row of this key, be it a tombstone."""
-    row = process.state.locate(name_of(b"", key.encode()))[0]
+    row = process.state.ring.locate(name_of(b"", key.encode()))[0]
     return process.engine.get(row) is not None
 
 
@@ -510,15 +510,15 @@ def test_leftovers_of_a_partition_that_comes_back_hold_no_deleted_value() -> Non
     for key in DEAD:
         delete(ring, key)
     ring.cluster.run_until(lambda: collected(ring), 60.0, every=0.5)
-    owned = {p for p, each in enumerate(former.state.owners) if former.state.node_id in each}
+    owned = {p for p, each in enumerate(former.state.ring.owners) if former.state.node_id in each}
     left = {key: row for key, row in rows.items() if row_keys.partition_of(key) not in owned}
     assert left, "it has lost some partitions"
     machine = ring.cluster.kill(former)
     machine.disk.apply(list(left.items()), sync=True)
     again = ring.cluster.start(machine)
-    ring.cluster.run_until(lambda: again.ready and len(again.state.up) == len(ring.members))
+    ring.cluster.run_until(lambda: again.ready and len(again.state.peers.up) == len(ring.members))
     ring.members[ring.members.index(former)] = again
     ring.leave(*newcomers)
     ring.cluster.run_until(ring.settled)
-    assert {again.state.node_id in each for each in again.state.owners} == {True}
+    assert {again.state.node_id in each for each in again.state.ring.owners} == {True}
     assert all_deleted(ring)

@@ -39,7 +39,7 @@ FLOORED = record((ELSE, NOW - 5, b"new"), knows={FLOOR: HORIZON})
 def with_horizon(held=LONG, level=Feature.FLOORS):
     lone = SingleNode()
     lone.hold(held)
-    lone.state.topology = replace(lone.state.topology, level=int(level))
+    lone.state.ring.topology = replace(lone.state.ring.topology, level=int(level))
     lone.state.horizons.promise(HORIZON)
     lone.state.horizons.adopt(partition_of(lone.row), HORIZON)
     lone.state.horizons.collect(partition_of(lone.row), HORIZON)
@@ -47,7 +47,7 @@ def with_horizon(held=LONG, level=Feature.FLOORS):
 
 
 def replicated(lone, incoming, purpose=m.CALL):
-    message = m.Replicate(7, lone.state.version, 1000, [lone.row], [incoming], purpose)
+    message = m.Replicate(7, lone.state.ring.version, 1000, [lone.row], [incoming], purpose)
     return lone.receive(lone.peers[0], message) + lone.durable()
 
 
@@ -81,14 +81,14 @@ def test_there_is_no_floor_while_the_ring_admits_an_earlier_release():
     lone = with_horizon(level=0)
     lone.put()
     assert FLOOR not in lone.held().context
-    assert lone.state.wants_level
+    assert lone.state.ring.wants_level
 
 
 def test_a_replica_of_a_long_context_asks_for_the_level_too():
     """Its coordinator may be replaced before the level has risen."""
     lone = SingleNode()
     replicated(lone, LONG)
-    assert lone.state.wants_level
+    assert lone.state.ring.wants_level
 
 
 def test_there_is_no_floor_after_a_horizon_was_dropped():
@@ -146,7 +146,7 @@ def test_own_writes_below_the_floor_are_not_taken_for_lost():
     lone.hold(FLOORED)
     replicated(lone, stale, m.REPAIR)
     lone.put(contexts=[lone.token(stale)])
-    assert lone.state.actor == ACTOR
+    assert lone.state.dots.actor == ACTOR
 
 
 # --- horizons where nothing was deleted -----------------------------------------------------------
@@ -155,29 +155,29 @@ def test_own_writes_below_the_floor_are_not_taken_for_lost():
 @pytest.mark.parametrize("former", [records.SHORT_ENTRIES - 1, records.SHORT_ENTRIES])
 def test_a_long_context_brings_one_round(former):
     council, knows = Council(), dict([*FORMER.items()][:former])
-    made, key = record((ELSE, NOW, b"v"), knows=knows), council.driver.state.locate(NAME)[0]
+    made, key = record((ELSE, NOW, b"v"), knows=knows), council.driver.state.ring.locate(NAME)[0]
     for seat in council.seats:
         seat.receive(council.others[0].id, m.Replicate(7, 1, 1000, [key], [made], m.CALL))
     council.go_on(5 * GRACE)
     assert council.count("rounds") == (former == records.SHORT_ENTRIES)
     for seat in council.seats:
-        assert seat.state.checked(made)
-        seat.state.merge(key, made)
+        assert seat.state.store.validate(made)
+        seat.state.store.merge(key, made)
         assert not seat.state.horizons.wanted
 
 
 @pytest.mark.slow
 def test_an_atomic_key_gets_a_floor_and_counts_on():
     ring, contexts = ChangingRing(3, tombstone_grace=0.2, partitions=1), []
-    ring.members[0].state.may_use(Feature.FLOORS)
+    ring.members[0].state.ring.may_use(Feature.FLOORS)
     ring.cluster.run(2.0)
     for count in range(1, 2 * records.SHORT_ENTRIES):
         for member in ring.members:
-            member.state.take_new_actor(regained=True)
+            member.state.dots.take_new_actor(regained=True)
         request = increment(1)._replace(token=count.to_bytes(TOKEN_BYTES))
         assert integer_in(ring.cluster.ask(member, request).content) == count
         ring.cluster.run(0.5)
-        key = member.state.locate(request.names[0])[0]
+        key = member.state.ring.locate(request.names[0])[0]
         contexts.append(records.context_of(member.engine.get(key)))
     assert FLOOR in contexts[-1]
     assert max(map(len, contexts)) <= records.SHORT_ENTRIES + 1
@@ -194,7 +194,7 @@ def write(ring, member, value):
 def test_a_key_that_is_written_once_in_each_deploy_stays_short():
     """Each deploy replaces all owners at once, before their next round."""
     ring, sizes = ChangingRing(3, tombstone_grace=1.0, partitions=1), []
-    ring.members[0].state.may_use(Feature.FLOORS)
+    ring.members[0].state.ring.may_use(Feature.FLOORS)
     ring.cluster.run(2.0)
     for deploy in range(records.SHORT_ENTRIES + 3):
         old, seeds = list(ring.members), tuple(it.address for it in ring.members)

@@ -59,7 +59,7 @@ def test_who_is_behind_and_holds_something_else_does_not() -> None:
 def test_what_is_on_its_way_to_the_disk_counts() -> None:
     council = Behind()
     council.ahead.do(council.ahead.collector.gossip.show(council.behind.id))
-    key = council.behind.state.locate(b"\0key")[0]
+    key = council.behind.state.ring.locate(b"\0key")[0]
     council.behind.receive(council.ahead.id, m.Replicate(0, 1, 0, [key], [BEFORE], m.REPAIR))
     council.settle()
     assert council.reached == 0
@@ -70,7 +70,7 @@ def test_nor_what_comes_late_meanwhile() -> None:
     council = Behind()
     council.ahead.do(council.ahead.collector.gossip.show(council.behind.id))
     council.pass_on()
-    key = council.behind.state.locate(b"\0key")[0]
+    key = council.behind.state.ring.locate(b"\0key")[0]
     council.behind.receive(council.ahead.id, m.Replicate(0, 1, 0, [key], [BEFORE], m.REPAIR))
     council.settle()
     assert council.reached == HORIZON
@@ -121,7 +121,7 @@ def test_who_is_ahead_says_so() -> None:
 def test_who_has_nothing_to_say_says_nothing() -> None:
     council = Behind()
     assert council.behind.collector.gossip.show(council.ahead.id) == []
-    council.behind.state.up = {council.behind.id}
+    council.behind.state.peers.up = {council.behind.id}
     assert council.behind.collector.gossip.show_to_random_member() == []
 
 
@@ -133,12 +133,12 @@ def test_only_shared_partitions_are_shown() -> None:
     assert type(shown) is Send
     assert type(shown.message) is rounds.Horizons
     for partition in range(8):
-        owners = council.ahead.state.owners_of(partition)
+        owners = council.ahead.state.ring.owners_of(partition)
         both = {council.ahead.id, council.behind.id} <= set(owners)
         assert (partition in shown.message.partitions) == both
     alien = rounds.Horizons(1, HORIZON, [0, 99_999], [HORIZON] * 2, [0, 0], [b"", b""])
     for seat in council.seats:
-        if seat.id not in seat.state.owners_of(0):
+        if seat.id not in seat.state.ring.owners_of(0):
             seat.receive(council.ahead.id, alien)
             council.settle()
             assert seat.state.horizons.adopted.get(0) in (None, HORIZON)
@@ -169,11 +169,11 @@ def test_a_newcomer_takes_a_floor_over_whatever_its_clock_says(filling: bool) ->
     seat = council.behind
     far = time_at(START_MS + 60_000)
     council.ahead.state.horizons.promise(far)
-    seat.state.owns_data = not filling
+    seat.state.ring.owns_data = not filling
     council.show(council.ahead, seat)
     assert council.ahead.id in seat.state.horizons.heard
-    assert (seat.state.mint() > far) == filling
-    assert (council.restart(seat).state.mint() > far) == filling
+    assert (seat.state.dots.mint() > far) == filling
+    assert (council.restart(seat).state.dots.mint() > far) == filling
 
 
 def test_who_lost_its_promise_takes_a_horizon_over_whatever_its_clock_says() -> None:
@@ -187,7 +187,7 @@ def test_who_lost_its_promise_takes_a_horizon_over_whatever_its_clock_says() -> 
         assert council.behind.state.counters["promises_recalled"] == 1
         assert council.behind.state.horizons.watermark == agreed
     for seat in (council.behind, council.restart(council.behind)):
-        assert agreed < seat.state.mint() < far
+        assert agreed < seat.state.dots.mint() < far
 
 
 def test_horizons_are_shown_now_and_then() -> None:

@@ -24,23 +24,23 @@ def another_partition(council: Council) -> bytes:
     """A name in another partition that the same member drives."""
     state = council.driver.state
     names = (name_of(b"", b"%d" % number) for number in range(99))
-    partitions = {name: state.locate(name)[0][1] for name in names}
+    partitions = {name: state.ring.locate(name)[0][1] for name in names}
     return next(
         name
         for name, partition in partitions.items()
-        if partition != council.partition and state.owners_of(partition)[0] == state.node_id
+        if partition != council.partition and state.ring.owners_of(partition)[0] == state.node_id
     )
 
 
 def held(council: Council, name: bytes = NAME) -> list[bytes | None]:
-    partition = council.driver.state.locate(name)[0][1]
-    owners = council.driver.state.owners_of(partition)
+    partition = council.driver.state.ring.locate(name)[0][1]
+    owners = council.driver.state.ring.owners_of(partition)
     return [seat.held(name) for seat in council.seats if seat.id in owners]
 
 
 def owner(council: Council, *, owns: bool) -> Seat:
     """A member beside the driver that owns the partition, or does not."""
-    owners = council.driver.state.owners_of(council.partition)
+    owners = council.driver.state.ring.owners_of(council.partition)
     return next(seat for seat in council.others if (seat.id in owners) is owns)
 
 
@@ -97,7 +97,7 @@ def test_a_topology_that_comes_meanwhile_ends_it() -> None:
     council = up_to(RoundStep.ADOPT)
     seat = council.others[0]
     council.pass_on()
-    seat.state.epoch += 1
+    seat.state.ring.epoch += 1
     council.settle()
     answers = [answer for answer in council.under_way if type(answer[2]) is rounds.Agreed]
     assert answers == []

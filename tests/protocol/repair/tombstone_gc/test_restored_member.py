@@ -67,7 +67,7 @@ class Restored:
 @pytest.mark.slow
 def test_owners_acknowledge_no_write_that_they_drop() -> None:
     ring = Restored(3)
-    linked = ring.started.state.up
+    linked = ring.started.state.peers.up
     acknowledged = ring.acknowledged(lambda: len(linked) > 1)
     assert 0 < len(acknowledged) < len(NAMES), "some writes came too early"
     ring.cluster.run(60)

@@ -60,7 +60,7 @@ class Restored(Council):
     def names(self, count: int) -> list[bytes]:
         """Names of keys of the same partition."""
         names = (name_of(b"", b"%d" % number) for number in range(count * 100))
-        locate = self.restored.state.locate
+        locate = self.restored.state.ring.locate
         return [n for n in names if locate(n)[0][1] == self.partition][:count]
 
 
@@ -352,8 +352,8 @@ def test_a_row_that_came_in_without_a_fence_is_compared() -> None:
     council.pass_on()
     assert behind.store.begin(), "the disk stands still from here on"
     council.wait(limits.FENCE_SECONDS + 0.1)
-    key = behind.state.locate(NAME)[0]
-    behind.receive(ahead.id, m.Replicate(9, behind.state.epoch, 5000, [key], [DELETED]))
+    key = behind.state.ring.locate(NAME)[0]
+    behind.receive(ahead.id, m.Replicate(9, behind.state.ring.epoch, 5000, [key], [DELETED]))
     ahead.do(ahead.collector.gossip.show(behind.id))
     council.pass_on()
     for after in behind.store.finish():
@@ -368,7 +368,7 @@ def test_a_row_that_came_in_without_a_fence_is_compared() -> None:
 def test_a_hot_partition_does_not_starve_the_others() -> None:
     council = Restored()
     names = [name_of(b"", b"%d" % number) for number in range(200)]
-    name = {council.restored.state.locate(each)[0][1]: each for each in names}
+    name = {council.restored.state.ring.locate(each)[0][1]: each for each in names}
     hot, cold = min(name), max(name)
     for seat in council.seats[:2]:
         for partition in (hot, cold):

@@ -45,6 +45,6 @@ class ChangeChecks:
 
 
 def _asks_no_voter(process: Process, send: e.Send) -> str:
-    record = process.state.topology
+    record = process.state.ring.topology
     wrong = send.message.epoch == record.epoch and send.peer not in record.voters
     return "asks a member to vote that is no voter" if wrong else ""

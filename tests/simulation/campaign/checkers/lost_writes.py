@@ -123,7 +123,7 @@ class LostWrites:
     def _on_repeat(self, worker: Process, put: Put, at: int) -> None:
         request = put.request
         name, token = request.names[at], request.contexts[at] if request.contexts else b""
-        row = worker.state.locate(name)[0]
+        row = worker.state.ring.locate(name)[0]
         history = self._history.of(row)
         self._world.happened["lost writes repeated"] += 1
         put.repeated.add(name)
@@ -141,7 +141,7 @@ class LostWrites:
     def _on_read(self, worker: Process, put: Put, done: m.GetDone) -> None:
         put.all_answered = len(done.replicas) == self._world.plan.n
         for name, record, seal in zip(put.asked, done.records, done.seals, strict=False):
-            history = self._history.of(worker.state.locate(name)[0])
+            history = self._history.of(worker.state.ring.locate(name)[0])
             seen = history.seen(record)
             history.give(token_of(record, seal), seen.known)
             history.shown |= seen.known
@@ -154,7 +154,7 @@ class LostWrites:
             return
         request = put.request
         for at, (name, token) in enumerate(zip(request.names, reply.contexts, strict=True)):
-            row = worker.state.locate(name)[0]
+            row = worker.state.ring.locate(name)[0]
             found = sum(it.bit for it in self._alike(row, request, at)) & put.shown.get(name, 0)
             found |= put.evicted.get(name, 0) if request.delete else 0
             if name in put.repeated or not found:
@@ -176,8 +176,8 @@ class LostWrites:
     def _held(self, worker: Process, name: bytes, look) -> dict[Process, int]:
         """The writes that each running owner knows. The worker's member says who the owners are."""
         member = self._world.process_on(self._machines[worker])
-        if member is None or member.state.topology is None:
+        if member is None or member.state.ring.topology is None:
             return {}
-        row, owners = member.state.locate(name)
+        row, owners = member.state.ring.locate(name)
         running = [it for it in self._world.members() if it.state.node_id in owners]
         return {it: self._history.of(row).seen(look(it, row)).known for it in running}

@@ -86,9 +86,9 @@ class MembersAgree(Checker):
         """One step."""
         if process.committer is None:
             return
-        record = process.state.topology
+        record = process.state.ring.topology
         if event is None:
-            self._written[process] = self._durable[process] = process.state.stored_epoch
+            self._written[process] = self._durable[process] = process.state.ring.stored_epoch
         elif type(event) is e.TopologyStored:
             self._durable[process] = max(self._durable[process], event.epoch)
         if record is not None and self._seen.get(process) is not record:
@@ -217,16 +217,18 @@ class MembersAgree(Checker):
         at_once = is_request and getattr(asked, "id", None) == answers
         if kind in COMPARING and not at_once:
             return  # the rest of a comparison that began before
-        if not at_once and not state.is_member(state.node_id):
+        if not at_once and not state.ring.is_member(state.node_id):
             return  # it was served before the member was removed, and waited for a lease
         known = (self._durable if kind in COMPARING else self._written)[process]
-        if known < state.epoch:
-            self._report(f"{process.name} serves in epoch {state.epoch}, and has stored {known}")
+        if known < state.ring.epoch:
+            self._report(
+                f"{process.name} serves in epoch {state.ring.epoch}, and has stored {known}"
+            )
         if not at_once:
             return
-        assert state.topology is not None
-        version = max(state.topology.versions[p] for p in partitions_of(state, asked))
-        if not version <= (named := version_of(asked)) <= state.epoch:
+        assert state.ring.topology is not None
+        version = max(state.ring.topology.versions[p] for p in partitions_of(state, asked))
+        if not version <= (named := version_of(asked)) <= state.ring.epoch:
             text = f"{process.name} serves version {version} to one that knows {named}"
             self._report(text)
 

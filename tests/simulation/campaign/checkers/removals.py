@@ -20,7 +20,7 @@ class RemovalChecks:
         self._latest: RingRecord | None = None
 
     def watch(self, process: Process, *_: object) -> None:
-        before, record = self._latest, process.state.topology
+        before, record = self._latest, process.state.ring.topology
         if record is None or (before is not None and record.epoch <= before.epoch):
             return
         self._latest = record

@@ -98,7 +98,9 @@ class Operator:
         if region:
             missing = {it.node_id for it in record.members if it.region == region}
         else:
-            missing = record.region_of.keys() - (member.state.up - member.state.displaced)
+            missing = record.region_of.keys() - (
+                member.state.peers.up - member.state.peers.displaced
+            )
         lost = site.given_up
         if host in site.copies:
             lost = missing - {it.member.state.node_id for it in site.copies if it.member}
@@ -121,5 +123,5 @@ class Operator:
         if type(reply) is m.Failed:
             self._journal.note(f"{host.name}: the command is refused: {reply.detail}")
             host.messages.append(reply.detail)
-            if member.state.topology.recoveries != before.recoveries:
+            if member.state.ring.topology.recoveries != before.recoveries:
                 self._journal.report(Rule.MEMBERSHIP, "a refused command has changed the ring")

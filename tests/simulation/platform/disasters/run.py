@@ -214,7 +214,7 @@ class Disasters:
     def _check_spared(self) -> None:
         copies = {copy.machine.address for copy in self._site.copies}
         for host in self._spared:
-            if host.member and (refusal := host.member.state.refusal):
+            if host.member and (refusal := host.member.state.health.refusal):
                 self._journal.report(
                     Rule.MEMBERSHIP, f"{host.name} was spared, and stops: {refusal}"
                 )

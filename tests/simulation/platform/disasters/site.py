@@ -53,7 +53,7 @@ class Host:
 
     @property
     def record(self) -> RingRecord | None:
-        return self.member and self.member.state.topology
+        return self.member and self.member.state.ring.topology
 
     @property
     def ring(self) -> bytes:

@@ -40,9 +40,9 @@ LOOK_SECONDS: Final = 0.05
 def owners_in_order(state: ProcessState, name: bytes) -> list[NodeId]:
     """The owners of a channel, the first owner first. In a move, those that stay come first, and
     those that go last: subscribers may give these up a moment before they know it themselves."""
-    partition = partition_of(state.locate(name)[0])
-    groups = state.groups(partition)
-    owners = list(dict.fromkeys(chain(state.owners[partition], *groups)))
+    partition = partition_of(state.ring.locate(name)[0])
+    groups = state.ring.groups(partition)
+    owners = list(dict.fromkeys(chain(state.ring.owners[partition], *groups)))
     if len(groups) > 1:
         owners.sort(key=lambda owner: (owner not in groups[1], owner not in groups[0]))
     return owners
@@ -95,7 +95,7 @@ class ChannelPublisher:
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.OVERLOADED, text))]
         id, now = self._state.new_id(), self._state.clock.monotonic()
         if not request.publisher:
-            numbers = self._state.message_numbers
+            numbers = self._state.requests.message_numbers
             numbers.identity = numbers.identity or int.from_bytes(self._state.rng.randbytes(8)) | 1
             request = numbers.give(request, now)
         self.calls[id] = PendingPublish(id, origin, request, now)
@@ -148,14 +148,16 @@ class ChannelPublisher:
     def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         """Send a call, fail it, or leave it waiting."""
         state = self._state
-        if call.epoch > state.epoch or now < call.pause:
+        if call.epoch > state.ring.epoch or now < call.pause:
             return []
         for owner in owners_in_order(state, call.request.names[0]):
             if owner in call.tried:
                 continue
-            if owner in state.up and (owner in state.features.levels or owner == state.node_id):
+            if owner in state.peers.up and (
+                owner in state.features.levels or owner == state.node_id
+            ):
                 return self._send(call, owner, now)
-            if state.connecting.get(owner, 0) > now:
+            if state.peers.connecting.get(owner, 0) > now:
                 return []
         if turn := next_attempt(state, call.request, call.deadline, has_waited=call.pause > -inf):
             call.tried.clear()
@@ -169,11 +171,15 @@ class ChannelPublisher:
         self._unsent.remove(call.id)
         call.member, call.late = member, now + self._state.patience(LATE_SECONDS, (member,))
         budget_ms = max(1, round((call.deadline - now) * 1000))
-        return [Send(member, m.Publish(call.id, self._state.version, budget_ms, *call.request[3:]))]
+        return [
+            Send(member, m.Publish(call.id, self._state.ring.version, budget_ms, *call.request[3:]))
+        ]
 
     def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
         """Whether another owner could be tried."""
-        owners = self._state.up.intersection(owners_in_order(self._state, call.request.names[0]))
+        owners = self._state.peers.up.intersection(
+            owners_in_order(self._state, call.request.names[0])
+        )
         return bool(owners.difference(call.tried, [member]))
 
     def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:
@@ -218,7 +224,7 @@ class ChannelPublisher:
         self._unsent.discard(call.id)
         self._bytes -= len(call.request.value)
         if not may_be_published:
-            self._state.message_numbers.take_back(call.request)
+            self._state.requests.message_numbers.take_back(call.request)
 
 
 class WorkerPublisher(ChannelPublisher):

@@ -66,7 +66,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         super().__init__(state)
         self._reach = reach
         self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, self)
-        self._epoch = state.epoch
+        self._epoch = state.ring.epoch
         self._by_name: dict[bytes, SubscribedChannel] = {}
         self._by_handle: dict[int, SubscribedChannel] = {}
         # The channels with newcomers, with an owner that is not heard, and that are not confirmed.
@@ -83,8 +83,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         self.polls.on_peer_down(peer)
 
     def flush(self, now: float) -> list[Effect]:
-        if self._epoch != self.state.epoch:
-            self._epoch = self.state.epoch
+        if self._epoch != self.state.ring.epoch:
+            self._epoch = self.state.ring.epoch
             for channel in self._by_name.values():
                 self._place(channel)
         if now >= self._review_due:
@@ -109,7 +109,6 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         self._starting[channel] = None
         for owner in channel.owners:
             self.polls.add(owner, channel.handle, name)
-        self.state.subscriptions += 1
         return channel
 
     def unsubscribe(
@@ -117,7 +116,6 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     ) -> None:
         channel.newcomers.pop((session, handle), None)
         channel.subscribers.pop((session, handle), None)
-        self.state.subscriptions -= 1
         if channel.newcomers:
             return
         self._starting.pop(channel, None)
@@ -202,7 +200,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     def _place(self, channel: SubscribedChannel) -> None:
         """Find the owners of a channel, and subscribe at those that are new."""
         state, before = self.state, channel.owners
-        channel.groups = state.groups(partition_of(state.locate(channel.name)[0]))
+        channel.groups = state.ring.groups(partition_of(state.ring.locate(channel.name)[0]))
         channel.owners = owners_in_order(state, channel.name)
         for owner in before:
             if owner not in channel.owners:
@@ -231,7 +229,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
 
     def _is_gone(self, owner: NodeId) -> bool:
         """Whether neither this member reaches an owner, nor those that it has asked to try."""
-        if owner in self.state.up:
+        if owner in self.state.peers.up:
             return False
         gossiped = self._reach.gossiped_state(owner)
         return gossiped is None or gossiped >= ProbedState.SUSPECT

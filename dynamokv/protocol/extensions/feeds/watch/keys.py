@@ -99,7 +99,7 @@ class KeySessions(FeedSessions[KeyWatch]):
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
         self.polls = OwnerPolls(state, Feed.REPLICAS, self)
-        self._version = state.version
+        self._version = state.ring.version
         self._bytes = 0
         self._by_name: dict[bytes, KeyWatch] = {}
         self._by_handle: dict[int, KeyWatch] = {}
@@ -121,7 +121,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         self.polls.on_peer_down(peer)
 
     def flush(self, now: float) -> list[Effect]:
-        if self._version != self.state.version:
+        if self._version != self.state.ring.version:
             self._follow_topology()
         effects = self._repair(now) if now >= self._repair_due else []
         return effects + super().flush(now) + self.polls.flush(now, self.hold)
@@ -139,7 +139,7 @@ class KeySessions(FeedSessions[KeyWatch]):
     def subscribe(self, session: FeedSession[KeyWatch], handle: int, name: bytes) -> KeyWatch:
         watch, now = self._by_name.get(name), self.state.clock.monotonic()
         if watch is None:
-            watch = KeyWatch(self.state.new_id(), name, self.state.locate(name)[0])
+            watch = KeyWatch(self.state.new_id(), name, self.state.ring.locate(name)[0])
             self._by_name[name] = self._by_handle[watch.handle] = watch
             self._place(watch)
         watch.newcomers[session, handle] = now
@@ -158,8 +158,8 @@ class KeySessions(FeedSessions[KeyWatch]):
                 self._end(watch)
 
     def contents(self, session: FeedSession[KeyWatch], now: float) -> Contents:
-        assert self.state.topology is not None
-        secret, size = self.state.topology.context_key, 0
+        assert self.state.ring.topology is not None
+        secret, size = self.state.ring.topology.context_key, 0
         handles, found, seals = list[int](), list[bytes](), list[bytes]()
         for handle in list(session.changed):
             if is_full(size):
@@ -308,7 +308,7 @@ class KeySessions(FeedSessions[KeyWatch]):
 
     def _place(self, watch: KeyWatch) -> None:
         """Find the owners of a key. None of them has reported it yet."""
-        watch.groups = self.state.groups(partition_of(watch.key))
+        watch.groups = self.state.ring.groups(partition_of(watch.key))
         watch.copies, watch.witnesses = {}, []
         self._by_groups.setdefault(watch.groups, {})[watch] = None
         self._unsettle(watch)
@@ -330,7 +330,7 @@ class KeySessions(FeedSessions[KeyWatch]):
             self._asked[owner].pop(watch.handle, None)
 
     def _follow_topology(self) -> None:
-        self._version = self.state.version
+        self._version = self.state.ring.version
         for known in (self.polls, self._by_groups, self._confirmed, self._asked):
             known.clear()
         for watch in self._by_name.values():

@@ -29,7 +29,7 @@ class WatchedReplicas(FeedSessions[bytes]):
 
     def __init__(self, state: NodeState) -> None:
         super().__init__(state)
-        self._watchers = state.watched
+        self._watchers = state.store.watched
         self._unread: dict[FeedSession[bytes], list[int]] = {}
 
     def on_changed(self, keys: Iterable[bytes]) -> None:
@@ -39,7 +39,7 @@ class WatchedReplicas(FeedSessions[bytes]):
                 self.mark(session, handle)
 
     def subscribe(self, session: FeedSession[bytes], handle: int, name: bytes) -> bytes:
-        key, _ = self.state.locate(name)
+        key, _ = self.state.ring.locate(name)
         self._watchers.setdefault(key, {})[session, handle] = None
         self.mark(session, handle)
         return key
@@ -53,7 +53,7 @@ class WatchedReplicas(FeedSessions[bytes]):
             self._unread.pop(session, None)
 
     def objection(self, session: FeedSession[bytes]) -> Failed | None:
-        if session.version == self.state.version:
+        if session.version == self.state.ring.version:
             return None
         return Failed.because(0, FailedCode.REGROUP, MOVED)
 
@@ -78,10 +78,10 @@ class WatchedReplicas(FeedSessions[bytes]):
 
     def _read(self, key: bytes) -> bytes | None:
         state, partition = self.state, partition_of(key)
-        if eligibility.why_not(state, eligibility.COUNT, (partition,)):
+        if state.health.why_not(eligibility.COUNT, (partition,)):
             return None
         try:
             return state.reader.visible(key) or records.ABSENT
         except StorageError:
-            state.damaged_read([partition])
+            state.health.on_failed_read([partition])
             return None

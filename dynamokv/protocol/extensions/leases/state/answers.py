@@ -113,7 +113,7 @@ class HeldAnswers:
     def answer(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         state = self._state
-        now, owners = state.clock.monotonic(), state.shared_owners or self._owners(shown.keys)
+        now, owners = state.clock.monotonic(), state.ring.shared_owners or self._owners(shown.keys)
         if shown.keys and is_barrier_row(shown.keys[0]):
             # It stands for a write of other keys, which no coordinator has answered.
             self._copies.clear()
@@ -132,7 +132,7 @@ class HeldAnswers:
             self.due = min(self.due, now + self._late, lease.until, operation.deadline)
             if holder not in shown.awaited:
                 effects += self._ask(holder, held)
-        state.idle_until = min(state.idle_until, self.due)
+        state.deadlines.idle_until = min(state.deadlines.idle_until, self.due)
         return effects
 
     def invalidate(self, peer: bytes, request: Invalidate) -> list[Effect]:
@@ -175,7 +175,7 @@ class HeldAnswers:
         return []
 
     def _owners(self, keys: Sequence[bytes]) -> Iterable[NodeId]:
-        owners = self._state.owners
+        owners = self._state.ring.owners
         return dict.fromkeys([owner for key in keys for owner in owners[partition_of(key)]])
 
     def _ask(self, holder: NodeId, held: _Held) -> list[Effect]:

@@ -88,12 +88,12 @@ class LeasedCopies:
         if (copy := self.table.get(name)) is not None:
             self.table_reads += 1
             return copy
-        key = self._state.locate(name)[0]
+        key = self._state.ring.locate(name)[0]
         if self.ended and key in self.settled.unsettled:
             self.settle_ended()
         if key not in self.settled or self.seconds_left() <= 0:
             return None
-        record, clears = self.durable(key), self._state.clears
+        record, clears = self.durable(key), self._state.ring.clears
         if record is None or (clears and has_cleared_value(clears, key, record)):
             return None
         self.store_reads += 1
@@ -130,7 +130,7 @@ class LeasedCopies:
     def follow_writes(self, *, follows: bool) -> None:
         """Begin or end listening to the store. There are no copies without that."""
         self._reader.on_stage = self._on_stage if follows else None
-        self.settled.forget(range(len(self._state.owners)))
+        self.settled.forget(range(len(self._state.ring.owners)))
 
     def _on_stage(self, rows: Sequence[Row]) -> None:
         self.writes += len(rows)
@@ -195,7 +195,7 @@ class LeasedCopies:
         """Take a coordinator's read for an own one, if the key has not changed meanwhile."""
         record = self.settled.unsettled.get(key, -inf) < began and self.durable(key)
         if record and self._copy_of(key, record) == encode_outcome(*done[1:]):
-            self.after_read(began, [key], [record], self._state.owners[partition_of(key)])
+            self.after_read(began, [key], [record], self._state.ring.owners[partition_of(key)])
 
     def _record_with(self, key: bytes, digest: int) -> bytes | None:
         record = self.durable(key)
@@ -209,7 +209,7 @@ class LeasedCopies:
 
     def _copy_of(self, key: bytes, record: bytes) -> bytes:
         if not is_atomic_row(key):
-            topology = self._state.topology
+            topology = self._state.ring.topology
             assert topology is not None
             return seal_of(records.context_bytes(record), key, topology.context_key) + record
         register = latest(record)

@@ -118,10 +118,10 @@ class Grants:
 
     def on_topology_changed(self) -> None:
         state = self._state
-        moves = state.topology is not None and any(state.topology.moves)
-        self.outdated = set(self.leases) if moves or state.clears else set()
-        self.former = set(self.leases).difference(state.member_ids)
-        for peer in self.pauses.keys() - state.member_ids:
+        moves = state.ring.topology is not None and any(state.ring.topology.moves)
+        self.outdated = set(self.leases) if moves or state.ring.clears else set()
+        self.former = set(self.leases).difference(state.ring.member_ids)
+        for peer in self.pauses.keys() - state.ring.member_ids:
             del self.pauses[peer]
 
     @property
@@ -174,7 +174,7 @@ class Grants:
 
     def make_notices(self) -> None:
         """Sort the settled writes by their holders."""
-        owners = self._state.owners
+        owners = self._state.ring.owners
         for holder, lease in self.leases.items() if owners else ():
             news = (
                 (key, digest)

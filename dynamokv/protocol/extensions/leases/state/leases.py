@@ -84,7 +84,7 @@ class Leases:
 
     def show_no_older(self, key: bytes, record: bytes) -> None:
         """This process has shown a record, whose write may not have ended. Drop any other copy."""
-        if self._state.node_id not in self._state.owners_of(partition_of(key)):
+        if self._state.node_id not in self._state.ring.owners_of(partition_of(key)):
             self.copies.distrust_borrowed(key[ROW_PREFIX_BYTES:])
         elif self.leased:
             self.copies.drop_others([key], [digest(record)])
@@ -92,7 +92,7 @@ class Leases:
     def on_loss(self) -> None:
         """The store has lost writes, so none of its records is a copy."""
         self.copies.clear()
-        self.copies.settled.forget(range(len(self._state.owners)))
+        self.copies.settled.forget(range(len(self._state.ring.owners)))
 
     def on_damage(self, partitions: Collection[int], *, is_new: bool) -> None:
         """A read of these partitions has failed, so their records are no copies."""

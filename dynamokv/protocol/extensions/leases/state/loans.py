@@ -144,7 +144,7 @@ class Loans:
         self._note_own_stall(now)
         self.recalls[id] = _Recall(loan, loan.peer, keys, now, is_total, self._own_stalls)
         self.unsent.append(Send(loan.peer, Recall(id, names)))
-        self.due, state.idle_until = now, -inf
+        self.due, state.deadlines.idle_until = now, -inf
 
     def flush(self) -> list[Effect]:
         """The recalls to send. If no step asks for them, the next tick does."""

@@ -74,8 +74,8 @@ class LeaseTerm:
             self._has_row = False
             return [Write(reader.stage([(LONG_LEASES_ROW, None)]))]
         # An earlier release would ignore the row. Regions keep such releases out already.
-        has_regions = state.topology is not None and state.topology.regions
-        if not (has_regions or state.may_use(Feature.LONG_LEASES)):
+        has_regions = state.ring.topology is not None and state.ring.topology.regions
+        if not (has_regions or state.ring.may_use(Feature.LONG_LEASES)):
             return []
         if LONG_LEASES_ROW in reader.staged:
             return []

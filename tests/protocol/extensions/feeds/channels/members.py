@@ -59,4 +59,4 @@ class Member(SingleNode):
 
     def send(self, peer, request):
         """A request of a peer that knows the topology."""
-        self.receive(peer, request._replace(version=self.state.version))
+        self.receive(peer, request._replace(version=self.state.ring.version))

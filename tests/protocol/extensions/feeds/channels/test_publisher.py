@@ -169,7 +169,7 @@ def test_a_member_keeps_the_numbers_of_a_worker_and_follows_the_topology():
     node.step(e.Request(1, publish(9)))
     node.refresh(A, node.take(m.Publish, A)[0].id, renewed(node.topology))
     [again] = node.take(m.Publish, A)
-    assert (again.version, again[3:]) == (node.state.version, publish(9)[3:])
+    assert (again.version, again[3:]) == (node.state.ring.version, publish(9)[3:])
     node.step(e.Forget(1))
     node.receive(A, m.Published(again.id))
     assert not node.take(m.Published)

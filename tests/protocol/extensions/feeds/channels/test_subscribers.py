@@ -111,7 +111,7 @@ def test_an_owner_that_is_gone_leaves_one_gap_and_another_when_it_returns(node):
     assert node.records() == [GAP, message(1), message(2)]
     assert not node.later()
     node.step(e.PeerUp(A))
-    node.state.up.add(A)
+    node.state.peers.up.add(A)
     node.after(0.1)
     node.report(A, SUBSCRIBED, message(3))
     assert node.records() == [GAP, message(3)]
@@ -161,7 +161,7 @@ def test_only_a_change_of_its_own_owners_concerns_a_channel(node):
 def test_the_owners_are_polled_until_the_last_subscription_has_ended(node):
     node.poll([2, 3])
     node.poll(dropped=[1, 2])
-    assert node.state.subscriptions == 1
+    assert node.node.feeds.channels.subscriptions == 1
     node.poll(dropped=[3])
     node.report(A, message(1))
     assert not node.got()

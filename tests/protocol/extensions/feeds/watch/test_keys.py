@@ -30,7 +30,9 @@ class Watching(SingleNode):
         self.polls, self.news, self.handles, self.number, self.old = {}, [], {}, 0, old
         super().__init__(count)
         self.key = self.name(mine=count == 3)
-        self.a, self.b, *self.rest = [it for it in self.state.locate(self.key)[1] if it != self.me]
+        self.a, self.b, *self.rest = [
+            it for it in self.state.ring.locate(self.key)[1] if it != self.me
+        ]
 
     def step(self, event):
         effects = super().step(event)
@@ -103,7 +105,9 @@ def test_a_member_counts_its_own_copy():
     node.report(node.a, b"")
     assert node.take().records == [b""]
     node.report(node.a, V1)
-    node.receive(node.a, m.Replicate(0, 1, 0, [node.state.locate(node.key)[0]], [V1], m.REPAIR))
+    node.receive(
+        node.a, m.Replicate(0, 1, 0, [node.state.ring.locate(node.key)[0]], [V1], m.REPAIR)
+    )
     node.durable()
     assert node.take().records == [V1]
 
@@ -259,7 +263,7 @@ def test_an_answer_from_another_member_does_not_count(node):
 def test_new_owners_of_partitions_begin_all_sessions_again(node):
     node.polls.clear()
     node.learn(renewed(node.topology))
-    assert [(it.number, it.version) for it in node.polls[node.a]] == [(1, node.state.version)]
+    assert [(it.number, it.version) for it in node.polls[node.a]] == [(1, node.state.ring.version)]
 
 
 def test_nothing_is_left_of_a_key_without_subscribers(node):
@@ -276,8 +280,8 @@ def test_nothing_is_left_of_a_key_without_subscribers(node):
 
 def test_large_states_take_several_answers(node):
     names = [name_of(b"", b"%d" % number) for number in range(999)]
-    groups = node.state.locate(node.key)[1]
-    names = [it for it in names if node.state.locate(it)[1] == groups and it != node.key][:2]
+    groups = node.state.ring.locate(node.key)[1]
+    names = [it for it in names if node.state.ring.locate(it)[1] == groups and it != node.key][:2]
     node.poll({2: names[0], 3: names[1]})
     node.news.clear()
     large = record((ELSE, NOW, bytes(limits.FRAME_BYTES_TARGET)))
@@ -299,7 +303,7 @@ def test_a_ring_with_a_member_of_an_earlier_release_refuses_watches():
     node.poll({1: node.key})
     refusal = node.take()
     assert refusal.code == m.FailedCode.UNSUPPORTED
-    assert node.state.address_of(node.peers[3]) in refusal.detail
+    assert node.state.ring.address_of(node.peers[3]) in refusal.detail
     assert not node.polls
 
 

@@ -73,7 +73,7 @@ def test_a_quiet_poll_is_answered_after_its_hold_time(owner):
 
 def test_a_later_poll_causes_the_waiting_one_to_be_answered(owner):
     assert only(m.News, owner.poll(dropped=[1, 99])).id == 2
-    assert not owner.state.watched
+    assert not owner.state.store.watched
 
 
 def test_a_session_that_is_not_polled_again_is_forgotten(owner):
@@ -82,18 +82,18 @@ def test_a_session_that_is_not_polled_again_is_forgotten(owner):
     owner.wait(sessions.LAPSE_SECONDS - 0.1)
     owner.poll(session=8)
     owner.after(0.1)
-    assert len(owner.state.watched[owner.row]) == 1
+    assert len(owner.state.store.watched[owner.row]) == 1
     assert only(m.Failed, owner.poll(number=3)).code == REPEAT
     owner.after(0.5)
     owner.after(sessions.LAPSE_SECONDS)
-    assert not owner.state.watched
+    assert not owner.state.store.watched
     assert not owner.node.feeds.active
 
 
 def test_a_gap_in_the_polls_ends_the_session(owner):
     answers = [it.message for it in of(e.Send, owner.poll(number=4))]
     assert [(it.id, it.code) for it in answers] == [(2, REPEAT), (4, REPEAT)]
-    assert not owner.state.watched
+    assert not owner.state.store.watched
 
 
 def test_a_session_ends_when_partitions_have_new_owners(owner):
@@ -101,7 +101,7 @@ def test_a_session_ends_when_partitions_have_new_owners(owner):
     effects = owner.poll()
     codes = [it.message.code for it in of(e.Send, effects) if type(it.message) is m.Failed]
     assert codes == [m.FailedCode.REGROUP, REPEAT]
-    assert only(m.KnownEpoch, effects).epoch == owner.state.epoch
+    assert only(m.KnownEpoch, effects).epoch == owner.state.ring.epoch
 
 
 def test_a_closing_member_fails_its_polls(owner):
@@ -132,7 +132,7 @@ def test_large_records_take_several_answers_and_only_the_last_confirms():
 def test_a_copy_that_cannot_be_read_confirms_nothing_until_it_can(fault):
     owner = Owner()
     owner.hold(V1)
-    unreadable = owner.store.disk.damaged if fault == "damaged" else owner.state.unprepared
+    unreadable = owner.store.disk.damaged if fault == "damaged" else owner.state.ring.unprepared
     unreadable.add(owner.row if fault == "damaged" else partition_of(owner.row))
     assert only(m.News, owner.poll([NAME]))[3:] == ([], [], [], [1])
     unreadable.clear()
@@ -144,7 +144,7 @@ def test_the_other_keys_of_a_session_stay_when_one_is_dropped():
     owner = Owner()
     owner.poll([NAME, name_of(b"", b"other")])
     owner.poll(dropped=[2])
-    assert list(owner.state.watched) == [owner.row]
+    assert list(owner.state.store.watched) == [owner.row]
 
 
 def test_a_waiting_poll_brings_the_next_tick_forward():
@@ -157,6 +157,6 @@ def test_a_waiting_poll_brings_the_next_tick_forward():
 
 
 def test_a_new_actor_is_stored_also_after_an_event_of_a_feed(owner):
-    owner.state.take_new_actor()
+    owner.state.dots.take_new_actor()
     assert of(e.Write, owner.poll())
-    assert not owner.state.amnesia
+    assert not owner.state.dots.has_new_actor

@@ -1,0 +1,67 @@
+"""What a process knows of the other members at this moment: who is up, slow or stopping.
+
+Unlike the topology, this is a local opinion. It decides whom a request asks, but never how many
+answers it needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from dynamokv import limits
+from dynamokv.types import NodeId
+
+
+class Peers:
+    """The members, by their condition. A member counts itself as linked and up.
+
+    Attributes:
+        linked: those with a working connection.
+        connecting: those that a client begins to connect to, and until when it waits for that.
+        link_has_failed: asks the transport whether a link is neither up nor being connected.
+        up: linked members that the failure detector trusts. Requests are sent to these.
+        slow: members of ``up`` that are asked last where there is a choice.
+        late: those whose answers were late since the failure detector last checked.
+        full: those whose disks refuse writes, this one included. Others count them as slow.
+        stopping: those that have said that they stop, and until when they should have.
+        in_doubt: those that have said that they may have lost writes.
+        unheard: those that have yet to say what they remember of this member's earlier runs.
+        displaced: those at whose addresses another process has answered last.
+        seen_up: those that have been up before.
+        greeted_by: those whose own connection to this process has worked.
+        changed_at: when each last went or came, or got a new topology while it was up.
+        returned: when each that was unreachable came back.
+    """
+
+    def __init__(self, node_id: NodeId) -> None:
+        self.linked: set[NodeId] = {node_id} if node_id else set()
+        self.connecting: dict[NodeId, float] = {}
+        self.link_has_failed: Callable[[bytes], bool] = lambda _: True
+        self.up: set[NodeId] = set(self.linked)
+        self.slow: set[NodeId] = set()
+        self.late: dict[NodeId, None] = {}
+        self.full: set[NodeId] = set()
+        self.stopping: dict[NodeId, float] = {}
+        self.in_doubt: set[NodeId] = set()
+        self.unheard: set[NodeId] = set()
+        self.displaced: set[NodeId] = set()
+        self.seen_up: set[NodeId] = set()
+        self.greeted_by: set[NodeId] = set()
+        self.changed_at: dict[NodeId, float] = {}
+        self.returned: dict[NodeId, float] = {}
+
+    def on_new_topology(self, members: Iterable[NodeId], now: float) -> None:
+        away = {peer: at for peer, at in self.changed_at.items() if peer not in self.up}
+        self.changed_at = {peer: away.get(peer, now) for peer in members}
+
+    def recently_returned(self, now: float) -> set[NodeId]:
+        """Peers that were unreachable until recently: they may have missed writes."""
+        horizon = now - limits.RETURNED_PEER_SECONDS
+        self.returned = {peer: at for peer, at in self.returned.items() if at > horizon}
+        return set(self.returned)
+
+    def forget(self, peer: NodeId) -> None:
+        """Drop what is known of a former member."""
+        self.seen_up.discard(peer)
+        self.greeted_by.discard(peer)
+        self.returned.pop(peer, None)

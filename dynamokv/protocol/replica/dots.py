@@ -1,0 +1,57 @@
+"""Creates the dots of this member's writes.
+
+A *dot* names one version of a key: the *actor* id of the member that created it, and a timestamp
+of that member's hybrid logical clock. A vector clock keeps the latest timestamp of each actor, and
+so covers all earlier dots of that actor.
+"""
+
+from __future__ import annotations
+
+from dynamokv import limits
+from dynamokv.causality.hlc import HybridClock, time_at
+from dynamokv.causality.vector_clock import Context, known_until
+from dynamokv.ports import Clock, Rng
+from dynamokv.protocol.replica.identity import new_actor
+from dynamokv.types import Actor
+
+
+class DotSource:
+    """The actor id and the clock of one member.
+
+    Attributes:
+        has_new_actor: the actor id has changed, and has yet to be written to the disk.
+        lacks_writes: it has changed because the store lacks a write, which has yet to be logged.
+    """
+
+    def __init__(self, actor: Actor, hybrid: HybridClock, clock: Clock, rng: Rng) -> None:
+        self.actor, self.hybrid, self.clock, self._rng = actor, hybrid, clock, rng
+        self.has_new_actor = self.lacks_writes = False
+
+    def mint(self, *contexts: Context) -> int:
+        """A timestamp for a new dot of this node's actor, later than all that ``contexts``
+        know of it."""
+        above = 0
+        for context in contexts:
+            above = max(above, known_until(context, self.actor))
+        return self.hybrid.tick(self.clock.wall_ms(), above)
+
+    def next_ceiling(self) -> int:
+        """A hybrid time above all that this node has used, and above the ceilings that members with
+        the same wall clock have stored so far."""
+        ahead = time_at(self.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
+        return max(ahead, self.hybrid.last, self.hybrid.ceiling)
+
+    def take_new_actor(self, *, regained: bool = False) -> None:
+        """Take a new actor id, because other replicas may know a write of this node that its store
+        lacks. ``regained``: it has deleted the write itself, with a partition that comes back.
+
+        Under the old id, the next write's version vector would cover the lost write, and erase it.
+        """
+        self.actor = new_actor(self._rng)
+        self.has_new_actor = True
+        self.lacks_writes |= not regained
+
+    def on_actor_written(self) -> bool:
+        """The new actor id is on its way to the disk. Returns whether a lost write caused it."""
+        lacked_writes, self.has_new_actor, self.lacks_writes = self.lacks_writes, False, False
+        return lacked_writes

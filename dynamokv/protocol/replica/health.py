@@ -1,0 +1,171 @@
+"""The health of this member's replica, and what it may be used for.
+
+Other parts report what has happened by the ``on_...`` methods, and assign no attribute. Before they
+use the copy, they ask ``why_not``. The fast path tests only ``is_fully_eligible``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from dynamokv.ports import Reader
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.overload.admission import Refusal
+from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.doubt import Cause, PartitionsInDoubt
+from dynamokv.protocol.replica.eligibility import DAMAGED, MOVING, Condition, Use
+from dynamokv.protocol.replica.trees import MerkleTrees
+
+
+class ReplicaHealth:
+    """What is wrong with one member's copy, if anything.
+
+    Args:
+        on_damage: gets the partitions of each failed read, and whether any was readable until now.
+
+    Attributes:
+        is_fully_eligible: the member is in service, and all its partitions count in quorums.
+        doubt: the partitions in which it may lack writes that it has acknowledged.
+        in_grace: it has just started, and waits for peers to confirm that its data is current.
+        refusal: why it serves nothing: it is in no ring any more, or a rival ring outranks it.
+        closing: a clean shutdown is in progress, and nothing new is accepted.
+        writable: its disk takes writes, as far as is known.
+        memory_full: the refusal of new data, while its store has reached its bound. Any thread may
+            change this, so read it once and use that.
+        was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
+            lost.
+        store_forgot: the store found data missing when it was opened, and that is not handled yet.
+        store_damaged: it may have lost synced writes, and does not know of which keys.
+    """
+
+    def __init__(
+        self,
+        reader: Reader,
+        ring: RingMap,
+        trees: MerkleTrees,
+        on_damage: Callable[[set[int], bool], None],
+    ) -> None:
+        self._reader, self._ring, self._trees, self._on_damage = reader, ring, trees, on_damage
+        self.doubt, self.refusal = PartitionsInDoubt(reader), ""
+        self.is_fully_eligible = self.writable = self.was_clean = True
+        self.in_grace = self.closing = self.store_forgot = self.store_damaged = False
+        self.memory_full: Refusal | None = None
+
+    def why_not(self, use: Use, partitions: Iterable[int] = ()) -> Condition | None:
+        """Why the copies of these partitions are not fit for this use; ``None`` if they are.
+        Without partitions, only the conditions of the whole member are tested."""
+        ring = self._ring
+        if MOVING in use and any(map(ring.is_moving, partitions := tuple(partitions))):
+            return MOVING
+        # Other threads ask too. A doubt begins before the grace period ends, so keep this order.
+        if self.in_grace and eligibility.JUST_STARTED in use:
+            return eligibility.JUST_STARTED
+        if self.doubt.partitions and eligibility.ANY_DOUBT in use:
+            return eligibility.ANY_DOUBT
+        if not self.writable and eligibility.READ_ONLY in use:
+            return eligibility.READ_ONLY
+        if self.refusal and eligibility.REFUSING in use:
+            return eligibility.REFUSING
+        is_damaged = self._trees.unreadable or (DAMAGED in use and self._reader.quarantined())
+        if is_damaged or ring.unprepared or self.doubt.partitions:
+            return self._why_not_these(use, tuple(partitions))
+        return None
+
+    def _why_not_these(self, use: Use, partitions: tuple[int, ...]) -> Condition | None:
+        ring, unreadable = self._ring, self._trees.unreadable
+        for condition, affected in (
+            (eligibility.UNPREPARED, ring.unprepared),
+            (eligibility.IN_DOUBT, self.doubt.partitions.keys()),
+            (eligibility.UNREADABLE, unreadable.keys()),
+        ):
+            if condition in use and not affected.isdisjoint(partitions):
+                return condition
+        # An only owner has nobody to wait for, and goes on with what it can read.
+        waiting = (unreadable.has_loss(it) and len(ring.owners[it]) > 1 for it in partitions)
+        return DAMAGED if DAMAGED in use and any(waiting) else None
+
+    def status(self) -> dict[str, str]:
+        """The uses for which some partition of this member is not fit, each with the reason."""
+        ring, uses = self._ring, eligibility.USES.items()
+        own = [it for it in range(len(ring.owners)) if ring.node_id in ring.replicas(it)]
+        return {name: why for name, use in uses if (why := self.why_not(use, own))}
+
+    # --- the member starts and stops --------------------------------------------------------------
+
+    def on_opened(self, *, was_clean: bool, forgot: bool, damaged: bool) -> None:
+        self.was_clean, self.store_forgot, self.store_damaged = was_clean, forgot, damaged
+
+    def on_start(self, partitions: int) -> None:
+        """Resume the doubt of an earlier run, in a ring with this many partitions."""
+        self.doubt.load(partitions, damaged=self.store_damaged)
+        self._review()
+
+    def on_grace(self, *, begins: bool) -> None:
+        self.in_grace = begins
+        self._review()
+
+    def on_refusal(self, why: str) -> None:
+        """The member has to stop serving for this reason. Without one, it may serve again."""
+        self.refusal = why
+        self._review()
+
+    def on_closing(self) -> None:
+        self.closing = True
+        self._review()
+
+    # --- partitions move --------------------------------------------------------------------------
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """These partitions have other owners, so their earlier comparisons end no doubt."""
+        doubt, count = self.doubt, len(self._ring.owners)
+        if count and doubt.partitions:
+            # Without a topology, the number of partitions was not known.
+            doubt.partitions = {p: peers for p, peers in doubt.partitions.items() if p < count}
+            doubt.begin(doubt.partitions.keys() & changed, doubt.cause)
+        self._review()
+
+    def on_prepared(self, partition: int) -> None:
+        """The rows of an earlier copy are deleted, so the partition may take writes."""
+        self._ring.unprepared.discard(partition)
+        self._review()
+
+    # --- the store fails and recovers -------------------------------------------------------------
+
+    def on_disk(self, *, takes_writes: bool) -> None:
+        self.writable = takes_writes
+
+    def on_bound(self, refusal: Refusal | None) -> None:
+        """The store has reached its bound. With ``None``, it has room again."""
+        self.memory_full = refusal
+
+    def on_failed_read(self, partitions: Iterable[int]) -> None:
+        """Mark these partitions for repair: other owners must restore what cannot be read."""
+        damaged = set(partitions)
+        news = [partition for partition in damaged if self._trees.cannot_read(partition)]
+        self._on_damage(damaged, bool(news))
+
+    def on_lost_record(self, partition: int) -> None:
+        """A write replaces a damaged record. Its key is readable again, but may be out of date."""
+        self.on_failed_read([partition])
+        if self._ring.other_owners(partition):
+            self.on_lost_writes([partition], Cause.DAMAGE)
+
+    def on_lost_writes(self, partitions: Iterable[int], cause: Cause) -> None:
+        self.doubt.begin(partitions, cause)
+        self._review()
+
+    def on_loss_handled(self) -> None:
+        """A new actor id is durable, so the store need not report its loss again."""
+        self.store_forgot = False
+
+    def on_caught_up(self, partitions: Iterable[int]) -> None:
+        """This member has fetched all that the other owners hold of these partitions."""
+        for partition in partitions:
+            del self.doubt.partitions[partition]
+        self._review()
+
+    def _review(self) -> None:
+        is_in_service = not (self.in_grace or self.refusal or self.closing)
+        self.is_fully_eligible = is_in_service and not (
+            self.doubt.partitions or self._ring.unprepared
+        )

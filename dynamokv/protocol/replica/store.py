@@ -1,0 +1,149 @@
+"""Reads this member's records, and merges those of other replicas into them.
+
+A *record* holds the concurrent versions (siblings) of one key, and a vector clock, its *context*.
+A merge keeps each version that the other record's context does not show to be replaced. Nothing
+here writes: the caller puts the merged record into a ``Write`` effect.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.causality.vector_clock import Context, dominates, known_until
+from dynamokv.errors import StorageError
+from dynamokv.ports import Bounded, Reader
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.replica.dots import DotSource
+from dynamokv.protocol.replica.health import ReplicaHealth
+from dynamokv.protocol.replica.horizons import HorizonTable, KeptOut, has_ended
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
+
+LAG_SAMPLES = 1024
+"""Number of applied writes from which the replication lag is computed."""
+
+
+class ClockDrift(ValueError):
+    """A record's timestamp is too far ahead of this node's clock."""
+
+
+class ReplicaStore:
+    """The records of one member.
+
+    Attributes:
+        bounded: the storage engine, if its size has a bound.
+        note_reads: tells eviction which keys were read; ``None`` while no member is near its bound.
+        watched: the rows whose changes the runtime reports, each with those who watch it.
+        lags_ms: the wall time at which each recent write came from its coordinator, and its age.
+    """
+
+    def __init__(
+        self,
+        reader: Reader,
+        ring: RingMap,
+        dots: DotSource,
+        horizons: HorizonTable,
+        health: ReplicaHealth,
+        counters: Counter[str],
+        bounded: Bounded | None,
+    ) -> None:
+        self._reader, self._ring, self._dots, self._horizons = reader, ring, dots, horizons
+        self._health, self._counters, self.bounded = health, counters, bounded
+        self.note_reads: Callable[[Sequence[bytes]], None] | None = None
+        self.watched: dict[bytes, dict[Any, None]] = {}
+        self.lags_ms: deque[tuple[int, int]] = deque(maxlen=LAG_SAMPLES)
+
+    def peek(self, key: bytes) -> bytes | None:
+        """The newest record of a key, durable or not; ``None`` if it is missing or damaged."""
+        try:
+            return self._reader.newest(key)
+        except StorageError:
+            return None
+
+    def read_for_write(self, key: bytes) -> bytes | None:
+        """As ``peek``, for a write that will replace the record.
+
+        A damaged record is given up, which takes its partition out of quorums. So ask
+        ``ReplicaHealth.why_not`` afterwards, before this copy counts for the write.
+        """
+        try:
+            return self._reader.newest(key)
+        except StorageError:
+            partition = partition_of(key)
+            self._health.on_lost_record(partition)
+            # Under a new actor id, the write's context does not cover the lost versions, which
+            # stay on the other owners as siblings.
+            self._dots.take_new_actor()
+            # Repair has to bring those back, however old they are.
+            self._horizons.doubt(partition)
+            return None
+
+    def unsynced(self, key: bytes) -> bytes | None:
+        """The newest record of a key, if it is not durable yet.
+
+        Its disk write may still fail. So an acknowledgement that depends on the record must write
+        it again.
+        """
+        held = self.read_for_write(key)
+        try:
+            return None if self._reader.visible(key) == held else held
+        except StorageError:
+            return held
+
+    def merge(self, key: bytes, incoming: bytes) -> bytes | None:
+        """Validate and merge a peer's record. Returns the record to write, if anything changes."""
+        merged = self.merge_valid(key, incoming, self.validate(incoming))
+        return None if isinstance(merged, KeptOut) else merged
+
+    def validate(self, incoming: bytes) -> Context:
+        """Check a peer's record, advance the hybrid clock past it, and return its context.
+
+        Raises:
+            ValueError: the record is malformed.
+            ClockDrift: its timestamp is too far ahead of this member's clock. Accepting it would
+                push all clocks of the ring ahead.
+        """
+        theirs = records.check(incoming)
+        latest = max(theirs.values(), default=0)
+        wall_ms = self._dots.clock.wall_ms()
+        if not self._dots.hybrid.observe(latest, wall_ms):
+            self._counters["clock_drift_refused"] += 1
+            ahead = (wall_ms_of(latest) - wall_ms) / 1000
+            raise ClockDrift(
+                f"the write's timestamp is {ahead:.1f} s ahead of this member's clock: "
+                "synchronize the clocks of the hosts"
+            )
+        return theirs
+
+    def merge_valid(self, key: bytes, incoming: bytes, theirs: Context) -> bytes | KeptOut | None:
+        """Merge a valid record whose context is ``theirs``.
+
+        Returns:
+            The record to write, or ``None`` if the incoming one has nothing new. ``KeptOut`` if it
+            is older than the partition's *horizon*, below which tombstones have been collected:
+            it could bring a deleted value back.
+        """
+        held, horizons, actor = self.read_for_write(key), self._horizons, self._dots.actor
+        ours = records.context_of(held) if held else {}
+        admitted = horizons.admit(key, incoming, ours)
+        if isinstance(admitted, KeptOut):
+            return admitted
+        if horizons.forgets(key, theirs.get(actor, 0), known_until(ours, actor)):
+            # The peer has a write of this member that this store lacks.
+            self._dots.take_new_actor()
+        if len(theirs) > records.SHORT_ENTRIES:
+            # The vector clock is long. Ask for what the next write needs to prune it: a newer
+            # horizon, and a ring whose members all read pruned clocks.
+            horizons.want(partition_of(key), theirs)
+            self._ring.may_use(Feature.FLOORS)
+        joined = records.join_checked(held, ours, admitted, theirs)
+        if joined is held:
+            return None
+        if held and dominates(ours, theirs) and (ended := has_ended(horizons, key, held)):
+            # A late extension of the expiry must not revive what other owners may have collected.
+            return ended
+        return joined
