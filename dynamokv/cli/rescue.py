@@ -13,16 +13,16 @@ from __future__ import annotations
 
 import argparse
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Any, Final
 
 import dynamokv
 from dynamokv import backup
 from dynamokv.cli.backups import TARGET, reporting
-from dynamokv.cli.data_files import add_directory, open_store
+from dynamokv.cli.data_files import open_store
 from dynamokv.cli.text import show
 from dynamokv.ports import Row
 from dynamokv.ring.record import RingRecord
@@ -32,36 +32,45 @@ from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec
 from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored.record import join_records
 
 BATCH_BYTES: Final = 1 << 20
 """Rows are copied in batches of about this size, so that a store of any size fits in memory."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    add_directory(parser)
+    about = "data directories of stopped members of one ring, whose copies are merged"
+    parser.add_argument("directories", type=Path, nargs="+", metavar="DIRECTORY", help=about)
     parser.add_argument("target", metavar="TARGET", help=TARGET)
 
 
 def run(arguments: argparse.Namespace) -> int:
     with TemporaryDirectory(prefix="dynamokv-rescue-") as folder:
-        with closing(open_store(arguments.directory, "rescue")) as store:
-            config = _found_ring_with(store, Path(folder))
+        with ExitStack() as stack:
+            opened = (closing(open_store(it, "rescue")) for it in arguments.directories)
+            config = _found_ring_with([*map(stack.enter_context, opened)], Path(folder))
         with dynamokv.join(config=config) as member, reporting(sys.stderr) as report:
             made = backup.create(member, arguments.target, share=1.0, progress=report)
     show(arguments, f"{made.name}: {made.keys:,} keys", made._asdict())
     return 0
 
 
-def _found_ring_with(store: LSMEngine, directory: Path) -> dynamokv.NodeConfig:
-    """Found a ring with the data of this store, and return the settings of its stopped member."""
-    old = _record_in(store)
+def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeConfig:
+    """Found a ring with the data of these stores, and return the settings of its stopped member."""
+    records = [*map(_record_in, stores)]
+    if len({it.cluster_id for it in records}) > 1:
+        raise dynamokv.UsageError(
+            "these directories are of different rings: rescue each ring to a target of its own"
+        )
+    old = max(records, key=lambda it: it.epoch)
+    secret: Any = dynamokv.new_secret()
     config = dynamokv.NodeConfig(
         address="127.0.0.1:0",
         data_dir=directory,
         cluster=old.cluster,
         partitions=old.partitions,
         n=1,
-        secret=dynamokv.new_secret(),
+        secret=secret,
     )
     dynamokv.join(config=config).close()
     with closing(LSMEngine(directory)) as copy:
@@ -73,15 +82,22 @@ def _found_ring_with(store: LSMEngine, directory: Path) -> dynamokv.NodeConfig:
         batch: list[Row] = [(row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))]
         # The stored Merkle trees describe an empty store.
         batch += [(key, None) for key, _ in copy.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)]
-        size = 0
-        for key, value in store.scan(b"", row_keys.END_OF_DATA):
-            batch.append((key, value))
-            size += len(key) + len(value)
-            if size >= BATCH_BYTES:
-                copy.apply(batch, sync=False)
-                batch, size = [], 0
         copy.apply(batch, sync=True)
+        for store in stores:
+            _merge(store, copy)
     return config
+
+
+def _merge(store: LSMEngine, copy: LSMEngine) -> None:
+    """Merge the records of a store into the copy by their vector clocks, as a replica would."""
+    batch, size = list[Row](), 0
+    for key, record in store.scan(b"", row_keys.END_OF_DATA):
+        batch.append((key, merged := join_records(copy.get(key), record)))
+        size += len(key) + len(merged)
+        if size >= BATCH_BYTES:
+            copy.apply(batch, sync=False)
+            batch, size = [], 0
+    copy.apply(batch, sync=True)
 
 
 def _record_in(store: LSMEngine) -> RingRecord:

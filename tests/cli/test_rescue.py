@@ -1,5 +1,6 @@
 """``rescue`` reads the keys of a store whose member has lost its place."""
 
+import shutil
 from itertools import count
 
 import pytest
@@ -68,3 +69,21 @@ def test_all_kinds_of_keys_are_saved_except_deleted_and_cleared_ones(tmp_path, m
         page = cache_in(new)
         assert page("kept") == kept
         assert page("cleared") != cleared
+
+
+def test_the_newest_copy_among_several_directories_is_saved(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    for name in ("new", "other"):
+        with dynamokv.join("127.0.0.1:0", data_dir=name) as kv:
+            kv.batch_put({"changed": 1, "deleted": 1}).raise_for_errors()
+    shutil.copytree("new", "before")
+    shutil.copytree("new", "after")
+    with dynamokv.join("127.0.0.1:0", data_dir="new") as kv:
+        kv.put("changed", 2)
+        kv.delete("deleted")
+    assert main(["rescue", "new", "other", "saved"]) != 0
+    assert "different rings" in capsys.readouterr().err
+    assert main(["rescue", "before", "new", "after", "saved"]) == 0
+    with dynamokv.join("127.0.0.1:0") as kv:
+        backup.restore(kv, "saved")
+        assert kv.batch_get(["changed", "deleted"]) == {"changed": 2, "deleted": None}
