@@ -165,13 +165,13 @@ class MemberNode:
         )
         self.catching_up = CatchingUp(state, collector.resync.is_open)
         self.witnesses = Witnesses(state, mark_table, self._on_loss, anti_entropy.wake)
-        self.read_leases = read_leases = ReadLeases(state, self._reschedule)
+        self.read_leases = read_leases = ReadLeases(state, state.deadlines.report)
         self.fast_path.messages |= read_leases.fast_handlers
         self._guarded = confirmations.guarded(state, self.fast_path.messages)
         self._reads = read_leases.reads
         remover = partial(Remover, state, pending, self._coordinate, self._may_write)
         self.eviction = Eviction(
-            state, pending, remover, self._reschedule, life.hand_over.leaving_since
+            state, pending, remover, state.deadlines.report, life.hand_over.leaving_since
         )
         self.clearing = Clearing(
             state, pending, self.gate, life.changes, self._coordinate, self._may_write
@@ -181,7 +181,6 @@ class MemberNode:
         state.topology_listeners.extend(part.on_topology_changed for part in self.mechanisms)
         self._steady, self._next_upkeep = False, 0.0
         self.forwards = False
-        self._background_due: float | None = None
         self._handlers = self._event_handlers()
         self._messages = confirmations.guarded(state, self._message_handlers())
         handlers = self.fast_path.messages, self._guarded, self._messages
@@ -356,9 +355,7 @@ class MemberNode:
         effects = self.feeds.flush(effects)
         if state.dots.has_new_actor or state.horizons.doubtful:
             return self._after_event(effects)
-        if self._background_due is not None:
-            self._background_due = min(self._background_due, self.feeds.due)
-            state.deadlines.idle_until = -inf
+        state.deadlines.report(self.feeds.due)
         return effects
 
     def _after_event(self, effects: list[Effect]) -> list[Effect]:
@@ -383,7 +380,7 @@ class MemberNode:
             effects += state.trees.while_clean(effects, stopping=state.health.closing)
         self.fast_path.healthy_others.clear()
         # Requests on the fast path leave the background deadlines as they are.
-        self._background_due, state.deadlines.idle_until = None, -inf
+        state.deadlines.report()
         doubts = state.dots.has_new_actor or state.horizons.doubtful or self.gate.parked
         settled = life.phase is SERVING and not (doubts or self.witnesses.awaited)
         self._steady = settled and state.health.is_fully_eligible and state.settings.fast_path
@@ -394,21 +391,18 @@ class MemberNode:
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
         state = self.state
-        if self._background_due is None or state.trees.unknown:
+        if state.deadlines.background == -inf or state.trees.unknown:
             if state.health.closing:
                 return inf
-            self._background_due = min(
+            state.deadlines.background = min(
                 self._next_upkeep, state.load.background_rate.due, *map(_DUE, self.mechanisms)
             )
-        due = min(self._background_due, self.pending.next_deadline(), state.leases.due)
+        due = min(state.deadlines.background, self.pending.next_deadline(), state.leases.due)
         state.deadlines.idle_until = -inf if state.trees.unknown else due
         return due
 
     def _is_streamed(self, partition: int) -> bool:
         return self.streams.holds_back(partition)
-
-    def _reschedule(self) -> None:
-        self._background_due, self.state.deadlines.idle_until = None, -inf
 
     def _on_tick(self, tick: e.Tick) -> list[Effect]:
         if self.state.health.closing:

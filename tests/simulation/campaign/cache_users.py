@@ -111,7 +111,7 @@ class CacheUsers(Application):
         def hand_over() -> None:
             sweep._expired += self.random.sample(found, min(2, len(found)))
             sweep.due = min(sweep.due, member.clock.monotonic())
-            member.core._reschedule()
+            member.core.state.deadlines.report()
 
         member.do(hand_over)
 
