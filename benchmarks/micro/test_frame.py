@@ -18,7 +18,7 @@ MESSAGES: dict[str, Callable[[int], Message]] = {
     "Replicate 1 KB": lambda id: replicate(KEY, PLAIN, id),
     "Replicated": m.Replicated,
     "Fetch": lambda id: fetch(KEY, PLAIN, id),
-    "Same": m.Same,
+    "DigestMatch": m.DigestMatch,
 }
 each_kind = pytest.mark.parametrize("kind", MESSAGES)
 each_count = pytest.mark.parametrize("count", [1, 64])

@@ -27,7 +27,7 @@ MESSAGES: list[Message] = [
     m.Replicated(1),
     fetch(KEY),
     m.Fetched(1, [PLAIN]),
-    m.Same(1),
+    m.DigestMatch(1),
     put_request(),
     get_request(),
     m.GetDone(1, 1, 2, list(NODES[:2]), [PLAIN], []),

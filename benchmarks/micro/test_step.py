@@ -60,7 +60,7 @@ def test_get_at_the_coordinator(benchmark: Benchmark) -> None:
         (ask,) = core.step(e.Request(1, request))
         assert type(ask) is e.Send
         assert type(ask.message) is m.Fetch
-        return core.step(e.Received(ask.peer, m.Same(ask.message.id)))
+        return core.step(e.Received(ask.peer, m.DigestMatch(ask.message.id)))
 
     (reply,) = benchmark(get)
     assert type(reply) is e.Reply
@@ -77,7 +77,7 @@ def test_get_at_one(benchmark: Benchmark) -> None:
 def test_fetch_at_a_replica_same(benchmark: Benchmark) -> None:
     core, key = node(1)
     (answer,) = benchmark(core.step, e.Received(HERE, fetch(key)))
-    assert answer == e.Send(HERE, m.Same(1))
+    assert answer == e.Send(HERE, m.DigestMatch(1))
 
 
 def test_fetch_at_a_replica_other(benchmark: Benchmark) -> None:

@@ -20,7 +20,7 @@ from dynamokv.wire import frame as frames
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import TAG_OF
 
-ANSWERS = {TAG_OF[m.Fetch]: TAG_OF[m.Same], TAG_OF[m.Replicate]: TAG_OF[m.Replicated]}
+ANSWERS = {TAG_OF[m.Fetch]: TAG_OF[m.DigestMatch], TAG_OF[m.Replicate]: TAG_OF[m.Replicated]}
 HEAD_BYTES = len(frames.head(frames.NO_TAG, frames.NO_SENDER))
 
 

@@ -52,7 +52,7 @@ def _core(number: int) -> tuple[MemberNode, bytes]:
 
 def _get(core: MemberNode) -> Any:
     ask: Any = core.request(1, samples.get_request())[0]
-    return core.receive(ask.peer, m.Same(ask.message.id))
+    return core.receive(ask.peer, m.DigestMatch(ask.message.id))
 
 
 def _put(core: MemberNode) -> Any:
@@ -91,7 +91,7 @@ def _for_client(core: MemberNode, request: Any) -> Any:
     asked: list[Any] = [one for one in effects if type(one) is e.Send]
     id = asked[0].message.id
     if type(request) is m.GetRequest:
-        return core.receive(effects[0].peer, m.Same(id))
+        return core.receive(effects[0].peer, m.DigestMatch(id))
     core.step(effects[0].then)
     done = core.receive(FIRST, m.Replicated(id))
     core.receive(SECOND, m.Replicated(id))
@@ -141,7 +141,7 @@ def _coordinate(core: Any, request: Any) -> Any:
 
 def _read(core: Any, request: Any) -> Any:
     [ask] = core.request(1, request)
-    return core.receive(ask.peer, m.Same(ask.message.id))[0].message.applied
+    return core.receive(ask.peer, m.DigestMatch(ask.message.id))[0].message.applied
 
 
 def _forward(core: Any, request: Any) -> Any:

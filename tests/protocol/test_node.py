@@ -198,7 +198,7 @@ def test_an_address_that_belongs_to_another_ring_now_is_as_good_as_down() -> Non
 
 
 @pytest.mark.parametrize(
-    "message", [m.Replicated(1), m.Announce([]), m.Refused(1, 1, ""), m.Same(1)]
+    "message", [m.Replicated(1), m.Announce([]), m.Refused(1, 1, ""), m.DigestMatch(1)]
 )
 def test_an_answer_that_could_not_leave_is_counted(message: m.Message) -> None:
     lone = SingleNode()

@@ -116,7 +116,7 @@ def test_effects_reach_whom_they_are_for() -> None:
             e.Ready(),
             e.JoinFailed(4, "no"),
             e.Describe(PEER, 9),
-            e.Requeue(e.Received(PEER, m.Same(1))),
+            e.Requeue(e.Received(PEER, m.DigestMatch(1))),
         ]
     )
     fake.executor.flush()
@@ -124,7 +124,7 @@ def test_effects_reach_whom_they_are_for() -> None:
     assert fake.wire.links == {b"y": "127.0.0.1:4"}
     assert (fake.ready, fake.join_failures) == (1, [(4, "no")])
     assert fake.wire.messages(PEER) == [[m.StatusReply(9, b"status")]]
-    assert fake.core.events == [e.Received(PEER, m.Same(1))]
+    assert fake.core.events == [e.Received(PEER, m.DigestMatch(1))]
 
 
 def test_reports_go_to_the_log_of_their_area(caplog: pytest.LogCaptureFixture) -> None:
@@ -139,8 +139,11 @@ def test_reports_go_to_the_log_of_their_area(caplog: pytest.LogCaptureFixture) -
 
 def test_every_message_of_a_frame_is_one_event() -> None:
     fake = FakeExecutor()
-    fake.receive(m.Replicated(1), m.Same(2))
-    assert fake.core.events == [e.Received(PEER, m.Replicated(1)), e.Received(PEER, m.Same(2))]
+    fake.receive(m.Replicated(1), m.DigestMatch(2))
+    assert fake.core.events == [
+        e.Received(PEER, m.Replicated(1)),
+        e.Received(PEER, m.DigestMatch(2)),
+    ]
     assert fake.executor.counters["frames_received"] == 1
 
 
@@ -198,7 +201,7 @@ def test_a_question_who_is_there_is_answered_on_its_connection() -> None:
 
 def poison() -> dict[str, bytes]:
     rng = random.Random(1)
-    whole = frames.encode_frame(frames.head(OURS, PEER), [m.Replicated(1), m.Same(2)])
+    whole = frames.encode_frame(frames.head(OURS, PEER), [m.Replicated(1), m.DigestMatch(2)])
     head = whole[:26]
     return {
         "nothing": b"",

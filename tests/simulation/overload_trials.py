@@ -266,7 +266,7 @@ def one_was_held_for_long(seed: int) -> Outcome:
             message = getattr(message, "message", message)
             if process is not members[2] and type(message) in (m.Replicate, m.Fetch):
                 asked[message.id] = cluster.now_ns
-            elif type(message) in (m.Replicated, m.Fetched, m.Same) and message.id in asked:
+            elif type(message) in (m.Replicated, m.Fetched, m.DigestMatch) and message.id in asked:
                 worked.append((cluster.now_ns - asked[message.id]) / MILLISECOND)
 
     cluster.watchers.append(saw)

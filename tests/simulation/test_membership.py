@@ -111,7 +111,7 @@ def test_a_replica_serves_under_a_record_that_it_has_not_written() -> None:
 
 def test_a_replica_serves_a_request_for_earlier_owners() -> None:
     ring = Ring()
-    same = e.Send(PEER, m.Same(1))
+    same = e.Send(PEER, m.DigestMatch(1))
     for epoch in (ring.record.epoch, 0):
         request = m.Fetch(1, epoch, 0, [ROW], [7])
         assert ring.broken == []

@@ -64,7 +64,7 @@ MESSAGES: tuple[Message, ...] = (
     m.Replicated(4),
     m.Fetch(5, 6, 7, ROWS, [0, U64 - 1]),
     m.Fetched(8, [b"record", b""]),
-    m.Same(9),
+    m.DigestMatch(9),
     m.Refused(10, m.RefusedReason.EXPIRED, "späte Antwort"),
     m.Refresh(11, U64 - 1),
     m.PutRequest(12, 13, 14, 255, True, False, 15, NAMES, [b"v", b""], [b"", b"token"], 63),

@@ -13,12 +13,12 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.frame import read_head
 from tests.wire.samples import HEAD_BYTES, MESSAGES, MODEST, SENDER, TAG, pack, pack_body, unpack
 
-GOOD = pack(m.Same(1))
+GOOD = pack(m.DigestMatch(1))
 
 
 def test_layout() -> None:
     body = bytes.fromhex("82 8205 1b0000000000000001 8202 1b0000000000000002")
-    assert pack(m.Same(1), m.Replicated(2)) == b"\x01\x00" + TAG + SENDER + body
+    assert pack(m.DigestMatch(1), m.Replicated(2)) == b"\x01\x00" + TAG + SENDER + body
     assert frame.head(TAG, SENDER) == b"\x01\x00" + TAG + SENDER
     assert len(frame.head(TAG, SENDER)) == HEAD_BYTES
     assert not any(frame.NO_TAG + frame.NO_SENDER)
@@ -59,20 +59,20 @@ def test_round_trip(messages: tuple[m.Message, ...]) -> None:
 
 @pytest.mark.parametrize("id", [1 << 32, (1 << 64) - 1])
 def test_a_single_acknowledgement_is_read(id: int) -> None:
-    for message in (m.Same(id), m.Replicated(id)):
+    for message in (m.DigestMatch(id), m.Replicated(id)):
         assert unpack(pack(message)) == [message]
 
 
 def test_other_frames_of_this_length_are_left_to_the_codec() -> None:
     with pytest.raises(ValueError, match="CBOR"):
-        unpack(pack(m.Same(1 << 32)).replace(b"\x81\x82\x05\x1b", b"\x81\x82\x05\x1c"))
+        unpack(pack(m.DigestMatch(1 << 32)).replace(b"\x81\x82\x05\x1b", b"\x81\x82\x05\x1c"))
 
 
 def test_as_many_messages_as_a_frame_may_have() -> None:
     most = limits.MESSAGES_PER_FRAME_MAX
-    assert unpack(pack(*[m.Same(7)] * most)) == [m.Same(7)] * most
+    assert unpack(pack(*[m.DigestMatch(7)] * most)) == [m.DigestMatch(7)] * most
     with pytest.raises(ValueError, match="list of at most"):
-        unpack(pack(*[m.Same(7)] * (most + 1)))
+        unpack(pack(*[m.DigestMatch(7)] * (most + 1)))
 
 
 @pytest.mark.parametrize("body", [None, 1, True, "text", b"bytes", 0.5, {}, {"a": [5, 1]}])

@@ -26,7 +26,7 @@ from dynamokv.wire.schema import TAG_OF
 from dynamokv.wire.stored import keys as row_keys
 from tests.wire.samples import HEAD_BYTES, MESSAGES, ROWS, pack, pack_body, unpack
 
-KINDS: Final = (m.Replicate, m.Replicated, m.Fetch, m.Same, m.Stamp, m.GetDone)
+KINDS: Final = (m.Replicate, m.Replicated, m.Fetch, m.DigestMatch, m.Stamp, m.GetDone)
 ATOMIC_KINDS: Final = (atomic.Propose, atomic.ClaimAll, m.AtomicRequest, m.AtomicDone)
 NUMBERS: Final = (0, 23, 24, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, (1 << 64) - 1)
 LENGTHS: Final = (1, 19, 20, 250, 1_000, 65_535, 65_536, 70_000)
@@ -58,7 +58,7 @@ def message(random: Random) -> Message:
     if random.random() < 0.3:
         return atomic_message(random)
     kind, id = random.choice(KINDS), random.choice((*NUMBERS, random.getrandbits(48)))
-    if kind is m.Replicated or kind is m.Same:
+    if kind is m.Replicated or kind is m.DigestMatch:
         return kind(id)
     if kind is m.Stamp:
         return m.Stamp(id, random.choice(NUMBERS))
@@ -92,7 +92,7 @@ def test_frames_decode_as_those_of_the_codec(seed: int) -> None:
     [
         m.AtomicRequest(1, 1, 1, [], atomic.Action.READ, b"", 0, 0, False, bytes(16), False),
         atomic.Outbid(1, b"short term"),
-        m.Same(-1),
+        m.DigestMatch(-1),
     ],
 )
 def test_a_malformed_message_is_sent_as_it_is_and_refused(one):
@@ -129,7 +129,7 @@ def test_messages_in_the_fixed_form_are_read_without_cbor2(monkeypatch):
     monkeypatch.setattr(codec.Decoder, "decode", lambda *_: pytest.fail("it was called"))
     assert len(FIXED) > 100
     for one in FIXED:
-        sent = [m.Stamp(1, 2), one, m.Same(3)]
+        sent = [m.Stamp(1, 2), one, m.DigestMatch(3)]
         assert frames.FrameReader().messages(pack(*sent)) == sent
 
 
@@ -161,7 +161,7 @@ def test_a_content_has_its_limit_in_the_fixed_form():
 
 
 def test_messages_share_a_stamp_if_any_has_a_budget():
-    head, done, fetch = pack()[:HEAD_BYTES], m.Same(1), m.Fetch(1, 2, 3, ROWS, [])
+    head, done, fetch = pack()[:HEAD_BYTES], m.DigestMatch(1), m.Fetch(1, 2, 3, ROWS, [])
     assert unpack(frames.encode_single(head, fetch)) == [fetch]
     for sent in ([done], [done, done], [fetch], [done, fetch]):
         stamps = [m.Stamp(7, 8)] if fetch in sent else []

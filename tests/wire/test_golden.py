@@ -60,7 +60,7 @@ TAGS = [
     (2, "Replicated", "id"),
     (3, "Fetch", "id version budget_ms keys digests purpose"),
     (4, "Fetched", "id records"),
-    (5, "Same", "id"),
+    (5, "DigestMatch", "id"),
     (6, "Refused", "id reason detail no_room"),
     (7, "Refresh", "id epoch"),
     (

@@ -190,8 +190,8 @@ LONG_ROW = row_key(0x7FFF, LONG_NAME)
 ATOMIC_NAME = atomic_name(b"b" * 64, b"k" * 1024)
 
 AT_THE_LIMIT: list[tuple[str, dict[str, Any]]] = [
-    ("Same", {"id": 0}),
-    ("Same", {"id": U64 - 1}),
+    ("DigestMatch", {"id": 0}),
+    ("DigestMatch", {"id": U64 - 1}),
     ("GetRequest", {"level": 0}),
     ("GetRequest", {"level": 255}),
     ("GetRequest", {"names": [LONG_NAME]}),

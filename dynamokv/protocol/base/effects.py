@@ -13,7 +13,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, Final, TypeAlias
 
 from dynamokv.limits import TEXT_BYTES_MAX
@@ -36,6 +36,27 @@ class Origin(NamedTuple):
 
     peer: bytes
     id: int
+
+
+class AcknowledgedRecords(NamedTuple):
+    """The records that a coordinator is about to acknowledge to its client, and who has them.
+
+    Attributes:
+        confirmed: the owners that have stored the records, or hold them.
+        awaited: owners that have yet to answer a request which asks for that.
+        is_read: the records were read.
+        is_new: they were written.
+    """
+
+    keys: Sequence[bytes]
+    records: Sequence[bytes]
+    confirmed: Collection[bytes]
+    awaited: Collection[bytes]
+    is_read: bool = False
+    is_new: bool = False
+
+
+NO_RECORDS: Final = AcknowledgedRecords((), (), (), ())
 
 
 class Coordinated:

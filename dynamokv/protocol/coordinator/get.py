@@ -37,7 +37,7 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.coordinator.quorum import (
     QuorumOperation,
-    Verdict,
+    QuorumResult,
     quorum_of,
     why_not_here,
 )
@@ -135,7 +135,7 @@ class GetOp(QuorumOperation):
                 quorum.leave_out(owner, why_not)
             else:
                 spare.append(owner)
-        if quorum.verdict is Verdict.LOST:
+        if quorum.result is QuorumResult.LOST:
             return self._end(*quorum.why_not(state))
         hedging, now = state.load.hedging, state.clock.monotonic()
         self.spare = state.read_order(spare, state.requests.read_turn, now)
@@ -227,7 +227,7 @@ class GetOp(QuorumOperation):
                 owner,
                 "its answer cannot be checked, because the coordinator's own copy is unreadable",
             )
-        # "Same" answers digests, and digests are sent only if there is a local copy.
+        # "DigestMatch" answers digests, and digests are sent only if there is a local copy.
         found = self.local
         if type(message) is Fetched:
             found = message.records
@@ -299,10 +299,10 @@ class GetOp(QuorumOperation):
 
     def _settle(self, state: NodeState) -> list[Effect]:
         if not self.replied:
-            verdict = self.quorum.verdict
-            if verdict is Verdict.PENDING:
+            result = self.quorum.result
+            if result is QuorumResult.PENDING:
                 return []
-            if verdict is Verdict.LOST:
+            if result is QuorumResult.LOST:
                 return self._end(FailedCode.READ_FAILED, "")
         effects = [] if self.replied else self._reply(state)
         # The repair does not wait for the late answer of a hedged read. It does wait for a peer

@@ -54,19 +54,18 @@ from dynamokv.causality.vector_clock import (
     join_contexts,
 )
 from dynamokv.ports import Row
-from dynamokv.protocol.base.effects import Effect, Origin, Send
+from dynamokv.protocol.base.effects import NO_RECORDS, AcknowledgedRecords, Effect, Origin, Send
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make, make_again, make_plain
 from dynamokv.protocol.coordinator.quorum import (
     QuorumOperation,
-    Verdict,
+    QuorumResult,
     is_for,
     meets_quorum_reads,
     quorum_of,
 )
 from dynamokv.protocol.coordinator.retries import next_attempt
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
-from dynamokv.protocol.extensions.leases.state.answers import NOTHING, Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import fallback_replicas, hint_targets
 from dynamokv.protocol.replica import eligibility
@@ -215,7 +214,7 @@ class PutOp(QuorumOperation):
                 if owner not in covered:
                     quorum.leave_out(owner, why_not)
         if rows is None:
-            if quorum.verdict is Verdict.LOST:
+            if quorum.result is QuorumResult.LOST:
                 return self._end(*quorum.why_not(state))
             rows = self._mint(state, keys)
             if not rows:
@@ -426,10 +425,10 @@ class PutOp(QuorumOperation):
         return self._begin_again(state, rows)
 
     def _settle(self, state: NodeState) -> list[Effect]:
-        verdict = self.quorum.verdict
-        if verdict is Verdict.LOST:
+        result = self.quorum.result
+        if result is QuorumResult.LOST:
             return self._pause(state)
-        if verdict is Verdict.WON and self.stored:
+        if result is QuorumResult.WON and self.stored:
             if self.missed and not self.made_again and not self.quorum.sloppy:
                 return self._make_again(state)
             if self.must_invalidate and len(self.quorum.yes) < len(self.quorum.owners):
@@ -475,11 +474,11 @@ class PutOp(QuorumOperation):
     def _finish(self, state: NodeState) -> list[Effect]:
         self.done = True
         is_seen = meets_quorum_reads(state, self.request.level, *self.owner_sets)
-        shown = self._shown() if is_seen and not self.quorum.sloppy else NOTHING
+        shown = self._shown() if is_seen and not self.quorum.sloppy else NO_RECORDS
         return acknowledge(state, self, self._receipt(), shown)
 
-    def _shown(self) -> Shown:
+    def _shown(self) -> AcknowledgedRecords:
         quorum = self.quorum
         stored = [owner for owner in quorum.yes if owner not in quorum.fallbacks]
         asked = [o for o in quorum.owners if o not in quorum.failed and o not in self.unreachable]
-        return Shown(self.keys, self.records, stored, asked, is_new=True)
+        return AcknowledgedRecords(self.keys, self.records, stored, asked, is_new=True)

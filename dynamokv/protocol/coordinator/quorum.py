@@ -29,7 +29,7 @@ from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.stored.keys import partition_of
 
 
-class Verdict(Enum):
+class QuorumResult(Enum):
     """The state of a quorum."""
 
     PENDING = "pending"
@@ -38,7 +38,7 @@ class Verdict(Enum):
 
 
 # An enum member is looked up through its class each time, which costs more than the counting.
-_PENDING, _WON, _LOST = Verdict.PENDING, Verdict.WON, Verdict.LOST
+PENDING, WON, LOST = QuorumResult.PENDING, QuorumResult.WON, QuorumResult.LOST
 
 
 class Quorum:
@@ -112,7 +112,7 @@ class Quorum:
         self.fail(owner, why_not.value)
 
     @property
-    def verdict(self) -> Verdict:
+    def result(self) -> QuorumResult:
         """Won with ``needed`` answers; lost when too few owners are left to reach that number.
 
         While ``prefer_owners`` is set, fallback replicas count only if the owners alone cannot
@@ -121,12 +121,12 @@ class Quorum:
         # The usual case is spelled out, because each answer comes here.
         is_met = self._is_met(self.yes) if self.groups else len(self.yes) >= self.needed
         if is_met and not (self.sloppy and self.prefer_owners and self._owners_may_suffice()):
-            return _WON
+            return WON
         # Several groups may be of different sizes, and one of them alone may be too small.
         uncertain = self.failed or self.groups
         if uncertain and not self.can_spare(self.failed):
-            return _LOST
-        return _PENDING if len(self.owners) >= self.needed else _LOST
+            return LOST
+        return PENDING if len(self.owners) >= self.needed else LOST
 
     @property
     def is_majority(self) -> bool:

@@ -35,7 +35,7 @@ from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.base.ring_map import NO_OWNERS
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
+from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
 from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
@@ -172,7 +172,7 @@ class Scans(Mechanism):
         page.id, page.version = state.new_id(), state.ring.version
         page.quorum = quorum = quorum_of(state, Consistency.QUORUM, *state.ring.owner_sets(firsts))
         reachable = self._reachable(page)
-        if quorum.verdict is Verdict.LOST:
+        if quorum.result is QuorumResult.LOST:
             return self._pause(page)
         asked = reachable[: quorum.missing((), reachable)]
         page.waiting, page.answers = asked, {}

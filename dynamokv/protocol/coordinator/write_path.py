@@ -12,6 +12,7 @@ from typing import Any, Final
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import (
     LOCAL,
+    AcknowledgedRecords,
     Coordinated,
     Effect,
     Origin,
@@ -22,7 +23,6 @@ from dynamokv.protocol.base.effects import (
     answer,
 )
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.extensions.leases.state.answers import Shown
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import grows
@@ -64,7 +64,7 @@ def replicate(
 
 
 def acknowledge(
-    state: NodeState, operation: Coordinated, done: Message, shown: Shown
+    state: NodeState, operation: Coordinated, done: Message, shown: AcknowledgedRecords
 ) -> list[Effect]:
     """Answer a request that has its quorum, once no holder of a read lease can show anything older
     than ``shown``. Without keys, it waits for none."""

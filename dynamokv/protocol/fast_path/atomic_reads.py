@@ -9,11 +9,10 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv.errors import StorageError
-from dynamokv.protocol.base.effects import Effect, Origin, Send
+from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin, Send
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.write_path import acknowledge
-from dynamokv.protocol.extensions.leases.state.answers import Shown
 from dynamokv.protocol.extensions.paxos.decision import decide
 from dynamokv.protocol.extensions.paxos.operation import AtomicOp, AtomicState, own_term
 from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp, may_be_decided
@@ -49,7 +48,7 @@ class FastRead(FastReadOperation):
             return None
         if self.origin.peer and not _is_newest(state, self.keys[0], record):
             return None
-        shown = _new(Shown, (self.keys, [record], self.yes, self.asked, True, False))
+        shown = _new(AcknowledgedRecords, (self.keys, [record], self.yes, self.asked, True, False))
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *outcome)), shown)
 
     def full(self, state: NodeState) -> AtomicOp | AtomicReadsOp:

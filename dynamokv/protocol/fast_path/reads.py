@@ -128,7 +128,7 @@ class FastPath:
         self.pending = pending
         self.healthy_others = HealthyOthers(state)
         self.messages: dict[type[Any], FastHandler] = {
-            m.Same: self.answer,
+            m.DigestMatch: self.answer,
             m.GetRequest: begin_current(state, self.get),
             m.Fetch: serve_current(state, serve_fetch),
             m.Replicate: serve_current(state, serve_replicate),
@@ -182,7 +182,7 @@ class FastPath:
         operation, now = self.pending.operations.get(id), state.clock.monotonic()
         effects: list[Effect] | None = []
         if isinstance(operation, FastReadOperation):
-            if type(message) is not m.Same or peer not in operation.asked:
+            if type(message) is not m.DigestMatch or peer not in operation.asked:
                 return None
             operation.yes.append(peer)
             if (effects := operation.finish(state)) is None:

@@ -7,11 +7,18 @@ from operator import attrgetter
 from typing import Any, Final
 
 from dynamokv.errors import StorageError
-from dynamokv.protocol.base.effects import NO_ROWS, Effect, Origin, Send, Write, WriteFailed
+from dynamokv.protocol.base.effects import (
+    NO_ROWS,
+    AcknowledgedRecords,
+    Effect,
+    Origin,
+    Send,
+    Write,
+    WriteFailed,
+)
 from dynamokv.protocol.coordinator.new_versions import make_plain
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.extensions.leases.confirmations import delayed
-from dynamokv.protocol.extensions.leases.state.answers import Shown
 from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain
 from dynamokv.protocol.extensions.paxos.operation import AtomicState, is_suspect, own_term, settle
 from dynamokv.protocol.fast_path.atomic_reads import forward, goes_to_first
@@ -234,7 +241,7 @@ class ShortPath:
             done = m.AtomicBatchDone(ticket, [encode_outcome(*it) for it in write.results])
         is_lock = type(request) is AtomicRequest and is_lock_row(message.keys[0])
         keys = () if is_lock else message.keys  # locks have no copies
-        shown = _new(Shown, (keys, message.records, yes, write.owners, False, True))
+        shown = _new(AcknowledgedRecords, (keys, message.records, yes, write.owners, False, True))
         return acknowledge(state, write, done, shown)
 
     def _are_current(self, others: Owners) -> bool:

@@ -13,10 +13,9 @@ from collections.abc import Sequence
 from math import inf
 from typing import Any, Final
 
-from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Send
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.write_path import acknowledge
-from dynamokv.protocol.extensions.leases.state.answers import Shown
 from dynamokv.protocol.fast_path.reads import MAJORITY, Owners
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
@@ -138,7 +137,7 @@ class SubmittedWrite(ForwardOp):
         awaited = [it for it in self.owners if it not in self.no] if self.no else self.owners
         done = answer_to(self.origin.id, self.request, proposal)
         keys = () if is_lock_row(proposal.keys[0]) else proposal.keys  # locks have no copies
-        shown = Shown(keys, proposal.records, self.yes, awaited, is_new=True)
+        shown = AcknowledgedRecords(keys, proposal.records, self.yes, awaited, is_new=True)
         return acknowledge(state, self, done, shown)  # type: ignore[arg-type]
 
     def _repeat(self, reason: str) -> list[Effect]:

@@ -105,7 +105,7 @@ class AnswerTimes:
         self.reads, self.gets, writes = RecentAnswers(on_reads), RecentAnswers(), RecentAnswers()
         self.lags: dict[bytes, tuple[float, float]] = {}
         self._by_answer: dict[type[Any], RecentAnswers] = {
-            m.Same: self.reads,
+            m.DigestMatch: self.reads,
             m.Fetched: self.reads,
             m.Replicated: writes,
             m.Siblings: writes,

@@ -42,6 +42,7 @@ from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.wire.messages import (
     REPAIR,
+    DigestMatch,
     Fetch,
     Fetched,
     Purpose,
@@ -50,7 +51,6 @@ from dynamokv.wire.messages import (
     RefusedReason,
     Replicate,
     Replicated,
-    Same,
     Scan,
     Scanned,
     Siblings,
@@ -201,14 +201,14 @@ def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:
 
 
 def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
-    """Return the records, or ``Same`` if they match the coordinator's digests."""
+    """Return the records, or ``DigestMatch`` if they match the coordinator's digests."""
     try:
         found = [*map(state.reader.visible, message.keys)]
     except StorageError as error:
         state.health.on_failed_read(map(partition_of, message.keys))
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
     if message.digests and [*map(records.digest, found)] == message.digests:
-        return [_new(Send, (peer, _new(Same, (message.id,))))]
+        return [_new(Send, (peer, _new(DigestMatch, (message.id,))))]
     shown = records.fitting([record or records.ABSENT for record in found])
     return [Send(peer, Fetched(message.id, shown))]
 

@@ -379,7 +379,7 @@ class Fetched(NamedTuple):
 
 
 @message(5, Trait.REPLICA_ANSWER)
-class Same(NamedTuple):
+class DigestMatch(NamedTuple):
     """Answer to ``Fetch``: the replica's digests equal those in the request."""
 
     id: int

@@ -150,7 +150,7 @@ class AtomicDone(NamedTuple):
 @message(62, Trait.TO_REPLICA)
 class Claim(NamedTuple):
     """Promise to refuse writes of these keys under lower terms, and show the records. Answered by
-    ``Same`` if they match the digests, by ``Claimed``, or by ``Outbid``."""
+    ``DigestMatch`` if they match the digests, by ``Claimed``, or by ``Outbid``."""
 
     id: int
     version: int
@@ -386,7 +386,7 @@ class AtomicBatchDone(NamedTuple):
 @message(68, Trait.TO_REPLICA)
 class ClaimAll(NamedTuple):
     """Confirm that these terms are promised, and that the records match the digests. Answered by
-    ``Same``, or refused as a whole."""
+    ``DigestMatch``, or refused as a whole."""
 
     id: int
     version: int

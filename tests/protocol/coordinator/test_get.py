@@ -104,7 +104,7 @@ def test_the_same_is_an_answer() -> None:
     lone = SingleNode()
     lone.hold(MINE)
     ((peer, message),) = sent(m.Fetch, lone.get()).items()
-    effects = lone.receive(peer, m.Same(message.id))
+    effects = lone.receive(peer, m.DigestMatch(message.id))
     done = reply(effects)
     assert (done.records, done.needed, done.replicas) == ([MINE], 2, [lone.me, peer])
     assert len(effects) == 1, "nothing to repair"
@@ -143,9 +143,9 @@ def test_who_has_the_same_still_has_when_the_horizon_rises() -> None:
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
-    lone.receive(first, m.Same(asked[first].id))
+    lone.receive(first, m.DigestMatch(asked[first].id))
     risen(lone)
-    effects = lone.receive(second, m.Same(asked[second].id))
+    effects = lone.receive(second, m.DigestMatch(asked[second].id))
     assert reply(effects).records == [MINE]
     assert of(e.Write, effects) == []
 
@@ -156,7 +156,7 @@ def test_an_answer_that_cannot_be_held_against_the_copy_is_none() -> None:
     ((first, asked),) = sent(m.Fetch, lone.get()).items()
     lone.store.disk.damaged.add(lone.row)
     risen(lone)
-    ((second, again),) = sent(m.Fetch, lone.receive(first, m.Same(asked.id))).items()
+    ((second, again),) = sent(m.Fetch, lone.receive(first, m.DigestMatch(asked.id))).items()
     assert second != first
     effects = lone.receive(second, m.Fetched(again.id, [BESIDE]))
     assert failed(effects) == FailedCode.READ_FAILED
@@ -180,8 +180,8 @@ def test_all_waits_for_all() -> None:
     lone.hold(MINE)
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
-    assert no_reply(lone.receive(first, m.Same(asked[first].id)))
-    assert reply(lone.receive(second, m.Same(asked[second].id))).needed == 3
+    assert no_reply(lone.receive(first, m.DigestMatch(asked[first].id)))
+    assert reply(lone.receive(second, m.DigestMatch(asked[second].id))).needed == 3
 
 
 def test_an_answer_counts_once_and_a_strangers_not_at_all() -> None:
@@ -189,10 +189,10 @@ def test_an_answer_counts_once_and_a_strangers_not_at_all() -> None:
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
     id = asked[first].id
-    assert no_reply(lone.receive(first, m.Same(id)) + lone.receive(first, m.Same(id)))
-    assert no_reply(lone.receive(CLIENT, m.Same(id)))
+    assert no_reply(lone.receive(first, m.DigestMatch(id)) + lone.receive(first, m.DigestMatch(id)))
+    assert no_reply(lone.receive(CLIENT, m.DigestMatch(id)))
     assert no_reply(lone.receive(CLIENT, m.Refused(id, m.RefusedReason.STORAGE, "no")))
-    assert reply(lone.receive(second, m.Same(id)))
+    assert reply(lone.receive(second, m.DigestMatch(id)))
 
 
 def test_what_a_stranger_or_a_latecomer_shows_is_not_joined() -> None:
@@ -201,10 +201,10 @@ def test_what_a_stranger_or_a_latecomer_shows_is_not_joined() -> None:
     asked = sent(m.Fetch, lone.get(level=ALL))
     first, second = asked
     id = asked[first].id
-    lone.receive(first, m.Same(id))
+    lone.receive(first, m.DigestMatch(id))
     for peer in (CLIENT, rings.node_id(77), first):
         assert lone.receive(peer, m.Fetched(id, [BESIDE])) == []
-    assert reply(lone.receive(second, m.Same(id))).records == [MINE]
+    assert reply(lone.receive(second, m.DigestMatch(id))).records == [MINE]
 
 
 def test_the_answer_for_a_client_goes_to_the_client() -> None:
@@ -229,7 +229,7 @@ def test_an_owner_that_does_not_answer_is_replaced(way: str) -> None:
         "undelivered": e.Undelivered(first, asked[first]),
         "wrong": e.Received(first, m.Fetched(id, [MINE, MINE])),
         "damaged": e.Received(first, m.Fetched(id, [MINE[:-1]])),
-        "digest": e.Received(first, m.Same(id)),
+        "digest": e.Received(first, m.DigestMatch(id)),
     }
     ((third, message),) = sent(m.Fetch, lone.step(answers[way])).items()
     assert third not in (first, second)
@@ -285,7 +285,10 @@ def test_a_late_answer_is_hedged_by_another_owner_once() -> None:
     assert asked[second].budget_ms == 4960
     assert lone.state.counters["hedged_reads"] == 1
     assert of(e.Send, lone.after(0.1)) == []
-    assert reply(lone.receive(second, m.Same(asked[second].id))).replicas == [lone.me, second]
+    assert reply(lone.receive(second, m.DigestMatch(asked[second].id))).replicas == [
+        lone.me,
+        second,
+    ]
 
 
 @pytest.mark.slow
@@ -338,7 +341,7 @@ def test_who_came_back_is_waited_for_even_when_the_read_is_hedged() -> None:
     id = asked[lone.peers[1]].id
     lone.after(0.1)
     others = [peer for peer in lone.peers if peer != lone.peers[1]]
-    effects = [effect for peer in others for effect in lone.receive(peer, m.Same(id))]
+    effects = [effect for peer in others for effect in lone.receive(peer, m.DigestMatch(id))]
     assert reply(effects).records == [NEWER]
     repair = lone.receive(lone.peers[1], m.Fetched(id, [MINE]))
     assert sent(m.Replicate, repair)[lone.peers[1]].records == [NEWER]
@@ -359,7 +362,7 @@ def test_who_came_back_and_does_not_answer_costs_nothing(way: str) -> None:
         effects = lone.refresh(lone.peers[0], id, renewed(lone.topology))
     assert no_reply(effects)
     assert of(e.Send, effects) == []
-    assert lone.receive(lone.peers[0], m.Same(id)) == []
+    assert lone.receive(lone.peers[0], m.DigestMatch(id)) == []
     assert lone.state.counters["late_replies"] == 1
 
 
@@ -411,6 +414,6 @@ def test_a_coordinator_that_has_left_during_a_read_does_not_read_its_copy_again(
     lone.learn(owned_by(lone.topology, *lone.peers))
     del lone.store.rows[lone.row]
     lone.state.horizons.raised += 1
-    effects = lone.receive(peer, m.Same(fetch.id))
+    effects = lone.receive(peer, m.DigestMatch(fetch.id))
     assert no_reply(effects)
     assert set(sent(m.Fetch, effects)) == set(lone.peers)

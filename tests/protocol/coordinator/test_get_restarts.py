@@ -76,7 +76,7 @@ def test_in_a_joint_move_old_and_new_owners_are_read() -> None:
     assert asked.intersection(old)
     assert asked.intersection(new)
     for peer in asked.intersection(old):
-        assert no_reply(lone.receive(peer, m.Same(id)))
+        assert no_reply(lone.receive(peer, m.DigestMatch(id)))
     shown = [lone.receive(peer, m.Fetched(id, [BESIDE])) for peer in asked.intersection(new)]
     assert reply(shown[0]).records == [BOTH]
 
@@ -133,7 +133,7 @@ def test_a_read_goes_on_through_a_whole_move() -> None:
     effects = lone.refresh(old[1], id, joint.settled(range(8)))
     (peer,) = sent(m.Fetch, effects)
     assert peer in new
-    assert reply(lone.receive(peer, m.Same(request_id(effects)))).epoch == joint.epoch + 1
+    assert reply(lone.receive(peer, m.DigestMatch(request_id(effects)))).epoch == joint.epoch + 1
 
 
 # --- keys of different owners ---------------------------------------------------------------------

@@ -62,7 +62,7 @@ def test_an_owner_shows_another_coordinator_the_first_ones() -> None:
     assert answer.records == [large(BIG)]
     digests = [records.digest(large(BIG))] * 3
     effects = lone.receive(lone.peers[0], m.Fetch(8, 1, 1000, keys, digests))
-    assert only(m.Same, effects).id == 8, "the same is the same, whatever its size"
+    assert only(m.DigestMatch, effects).id == 8, "the same is the same, whatever its size"
 
 
 def test_a_client_gets_the_first_ones() -> None:

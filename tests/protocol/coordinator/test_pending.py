@@ -207,7 +207,7 @@ def test_forgetting_one_ticket_leaves_the_others() -> None:
     asked = sent(m.Fetch, lone.get(ticket=2))
     lone.step(e.Forget(1))
     ((peer, message),) = asked.items()
-    assert reply(lone.receive(peer, m.Same(message.id))).id == 2
+    assert reply(lone.receive(peer, m.DigestMatch(message.id))).id == 2
 
 
 # --- too many -------------------------------------------------------------------------------------
@@ -242,7 +242,7 @@ def test_partitions_are_read_until_the_reads_end() -> None:
     assert pending.partitions_read(all_of_them, before) == {partition}
     assert pending.partitions_read({partition + 1}, before) == set()
     ((peer, message),) = asked.items()
-    lone.receive(peer, m.Same(message.id))
+    lone.receive(peer, m.DigestMatch(message.id))
     assert pending.partitions_read(all_of_them, before) == set()
     assert pending.partitions_read(all_of_them, pending.state.new_id()) == {partition}
 

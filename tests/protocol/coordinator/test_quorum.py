@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
+from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages import FailedCode
@@ -37,13 +37,13 @@ def test_the_verdict_over_every_history_of_four_answers(needed: int) -> None:
     for history in product(STEPS, repeat=4):
         said_yes = {who for verb, who in history if verb == "yes" and who != STRANGER}
         said_no = {who for verb, who in history if verb == "no" and who != STRANGER} - said_yes
-        expected = Verdict.PENDING
+        expected = QuorumResult.PENDING
         if len(said_yes) >= needed:
-            expected = Verdict.WON
+            expected = QuorumResult.WON
         elif len(OWNERS) - len(said_no) < needed:
-            expected = Verdict.LOST
+            expected = QuorumResult.LOST
         quorum = play(history, needed)
-        assert quorum.verdict is expected, history
+        assert quorum.result is expected, history
         assert (set(quorum.yes), set(quorum.failed)) == (said_yes, said_no), history
         assert len(quorum.yes) == len(said_yes), history
 
@@ -62,11 +62,13 @@ def test_a_fallback_replica_counts_for_its_owner_once() -> None:
     quorum.fail(OWNERS[1], "down")
     quorum.add_fallback(OWNERS[1], STRANGER)
     quorum.add_fallback(STRANGER, node_id(98))
-    assert (quorum.yes, quorum.failed, quorum.verdict) == ([OWNERS[1]], {}, Verdict.PENDING)
+    assert (quorum.yes, quorum.failed, quorum.result) == ([OWNERS[1]], {}, QuorumResult.PENDING)
     quorum.add(OWNERS[0])
-    assert (quorum.verdict, quorum.sloppy) == (Verdict.PENDING, True), "the third may still answer"
+    assert (quorum.result, quorum.sloppy) == (QuorumResult.PENDING, True), (
+        "the third may still answer"
+    )
     quorum.prefer_owners = False
-    assert (quorum.verdict, quorum.sloppy) == (Verdict.WON, True)
+    assert (quorum.result, quorum.sloppy) == (QuorumResult.WON, True)
     assert quorum.replicas() == [STRANGER, OWNERS[0]]
     quorum.add_fallback(OWNERS[1], STRANGER)
     assert quorum.replicas() == [STRANGER, OWNERS[0]]
@@ -84,7 +86,7 @@ def test_stand_ins_count_at_once_where_owners_cannot_be_enough() -> None:
     quorum.unreachable = OWNERS[1:]
     quorum.add(OWNERS[0])
     quorum.add_fallback(OWNERS[1], STRANGER)
-    assert (quorum.verdict, quorum.sloppy) == (Verdict.WON, True)
+    assert (quorum.result, quorum.sloppy) == (QuorumResult.WON, True)
 
 
 @pytest.mark.parametrize("owners", range(1, 10))
@@ -99,16 +101,16 @@ GROUPS = [(ids(0, 1, 2), ids(2, 3, 4)), (ids(0, 1), ids(0, 1, 2)), (ids(0, 1, 2)
 
 def expected_verdict(
     groups: tuple[tuple[NodeId, ...], ...], level: int, said: dict[NodeId, str]
-) -> Verdict:
+) -> QuorumResult:
     """Each group on its own: all have to win, and one that cannot is enough to lose."""
-    verdict = Verdict.WON
+    result = QuorumResult.WON
     for group in groups:
         needed = replicas_needed(level, len(group))
         if sum(said[owner] != "no" for owner in group) < needed:
-            return Verdict.LOST
+            return QuorumResult.LOST
         if sum(said[owner] == "yes" for owner in group) < needed:
-            verdict = Verdict.PENDING
-    return verdict
+            result = QuorumResult.PENDING
+    return result
 
 
 @pytest.mark.parametrize("level", [Consistency.QUORUM, Consistency.ONE, 3, Consistency.ALL])
@@ -126,7 +128,7 @@ def test_a_joint_move_needs_the_level_in_both_groups(
                 quorum.add(owner)
             elif answer == "no":
                 quorum.fail(owner, "why")
-        assert quorum.verdict is expected_verdict((owners, next_owners), level, said), said
+        assert quorum.result is expected_verdict((owners, next_owners), level, said), said
 
 
 def test_a_quorum_of_plain_owners_is_one_group() -> None:
@@ -140,9 +142,9 @@ def test_keys_of_different_owners_need_the_level_among_the_owners_of_each() -> N
     quorum = quorum_of(STATE, Consistency.QUORUM, ids(0, 1, 2), ids(2, 3, 4))
     for owner in ids(0, 1, 3):
         quorum.add(owner)
-        assert quorum.verdict is Verdict.PENDING
+        assert quorum.result is QuorumResult.PENDING
     quorum.add(node_id(2))
-    assert quorum.verdict is Verdict.WON
+    assert quorum.result is QuorumResult.WON
 
 
 def test_of_several_groups_those_are_asked_that_count_in_most() -> None:
@@ -166,13 +168,15 @@ def test_in_a_joint_move_a_stand_in_makes_the_quorum_sloppy_if_one_group_depends
     for owner in ids(0, 1, 2):
         quorum.add(owner)
     quorum.add_fallback(node_id(3), STRANGER)
-    assert (quorum.sloppy, quorum.verdict) == (True, Verdict.PENDING), "owner 4 may still answer"
+    assert (quorum.sloppy, quorum.result) == (True, QuorumResult.PENDING), (
+        "owner 4 may still answer"
+    )
     quorum.fail(node_id(4), "down")
     quorum.unreachable = ids(3)
-    assert (quorum.sloppy, quorum.verdict) == (True, Verdict.WON)
+    assert (quorum.sloppy, quorum.result) == (True, QuorumResult.WON)
     assert STRANGER in quorum.replicas()
     quorum.add(node_id(4))
-    assert (quorum.sloppy, quorum.verdict) == (False, Verdict.WON)
+    assert (quorum.sloppy, quorum.result) == (False, QuorumResult.WON)
 
 
 def test_a_failure_has_the_numbers_of_the_group_that_lacks_answers() -> None:

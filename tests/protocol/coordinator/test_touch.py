@@ -50,7 +50,7 @@ def touch(lone: SingleNode, ttl_ms: int = 60_000, **fields: Any) -> list[Effect]
 def the_same(lone: SingleNode, effects: list[Effect]) -> list[Effect]:
     """The owner that is asked has the same record."""
     ((peer, fetch),) = sent(m.Fetch, effects).items()
-    return lone.receive(peer, m.Same(fetch.id))
+    return lone.receive(peer, m.DigestMatch(fetch.id))
 
 
 def expiry(record: bytes) -> list[int]:

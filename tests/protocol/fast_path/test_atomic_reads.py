@@ -74,7 +74,9 @@ class AtomicTwins(Twins):
             return failed if chance < 0.2 else m.AtomicDone(id, True, 7, asked.content, 0)
         if kind is m.Scan:
             return m.Scanned(id, partition_range(asked.until)[0], [], [])
-        return {atomic.Propose: m.Replicated, DropCopies: CopiesDropped}.get(kind, m.Same)(id)
+        return {atomic.Propose: m.Replicated, DropCopies: CopiesDropped}.get(kind, m.DigestMatch)(
+            id
+        )
 
     def grant(self):
         self.tickets += 1
@@ -108,7 +110,7 @@ def test_a_row_that_breaks_during_a_clients_read_is_not_shown(quarantines):
     assert type(one.node.pending.operations[claim.id]) is FastRead
     one.store.disk.quarantines = quarantines
     one.store.disk.damaged.add(one.key)
-    [answer] = of(e.Send, one.receive(peer, m.Same(claim.id)))
+    [answer] = of(e.Send, one.receive(peer, m.DigestMatch(claim.id)))
     assert answer.message.code == m.FailedCode.READ_FAILED
 
 

@@ -112,7 +112,11 @@ class Twins:
             return m.Refused(asked.id, m.RefusedReason.STORAGE, "no")
         usual = chance < 0.8
         if type(asked) is m.Fetch:
-            return m.Same(asked.id) if usual else m.Fetched(asked.id, [ELSEWHERE] * len(asked.keys))
+            return (
+                m.DigestMatch(asked.id)
+                if usual
+                else m.Fetched(asked.id, [ELSEWHERE] * len(asked.keys))
+            )
         if usual:
             return m.Replicated(asked.id)
         return m.Siblings(asked.id, [records.context_bytes(ELSEWHERE)] * len(asked.keys))

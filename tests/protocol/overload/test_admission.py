@@ -83,7 +83,7 @@ def test_nothing_is_left_of_what_is_over() -> None:
     lone.put(ticket=2)
     lone.step(e.Forget(2))
     ((peer, message),) = sent(m.Fetch, lone.get(ticket=3)).items()
-    lone.receive(peer, m.Same(message.id))
+    lone.receive(peer, m.DigestMatch(message.id))
     lone.get(ticket=4, budget_ms=100)
     lone.after(0.2)
     admission = lone.state.load.admission
@@ -123,7 +123,7 @@ def trailing(lone: SingleNode, count: int) -> list[int]:
         effects = lone.get(ticket=ticket)
         id = request_id(effects)
         if lone.peers[1] in sent(m.Fetch, effects):
-            assert of(e.Reply, lone.receive(lone.peers[1], m.Same(id)))
+            assert of(e.Reply, lone.receive(lone.peers[1], m.DigestMatch(id)))
             left.append(id)
         else:
             lone.step(e.Forget(ticket))

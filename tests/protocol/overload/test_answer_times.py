@@ -55,7 +55,9 @@ class Member:
         for _ in range(count):
             asked = sent(m.Fetch, self.lone.get(self.name))
             counts.update(list(asked))
-            self.answer(asked, lambda id: m.Same(id) if len(self.peers) == 2 else fetched(id))
+            self.answer(
+                asked, lambda id: m.DigestMatch(id) if len(self.peers) == 2 else fetched(id)
+            )
         return counts
 
     def writes(self, count):
@@ -69,7 +71,7 @@ class Member:
         asked = sent(m.Fetch, self.lone.get())
         self.lone.wait(seconds)
         hedges = sent(m.Fetch, self.lone.node.pending.tick(self.lone.state.clock.monotonic()))
-        self.answer(asked | hedges, m.Same)
+        self.answer(asked | hedges, m.DigestMatch)
         return bool(hedges)
 
 

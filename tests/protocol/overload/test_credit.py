@@ -263,7 +263,7 @@ def test_a_hedge_without_credit_is_not_sent() -> None:
     ((first, message),) = sent(m.Fetch, lone.get(ticket=1)).items()
     silent(lone, 5)
     assert of(e.Send, lone.after(0.1)) == []
-    assert reply(lone.receive(first, m.Same(message.id))).records == [MINE]
+    assert reply(lone.receive(first, m.DigestMatch(message.id))).records == [MINE]
 
 
 def test_a_request_that_ended_for_want_of_it_hears_no_more_of_it() -> None:

@@ -52,7 +52,7 @@ def test_a_node_learns_from_its_own_reads() -> None:
     for ticket in range(64):
         ((peer, message),) = sent(m.Fetch, lone.get(ticket=ticket)).items()
         lone.wait(0.004)
-        lone.receive(peer, m.Same(message.id))
+        lone.receive(peer, m.DigestMatch(message.id))
     assert lone.state.load.hedging.delay == pytest.approx(0.004)
     lone.get(ticket=99)
     assert sent(m.Fetch, lone.after(0.005))
@@ -69,7 +69,7 @@ def test_who_owes_an_answer_for_long_is_asked_last() -> None:
     for ticket in range(2, 10):
         ((peer, message),) = sent(m.Fetch, lone.get(ticket=ticket)).items()
         assert peer != slow
-        lone.receive(peer, m.Same(message.id))
+        lone.receive(peer, m.DigestMatch(message.id))
     assert set(sent(m.Fetch, lone.get(ticket=20, level=255))) == set(lone.peers)
 
 
@@ -110,7 +110,7 @@ def test_an_owner_that_failed_is_replaced_whatever_the_budget_says() -> None:
         ((peer, message),) = sent(m.Fetch, lone.get(ticket=ticket)).items()
         effects = lone.receive(peer, m.Refused(message.id, m.RefusedReason.STORAGE, "damaged"))
         ((other, again),) = sent(m.Fetch, effects).items()
-        assert reply(lone.receive(other, m.Same(again.id))).records == [MINE]
+        assert reply(lone.receive(other, m.DigestMatch(again.id))).records == [MINE]
 
 
 def test_a_local_read_earns_no_hedge() -> None:

@@ -292,7 +292,7 @@ def test_equal_digests_are_the_same() -> None:
     lone = SingleNode()
     lone.hold(OLD)
     effects = lone.receive(lone.peers[0], fetch(lone, records.digest(OLD), 0))
-    assert effects == [e.Send(lone.peers[0], m.Same(7))]
+    assert effects == [e.Send(lone.peers[0], m.DigestMatch(7))]
     effects = lone.receive(lone.peers[0], fetch(lone, records.digest(NEW), 0))
     assert only(m.Fetched, effects).records == [OLD, b""]
 

@@ -19,7 +19,7 @@ RATE_PPM: Final = 50_000
 HELD_KINDS: Final = {
     (m.Replicate, m.Hint, atomic.Propose, atomic.ProposeAll, Proposal): 0.7,
     (m.Replicated, m.Siblings): 0.2,
-    (m.Same, m.Fetched, atomic.Claimed): 0.3,
+    (m.DigestMatch, m.Fetched, atomic.Claimed): 0.3,
     (read_leases.DropCopies,): 0.4,
     (read_leases.WritesSettled,): 0.5,
     (read_leases.LeaseGranted,): 0.3,

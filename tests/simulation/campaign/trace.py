@@ -297,7 +297,7 @@ class Trace:
             yield f"e{message.version}" if message.version else ""
         elif isinstance(
             message,
-            (m.Replicated, m.Siblings, m.Fetched, m.Same, m.Refused, m.Refresh),
+            (m.Replicated, m.Siblings, m.Fetched, m.DigestMatch, m.Refused, m.Refresh),
         ):
             yield self.request(message.id)
         match message:

@@ -18,7 +18,7 @@ def _without_the_first_owner(**options: Any) -> tuple[Any, ...]:
     """A ring, the absent owner, the grantor, and the holder. The first grants no lease any more."""
     ring, absent, grantor, holder = with_a_settled_key(**options)
     ring.hold(holder, absent, but=(m.Fetch,))
-    ring.hold(absent, holder, but=(m.Same,))
+    ring.hold(absent, holder, but=(m.DigestMatch,))
     ring.run_until(lambda: holder.state.leases.copies.without and ring.read_locally(holder))
     return ring, absent, grantor, holder
 

@@ -207,7 +207,7 @@ def test_a_proposal_overtakes_a_read() -> None:
     copy is made only if the result of the read is the holder's own record."""
     ring, writer, reader, holder = with_a_copy(is_atomic=True)
     ring.ask_for_leases(reader)
-    answers = [ring.hold(owner, reader, m.Same) for owner in (writer, holder)]
+    answers = [ring.hold(owner, reader, m.DigestMatch) for owner in (writer, holder)]
     ticket = ring.begin(reader, ring.get_request())
     ring.run(MOMENT)
     ring.hold(writer, holder)
@@ -312,7 +312,7 @@ def test_a_write_overtakes_a_read(has_leases: bool) -> None:
     writer, other, reader = ring.owners
     if has_leases:
         ring.ask_for_leases(reader)
-    answers = [ring.hold(owner, reader, m.Same) for owner in (writer, other)]
+    answers = [ring.hold(owner, reader, m.DigestMatch) for owner in (writer, other)]
     ticket = ring.begin(reader, ring.get_request())
     ring.run(MOMENT)
     for answer in answers:

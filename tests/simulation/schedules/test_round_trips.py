@@ -31,7 +31,7 @@ def test_a_holder_goes_without_the_callers_member() -> None:
     """Rule: the other owners wait for a holder in the place of an owner that it goes without."""
     ring, coordinator, caller, holder = with_a_settled_key(is_atomic=True)
     ring.hold(holder, caller, but=(m.Fetch, Claim, ClaimAll))
-    ring.hold(caller, holder, but=(m.Same,))
+    ring.hold(caller, holder, but=(m.DigestMatch,))
     ring.run_until(lambda: holder.state.leases.lacks_a_grantor and ring.read_locally(holder))
     ring.hold(coordinator, holder, Proposal)
     _write_in_one_round_trip(ring, caller)

@@ -16,7 +16,7 @@ from typing import Any, Final
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Send, answer
 from dynamokv.protocol.base.ring_map import NO_OWNERS
-from dynamokv.protocol.coordinator.quorum import Verdict, why_not_here
+from dynamokv.protocol.coordinator.quorum import QuorumResult, why_not_here
 from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.extensions.paxos.decision import Uncertain
 from dynamokv.protocol.extensions.paxos.operation import (
@@ -134,10 +134,10 @@ class AtomicBatchOp(AtomicSteps):
         return self._ask_others()
 
     def _settle(self, state: NodeState) -> list[Effect]:
-        verdict = self.quorum.verdict
-        if verdict is Verdict.LOST:
+        result = self.quorum.result
+        if result is QuorumResult.LOST:
             return self._repeat("no majority of the owners accepted the batch")
-        if verdict is Verdict.PENDING or state.node_id not in self.quorum.yes:
+        if result is QuorumResult.PENDING or state.node_id not in self.quorum.yes:
             return []
         if self.outcomes is not None:
             return self._finish(state)
@@ -215,7 +215,7 @@ class AtomicBatchOp(AtomicSteps):
         if any(self.terms[key] != own_term(state, key) for key in changed):
             return self._repeat("another coordinator took over the keys")
         others, keys = self._begin(state, self.owners), list(changed)
-        if self.quorum.verdict is Verdict.LOST:
+        if self.quorum.result is QuorumResult.LOST:
             return self._repeat("too few owners of the keys are reachable for a majority")
         self.proposed = True
         if self.quorum.failed:

@@ -22,12 +22,12 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.coordinator.quorum import Quorum, Verdict, quorum_of
+from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
 from dynamokv.protocol.extensions.paxos.replica import serve_claim
 from dynamokv.protocol.extensions.paxos.survey import BUDGET_MS, RETRY_SECONDS, Surveys, unused_key
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire.messages import Same
+from dynamokv.wire.messages import DigestMatch
 from dynamokv.wire.messages.atomic import Claim, Outbid
 from dynamokv.wire.stored.keys import partition_of
 
@@ -93,14 +93,14 @@ class Lookahead:
     def _count(self, claim: Claim, quorum: Quorum, peer: bytes, answer: Any) -> list[Effect]:
         """Count an owner's answer, this node's own among them."""
         state, [key] = self._state, claim.keys
-        if type(answer) is Same:
+        if type(answer) is DigestMatch:
             quorum.add(NodeId(peer))
         else:
             quorum.fail(NodeId(peer), "refused")
         if type(answer) is Outbid:
             state.terms.give_up(partition_of(key), answer.term)
-        is_won = quorum.verdict is Verdict.WON and state.node_id in quorum.yes
-        if is_won or quorum.verdict is Verdict.LOST or state.node_id in quorum.failed:
+        is_won = quorum.result is QuorumResult.WON and state.node_id in quorum.yes
+        if is_won or quorum.result is QuorumResult.LOST or state.node_id in quorum.failed:
             self._open.remove(claim.id)
             del state.calls[claim.id]
         return self._surveys.begin(key, claim.term, quorum.yes) if is_won else []

@@ -13,12 +13,11 @@ from dynamokv import limits
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.cleared import emptied
-from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin, Send, answer
 from dynamokv.protocol.coordinator.new_versions import with_floor
-from dynamokv.protocol.coordinator.quorum import QuorumOperation, Verdict, quorum_of
+from dynamokv.protocol.coordinator.quorum import QuorumOperation, QuorumResult, quorum_of
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
-from dynamokv.protocol.extensions.leases.state.answers import Shown
 from dynamokv.protocol.extensions.paxos import lock_timers
 from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain, decide, may_be_forgotten
 from dynamokv.protocol.extensions.paxos.late_attempts import LateAttempts
@@ -130,7 +129,9 @@ class AtomicSteps(QuorumOperation):
         yes, asked = (quorum.yes, asked) if is_covered else ((state.node_id,), ())
         found = [*map(shown.__getitem__, keys)]
         reads = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
-        return acknowledge(state, self, done, Shown(keys, found, yes, asked, reads, self.proposed))
+        return acknowledge(
+            state, self, done, AcknowledgedRecords(keys, found, yes, asked, reads, self.proposed)
+        )
 
 
 RIVAL_SECONDS: Final = 0.02
@@ -329,10 +330,10 @@ class AtomicOp(AtomicSteps):
         return self._fail("")
 
     def _settle(self, state: NodeState) -> list[Effect]:
-        verdict = self.quorum.verdict
-        if verdict is Verdict.LOST:
+        result = self.quorum.result
+        if result is QuorumResult.LOST:
             return self._fail("")
-        if verdict is Verdict.PENDING or state.node_id not in self.quorum.yes:
+        if result is QuorumResult.PENDING or state.node_id not in self.quorum.yes:
             return []
         if self.outcome is not None:
             return self._finish(state, self.outcome, is_covered=True)
@@ -360,7 +361,7 @@ class AtomicOp(AtomicSteps):
         """Ask a majority for a promise, and for what they hold; the others if that takes long."""
         self.record, self.outcome, self.found = record, None, ()
         others = self._begin(state, state.ring.locate(self.request.names[0])[1])
-        if self.quorum.verdict is Verdict.LOST:
+        if self.quorum.result is QuorumResult.LOST:
             return self._end(*self.quorum.why_not(state))
         digests = [records.digest(record)]
         message = Claim(*self._head(state), self.term, [self.key], digests)
@@ -425,7 +426,7 @@ class AtomicOp(AtomicSteps):
             return self._give_way(state, promised_for(state, self.key))
         self.record, self.outcome = record, outcome
         others = self._begin(state, state.ring.locate(self.request.names[0])[1])
-        if self.quorum.verdict is Verdict.LOST:
+        if self.quorum.result is QuorumResult.LOST:
             return self._fail("")
         self.proposed = True
         if self.quorum.failed:

@@ -15,7 +15,7 @@ from dynamokv.protocol.membership.request_gate import catch_up_soon
 from dynamokv.protocol.node_state import Answered, NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import DISK_REFUSED, serve_replicate, supersede
-from dynamokv.wire.messages import CALL, Message, Refused, RefusedReason, Replicate, Same
+from dynamokv.wire.messages import CALL, DigestMatch, Message, Refused, RefusedReason, Replicate
 from dynamokv.wire.messages.atomic import Claim, ClaimAll, Claimed, Outbid, Propose, ProposeAll
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
@@ -66,7 +66,7 @@ def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
         rows.append((key, record))
     answer: Message = Claimed(message.id, [record or records.ABSENT])
     if message.digests == [records.digest(record)]:
-        answer = Same(message.id)
+        answer = DigestMatch(message.id)
     if not rows:
         return [Send(peer, answer)]
     stored = ClaimStored(peer, partition_of(key), message.term, answer)
@@ -110,7 +110,7 @@ def agrees(state: NodeState, message: ClaimAll) -> bool:
 def serve_claim_all(state: NodeState, peer: bytes, message: ClaimAll) -> list[Effect]:
     """Confirm what the coordinator believes, or refuse it as a whole."""
     if agrees(state, message):
-        return [Send(peer, Same(message.id))]
+        return [Send(peer, DigestMatch(message.id))]
     return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
 
 

@@ -56,7 +56,7 @@ from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.coordinator.scan import PAGE_BYTES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import Same, Scan, Scanned
+from dynamokv.wire.messages import DigestMatch, Scan, Scanned
 from dynamokv.wire.messages.atomic import ClaimAll, Register
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of, partition_range, row_key
@@ -201,7 +201,7 @@ class Surveys:
         return [Send(survey.owners[0], ClaimAll(*head, [survey.term], [unused], [0]))]
 
     def _on_confirmation(self, survey: _Survey, message: Any) -> list[Effect]:
-        if type(message) is Same:
+        if type(message) is DigestMatch:
             del survey.owners[0]
             survey.retry_at = inf
             if survey.owners:

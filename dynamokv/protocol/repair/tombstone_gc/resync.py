@@ -32,7 +32,7 @@ from dynamokv.protocol.base.effects import Effect, Send, Write
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages import Fetch, Fetched, Same
+from dynamokv.wire.messages import DigestMatch, Fetch, Fetched
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
 from dynamokv.wire.stored import horizon_rules
 from dynamokv.wire.stored import keys as row_keys
@@ -156,7 +156,7 @@ class Resync:
             return []
         now = self.state.clock.monotonic()
         match message:
-            case Same():
+            case DigestMatch():
                 self._forget_question()
                 self.due = now
             case Fetched(records=found) if 0 < len(found) <= len(self._keys):

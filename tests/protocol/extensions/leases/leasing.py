@@ -88,13 +88,13 @@ class Leasing(Coordinator):
     def begin_read(self, name=NAME):
         """A get that the table cannot answer. Returns the answer of the owner that it asks."""
         ((peer, fetch),) = sent(m.Fetch, self.get(name)).items()
-        return peer, m.Same(fetch.id)
+        return peer, m.DigestMatch(fetch.id)
 
     def read(self, name=NAME):
         """The record that a get returns, if need be after a peer has confirmed it."""
         effects = self.get(name)
         for peer, fetch in sent(m.Fetch, effects).items():
-            effects = self.receive(peer, m.Same(fetch.id))
+            effects = self.receive(peer, m.DigestMatch(fetch.id))
         return reply(effects).records[0]
 
     def has_copy(self, name=NAME):

@@ -251,7 +251,7 @@ def test_a_read_that_gives_up_on_a_holder_has_failed(written):
 def test_a_refused_write_shows_a_value_and_waits_too(written):
     written.lease_to(written.other)
     ((asked, claim),) = sent(Claim, written.ask(write(expected=0))).items()
-    ((holder, drop),) = sent(DropCopies, written.receive(asked, m.Same(claim.id))).items()
+    ((holder, drop),) = sent(DropCopies, written.receive(asked, m.DigestMatch(claim.id))).items()
     assert (holder != asked, drop.keys) == (True, [written.key])
     (done,) = replies(written.receive(holder, CopiesDropped(drop.id)))
     assert not done.applied
@@ -266,7 +266,7 @@ def test_a_proposal_does_not_confirm_the_reads_of_its_batch(written):
         e.Request(1, m.AtomicBatch(0, 0, 5000, [written.name_, second], calls, []))
     )
     ((peer, claim),) = sent(ClaimAll, effects).items()
-    id = sent(ProposeAll, written.receive(peer, m.Same(claim.id)))[peer].id
+    id = sent(ProposeAll, written.receive(peer, m.DigestMatch(claim.id)))[peer].id
     written.durable()
     effects = written.accept(id, peer=1)
     assert (replies(effects), len(only(DropCopies, effects).keys)) == ([], 2)

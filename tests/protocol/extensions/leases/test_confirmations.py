@@ -62,12 +62,12 @@ def test_the_holder_is_asked_once_a_write_of_the_absent_owner_is_durable(lone, k
 
 def test_the_claims_of_the_absent_owner_wait_too(lone):
     lone.receive(lone.absent, Claim(7, 1, 5000, PAXOS_TERM, [lone.key], digests(b"")))
-    assert confirm(lone, lone.durable()) == [e.Send(lone.absent, m.Same(7))]
+    assert confirm(lone, lone.durable()) == [e.Send(lone.absent, m.DigestMatch(7))]
     effects = lone.receive(
         lone.absent, ClaimAll(8, 1, 5000, [PAXOS_TERM], [lone.key], digests(b""))
     )
     assert only(DropCopies, effects)[1:] == ([lone.key], digests(b""))
-    assert confirm(lone, effects) == [e.Send(lone.absent, m.Same(8))]
+    assert confirm(lone, effects) == [e.Send(lone.absent, m.DigestMatch(8))]
 
 
 def test_an_answer_that_confirms_nothing_does_not_wait(lone):

@@ -222,7 +222,7 @@ def atomic_read(lone, name=None):
     """The effects of a read, once a peer has confirmed it."""
     effects = lone.step(e.Request(1, read(names=[name or lone.name_])))
     for peer, claim in sent(ClaimAll, effects).items():
-        effects = lone.receive(peer, m.Same(claim.id))
+        effects = lone.receive(peer, m.DigestMatch(claim.id))
     return effects
 
 

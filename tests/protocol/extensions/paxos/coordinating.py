@@ -50,7 +50,7 @@ class Coordinator(SingleNode):
         return next(iter(sent(Claim, self.last).values()))
 
     def agree(self, id: int, peer: int = 0) -> list[Effect]:
-        return self.receive(self.peers[peer], m.Same(id))
+        return self.receive(self.peers[peer], m.DigestMatch(id))
 
     def accept(self, id: int, peer: int = 0) -> list[Effect]:
         return self.receive(self.peers[peer], m.Replicated(id))

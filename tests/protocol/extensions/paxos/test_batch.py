@@ -156,7 +156,7 @@ def test_a_late_owner_is_not_waited_for() -> None:
     ((first, claim),) = sent(ClaimAll, one.ask_all(write(expected=0))).items()
     ((second, _),) = sent(ClaimAll, one.after(one.state.load.hedging.delay)).items()
     assert first != second
-    assert outcomes(one.receive(second, m.Same(claim.id)))
+    assert outcomes(one.receive(second, m.DigestMatch(claim.id)))
 
 
 def test_a_proposal_without_a_majority_may_take_effect() -> None:
@@ -185,7 +185,7 @@ def test_an_owner_is_lost_during_a_claim() -> None:
     ((first, _),) = sent(ClaimAll, one.ask_all(read())).items()
     ((second, claim),) = sent(ClaimAll, one.step(e.PeerDown(first))).items()
     assert first != second
-    assert outcomes(one.receive(second, m.Same(claim.id)))
+    assert outcomes(one.receive(second, m.DigestMatch(claim.id)))
 
 
 def test_too_few_owners_to_ask() -> None:
@@ -280,7 +280,7 @@ def test_an_owner_confirms_only_what_it_has(fields: dict[str, Any]) -> None:
     term = one.state.terms.stored[partition_of(one.key)]
     digest = records.digest(one.store.newest(one.key) or b"")
     claim = ClaimAll(7, one.state.ring.version, 1_000, [term], [one.key], [digest])
-    assert only(m.Same, one.receive(one.peers[0], claim)) == m.Same(7)
+    assert only(m.DigestMatch, one.receive(one.peers[0], claim)) == m.DigestMatch(7)
     other = one.receive(one.peers[0], claim._replace(**fields))
     assert only(m.Refused, other).reason == m.RefusedReason.DIFFERS
     one.store.disk.quarantines = False

@@ -106,6 +106,6 @@ def test_the_next_partition_is_claimed_when_a_claim_ends(monkeypatch, is_won):
     one.state.peers.up.discard(one.peers[1])
     [claim] = one.look_ahead().values()
     one.durable()
-    answer = m.Same(claim.id) if is_won else m.Refused(claim.id, 0, "damaged")
+    answer = m.DigestMatch(claim.id) if is_won else m.Refused(claim.id, 0, "damaged")
     [following] = one.claims_in(one.receive(one.peers[0], answer))
     assert following in one.others - {partition_of(claim.keys[0])}

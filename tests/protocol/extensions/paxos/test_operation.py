@@ -405,8 +405,8 @@ def test_while_a_key_moves_old_and_new_owners_decide() -> None:
     one.durable()
     asked_of_old, asked_of_new = ([it for it in claims if it in group] for group in (old, new))
     id = next(iter(claims.values())).id
-    assert sent(Propose, one.receive(asked_of_old[0], m.Same(id))) == {}
-    proposals = sent(Propose, one.receive(asked_of_new[0], m.Same(id)))
+    assert sent(Propose, one.receive(asked_of_old[0], m.DigestMatch(id))) == {}
+    proposals = sent(Propose, one.receive(asked_of_new[0], m.DigestMatch(id)))
     assert set(proposals) == {*old, *new}
     one.durable()
     id = proposals[old[0]].id

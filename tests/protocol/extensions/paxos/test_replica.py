@@ -39,9 +39,9 @@ class Owner(SingleNode):
 
 def test_a_promise_is_durable_before_it_is_answered() -> None:
     one = Owner()
-    assert sent(m.Same, one.claim()) == {}
-    assert only(m.Same, one.durable()) == m.Same(7)
-    assert only(m.Same, one.claim()) == m.Same(7), "it need not be written again"
+    assert sent(m.DigestMatch, one.claim()) == {}
+    assert only(m.DigestMatch, one.durable()) == m.DigestMatch(7)
+    assert only(m.DigestMatch, one.claim()) == m.DigestMatch(7), "it need not be written again"
 
 
 def test_lower_terms_are_refused_after_a_promise() -> None:
@@ -63,7 +63,7 @@ def test_what_a_claim_shows_is_durable() -> None:
     one.propose()
     assert sent(Claimed, one.claim()) == {}
     assert only(Claimed, one.durable()) == Claimed(7, [VALUE])
-    assert only(m.Same, one.claim(digest=records.digest(VALUE))) == m.Same(7)
+    assert only(m.DigestMatch, one.claim(digest=records.digest(VALUE))) == m.DigestMatch(7)
 
 
 def test_an_owner_that_cannot_write_promises_nothing() -> None:

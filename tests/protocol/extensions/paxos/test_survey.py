@@ -60,7 +60,7 @@ class Surveyor(Coordinator):
         claims = sent(Claim, self.ask(write()))
         self.durable()
         for peer in self.peers[: len(self.peers) // 2]:
-            effects = self.receive(peer, m.Same(next(iter(claims.values())).id))
+            effects = self.receive(peer, m.DigestMatch(next(iter(claims.values())).id))
         self.durable()
         self.next_key()
         return effects
@@ -232,8 +232,8 @@ def test_while_a_partition_moves_old_and_new_owners_are_surveyed():
     one.learn(one.topology.begun({one.partition: (one.me, *new)}).joint([one.partition]))
     claim = claim_in(one.ask(write()))
     one.durable()
-    one.receive(old[0], m.Same(claim.id))
-    effects = one.receive(new[0], m.Same(claim.id))
+    one.receive(old[0], m.DigestMatch(claim.id))
+    effects = one.receive(new[0], m.DigestMatch(claim.id))
     for owner in (old[0], new[0]):
         effects = one.finish(sent(m.Scan, effects)[owner], peer=one.peers.index(owner))
     one.next_key()
@@ -280,7 +280,7 @@ def test_a_repeated_first_increment_counts_once():
     assert one.proposes_at_once(request)
     one.durable()
     ((peer, claim),) = sent(Claim, one.ask(request._replace(again=True))).items()
-    assert done_in(one.receive(peer, m.Same(claim.id))).content == atomic.integer(1)
+    assert done_in(one.receive(peer, m.DigestMatch(claim.id))).content == atomic.integer(1)
 
 
 @pytest.mark.parametrize("request_", [read(), delete(), touch(), write(expected=7)])
@@ -306,7 +306,7 @@ def test_only_a_write_begins_a_survey_also_in_a_batch():
     one.durable()
     assert not sent(m.Scan, one.agree(claim.id))
     ((peer, claim),) = sent(ClaimAll, one.ask_all(read(), increment(1))).items()
-    assert set(sent(m.Scan, one.receive(peer, m.Same(claim.id)))) == {peer}
+    assert set(sent(m.Scan, one.receive(peer, m.DigestMatch(claim.id)))) == {peer}
 
 
 FAILURES = {

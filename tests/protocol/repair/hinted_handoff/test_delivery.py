@@ -192,7 +192,7 @@ def test_only_the_target_acknowledges() -> None:
     page = holder.comes_up()
     assert page is not None
     holder.receive(holder.asker, m.Replicated(page.id))
-    holder.receive(holder.target, m.Same(page.id))
+    holder.receive(holder.target, m.DigestMatch(page.id))
     holder.receive(holder.asker, m.Refused(page.id, RefusedReason.STORAGE, "no"))
     assert len(holder.kept()) == 1
     assert holder.acknowledge(page) is None

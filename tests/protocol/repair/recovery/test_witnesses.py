@@ -125,7 +125,7 @@ def test_no_request_overtakes_the_answer_of_a_witness():
 def test_an_own_read_begins_again_without_the_own_copy():
     lone = Restarted()
     [(asked, question)] = sent(m.Fetch, lone.get()).items()
-    assert lone.receive(asked, m.Same(question.id)) == []
+    assert lone.receive(asked, m.DigestMatch(question.id)) == []
     again = lone.answer(asked, mark=7)
     assert len(sent(m.Fetch, again)) == 2
     assert not of(e.Reply, lone.answer(*set(lone.peers) - {asked}))

@@ -134,7 +134,7 @@ class Seat:
                 self.do(serve_replicate(self.state, peer, message))
             case m.Fetch():
                 self.do(serve_fetch(self.state, peer, message))
-            case m.Fetched() | m.Same() if message.id == collector.resync.asked:
+            case m.Fetched() | m.DigestMatch() if message.id == collector.resync.asked:
                 self.do(collector.resync.on_reply(peer, message))
             case _:
                 self.council.answers.append(message)

@@ -328,7 +328,7 @@ def test_a_node_hands_it_answers_refusals_and_the_end_of_a_link() -> None:
         ((_, question),) = sent(m.Fetch, lone.step(e.Tick())).items()
         assert resync.awaits(question.id)
         if way == "answer":
-            lone.receive(peer, m.Same(question.id))
+            lone.receive(peer, m.DigestMatch(question.id))
         elif way == "refusal":
             lone.receive(peer, m.Refused(question.id, m.RefusedReason.NOT_READY, "not ready"))
         else:

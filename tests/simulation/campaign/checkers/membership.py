@@ -41,7 +41,7 @@ ANSWERS_NS: Final = 1 * SECOND
 """A member whose connection stands for so long is known to be there."""
 
 TELLING: Final = frozenset({m.Announce, m.TopologyReply, m.RecoverState})
-SERVING: Final = frozenset({m.Replicated, m.Siblings, m.Fetched, m.Same})
+SERVING: Final = frozenset({m.Replicated, m.Siblings, m.Fetched, m.DigestMatch})
 COMPARING: Final = frozenset({*get_args(Answer), SameRoots})
 
 _EPOCH, _SECRET, _CLEARS = 3, 7, 14

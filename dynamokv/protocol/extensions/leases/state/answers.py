@@ -21,12 +21,22 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from math import inf
 from typing import Any, Final
 
-from dynamokv.protocol.base.effects import LOCAL, Coordinated, Effect, Origin, Send, answer, refuse
+from dynamokv.protocol.base.effects import (
+    LOCAL,
+    NO_RECORDS,
+    AcknowledgedRecords,
+    Coordinated,
+    Effect,
+    Origin,
+    Send,
+    answer,
+    refuse,
+)
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.state.copies import LeasedCopies
 from dynamokv.protocol.extensions.leases.state.grants import ASSUMED, GrantedLease, Grants
@@ -55,28 +65,7 @@ TIME_IS_OVER: Final = (
     "use a timeout of at least twice read_lease"
 )
 
-CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.Same})
-
-
-class Shown(NamedTuple):
-    """What an answer shows, and who has it.
-
-    Attributes:
-        confirmed: the owners that have stored the records, or hold them.
-        awaited: owners that have yet to answer a request which asks for that.
-        is_read: the records were read.
-        is_new: they were written.
-    """
-
-    keys: Sequence[bytes]
-    records: Sequence[bytes]
-    confirmed: Collection[bytes]
-    awaited: Collection[bytes]
-    is_read: bool = False
-    is_new: bool = False
-
-
-NOTHING: Final = Shown((), (), (), ())
+CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.DigestMatch})
 
 
 class _Confirmation(Coordinated):
@@ -88,7 +77,7 @@ class _Held(NamedTuple):
 
     operation: Coordinated
     message: m.Message
-    shown: Shown
+    shown: AcknowledgedRecords
     leases: dict[NodeId, GrantedLease]
     since: float
     asked: list[NodeId]
@@ -110,14 +99,16 @@ class HeldAnswers:
         self._copies, self._loans = copies, copies.loans
         self._late = state.settings.read_lease * LATE_SHARE or inf
 
-    def answer(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
+    def answer(
+        self, operation: Coordinated, message: m.Message, shown: AcknowledgedRecords
+    ) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         state = self._state
         now, owners = state.clock.monotonic(), state.ring.shared_owners or self._owners(shown.keys)
         if shown.keys and is_barrier_row(shown.keys[0]):
             # It stands for a write of other keys, which no coordinator has answered.
             self._copies.clear()
-            shown = NOTHING
+            shown = NO_RECORDS
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
         effects: list[Effect] = []
         if self._loans.recalls and (recalls := self._loans.awaited(shown.keys)):
@@ -147,7 +138,7 @@ class HeldAnswers:
             return refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
         now, origin = self._state.clock.monotonic(), Origin(peer, request.id)
         operation = Coordinated(id, origin, request, now)
-        shown = Shown(request.keys, request.records, (), ())
+        shown = AcknowledgedRecords(request.keys, request.records, (), ())
         return self.answer(operation, m.Replicated(request.id), shown)
 
     def confirm(self, request: Any, peer: bytes, message: m.Message) -> list[Effect]:
@@ -155,7 +146,7 @@ class HeldAnswers:
         state, origin = self._state, Origin(peer, request.id)
         operation = _Confirmation(state.new_id(), origin, request, state.clock.monotonic())
         known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
-        shown = Shown(request.keys, getattr(request, "records", ()), known, ())
+        shown = AcknowledgedRecords(request.keys, getattr(request, "records", ()), known, ())
         return self.answer(operation, message, shown)
 
     def _on_recalled(self, id: int) -> list[Effect]:
@@ -222,7 +213,9 @@ class HeldAnswers:
         counters["held_answers_us"] += round((now - since) * 1_000_000)
         return self._release(operation, message, shown)
 
-    def _release(self, operation: Coordinated, message: m.Message, shown: Shown) -> list[Effect]:
+    def _release(
+        self, operation: Coordinated, message: m.Message, shown: AcknowledgedRecords
+    ) -> list[Effect]:
         copies, origin = self._copies, operation.origin
         if shown.is_read and copies.partitions:
             copies.after_read(operation.began, shown.keys, shown.records, shown.confirmed)
