@@ -27,7 +27,8 @@ from dynamokv.protocol.base.mechanism import Mechanism, MessageHandler
 from dynamokv.protocol.base.pings import Pings
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.inspection import inspect
-from dynamokv.protocol.coordinator.pending import PendingOperation, PendingRequests
+from dynamokv.protocol.coordinator.operation import PendingOperation
+from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.relay import RELAYS, pass_on
 from dynamokv.protocol.coordinator.request_drain import RequestDrain

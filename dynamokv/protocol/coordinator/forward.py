@@ -46,7 +46,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
@@ -140,13 +140,25 @@ class ForwardOp:
         self.failures: list[str] = []
         self.short: list[NodeId] = []
 
-    def resume(
-        self, owners: Sequence[NodeId], first: NodeId, epoch: int, version: int, began: float
-    ) -> None:
-        """Go on with a request that was sent to the first of these owners, without ``start``."""
-        self.epoch, self.version, self.began, self.starts = epoch, version, began, 1
+    @classmethod
+    def take_over(
+        cls,
+        id: int,
+        origin: Origin,
+        request: CallRequest,
+        owners: Sequence[NodeId],
+        first: NodeId,
+        *,
+        epoch: int,
+        version: int,
+        began: float,
+    ) -> Self:
+        """Continue a request that a fast path has sent to ``first``, one of these owners."""
+        it = cls(id, origin, request, began + request.budget_ms / 1000)
+        it.epoch, it.version, it.began, it.starts = epoch, version, began, 1
         at = owners.index(first)
-        self.asked, self.untried = [first], [*owners[at + 1 :], *owners[:at]]
+        it.asked, it.untried = [first], [*owners[at + 1 :], *owners[:at]]
+        return it
 
     def start(self, state: ProcessState) -> list[Effect]:
         """Send the request to an owner that is up."""

@@ -35,7 +35,9 @@ from typing import Final
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.quorum import (
+    Quorum,
     QuorumOperation,
     QuorumResult,
     quorum_of,
@@ -98,6 +100,27 @@ class GetOp(QuorumOperation):
         self.answers: dict[NodeId, list[bytes]] = {}
         self.waiting: list[NodeId] = []
         self.spare: list[NodeId] = []
+
+    @classmethod
+    def take_over(
+        cls,
+        state: NodeState,
+        fast: FastOperation,
+        quorum: Quorum,
+        found: list[bytes],
+        *,
+        version: int,
+        raised: int,
+        hedge_delay: float,
+    ) -> GetOp:
+        """Continue a get of the fast path, which has ``found`` records here and sent digests."""
+        get = cls(fast.id, fast.origin, fast.request, fast.began)
+        get.epoch, get.version, get.raised = fast.epoch, version, raised
+        get.keys, get.quorum, get.waiting = fast.keys, quorum, [*fast.asked]
+        get.local = get.answers[state.node_id] = found
+        get.spare = [it for it in fast.owners if it not in (state.node_id, *fast.asked)]
+        get.backoff, get.turn = hedge_delay, fast.turn
+        return get
 
     def start(self, state: NodeState) -> list[Effect]:
         """Read the local copy if this node is an owner, and ask the other owners."""

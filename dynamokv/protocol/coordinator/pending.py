@@ -19,15 +19,15 @@ Rules:
 from __future__ import annotations
 
 import heapq
-from abc import abstractmethod
 from collections.abc import Collection, Sequence
 from math import inf
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from dynamokv import limits
-from dynamokv.protocol.base.effects import Coordinated, Effect, Origin, Reply, Send, answer
+from dynamokv.protocol.base.effects import Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.base.process_state import NotAsked, ProcessState
 from dynamokv.protocol.coordinator.forward import STOPPED, ForwardOp
+from dynamokv.protocol.coordinator.operation import FastOperation, PendingOperation
 from dynamokv.protocol.coordinator.relay import note_writes, through_relays
 from dynamokv.protocol.coordinator.retries import FailedCall, Retries, is_recent, with_advice
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
@@ -45,92 +45,6 @@ SWEEP_SECONDS: Final = 2 * limits.UPKEEP_SECONDS
 """How far a sweep looks ahead. A member ticks at each upkeep, so the next sweep comes in time."""
 
 _NEVER: Final = (inf, 0)
-
-OperationState = TypeVar("OperationState", bound=ProcessState, contravariant=True)
-
-
-class PendingOperation(Protocol[OperationState]):
-    """One pending request.
-
-    Attributes:
-        id: the request id that peers answer to. An operation takes a new id before it sends a
-            different question, so that late answers to the earlier one are ignored.
-        turn: when ``on_timer`` is called next, if that is before the deadline.
-        is_light: its steps change nothing that background work depends on.
-        replied: the client has its answer; what is left runs in the background.
-        done: nothing is left to do.
-        has_failed: its answer is a ``Failed``, which another attempt might avoid.
-        no_room: an owner has had no room for it.
-        sent: the effects of its steps that sent something (``retransmission.py``).
-    """
-
-    id: int
-    origin: Origin
-    deadline: float
-    turn: float
-    epoch: int
-    is_light: bool
-    replied: bool
-    done: bool
-    has_failed: bool
-    no_room: bool
-    sent: Sequence[Effect]
-
-    @property
-    def request(self) -> Message: ...
-
-    def start(self, state: OperationState) -> list[Effect]: ...
-
-    def on_reply(self, state: OperationState, peer: bytes, message: Message) -> list[Effect]: ...
-
-    def on_failure(
-        self, state: OperationState, peer: bytes, reason: str, *, untouched: bool
-    ) -> list[Effect]:
-        """Handle that a peer will not answer; ``untouched`` if it certainly did nothing."""
-        ...
-
-    def on_timer(self, state: OperationState, now: float) -> list[Effect]:
-        """Handle a timer: at ``turn``, or for the last time when ``now`` reaches the deadline."""
-        ...
-
-    def waits_for(self, peer: bytes) -> bool:
-        """Whether an answer of this peer is awaited."""
-        ...
-
-
-class FastOperation(Coordinated):
-    """A usual read (``fast_path.py``) or write (``fast_path/``). It ends with the answers of this
-    node and one other. Further attributes mean what those of a ``PendingOperation`` do.
-
-    Attributes:
-        size, reads: for admission control.
-        asked, yes: the nodes that may answer, and those that have.
-    """
-
-    is_light = reads = False
-
-    asked: Sequence[NodeId]
-    yes: list[NodeId]
-
-    def __init__(
-        self,
-        state: ProcessState,
-        origin: Origin,
-        request: Any,
-        keys: list[bytes],
-        owners: tuple[NodeId, ...],
-        size: int,
-    ) -> None:
-        self.origin, self.request = origin, request
-        self.keys, self.owners = keys, owners
-        self.size, self.epoch = size, state.ring.epoch
-        self.began = now = state.clock.monotonic()
-        self.turn = self.deadline = now + request.budget_ms / 1000
-
-    @abstractmethod
-    def full(self, state: Any) -> PendingOperation[Any]:
-        """Convert it into the full operation, in its current state."""
-
 
 _QUESTIONS = having(Trait.TAKES_CREDIT)
 """Messages that hold credit until they are answered."""

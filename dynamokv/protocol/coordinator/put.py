@@ -57,7 +57,9 @@ from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import NO_RECORDS, AcknowledgedRecords, Effect, Origin, Send
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make, make_again, make_plain
+from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.quorum import (
+    Quorum,
     QuorumOperation,
     QuorumResult,
     is_for,
@@ -130,6 +132,17 @@ class PutOp(QuorumOperation):
         self.spare: list[Effect] = []
         self.hinted: list[bytes] = []
         self.parts: dict[NodeId, list[int]] = {}
+
+    @classmethod
+    def take_over(
+        cls, state: NodeState, fast: FastOperation, quorum: Quorum, versions: list[NewVersion]
+    ) -> PutOp:
+        """Continue a put of the fast path, which has sent these versions to all owners."""
+        put = cls(fast.id, fast.origin, fast.request, fast.began)
+        put.resume(fast.keys, versions, may_reissue=True)
+        put.epoch, put.owner_sets, put.quorum = fast.epoch, (fast.owners,), quorum
+        put.stored = state.node_id in quorum.yes
+        return put
 
     def resume(self, keys: list[bytes], made: list[NewVersion], *, may_reissue: bool) -> None:
         """Go on with keys whose versions exist already. ``start`` replicates those."""

@@ -100,8 +100,16 @@ def forward(
     """Forward a request that ``goes_to_first``. The first owner answers it."""
     state, now = pending.state, pending.state.clock.monotonic()
     state.requests.last_id = id = state.requests.last_id + 1
-    operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
-    operation.resume(owners, first, state.ring.epoch, state.ring.version, now)
+    operation = ForwardOp.take_over(
+        id,
+        origin,
+        request,
+        owners,
+        first,
+        epoch=state.ring.epoch,
+        version=state.ring.version,
+        began=now,
+    )
     pending.track(operation, now, size)
     state.load.retries.earn()
     state.load.credit.take_from((first,), id, (size, now, operation.deadline), fetches=False)

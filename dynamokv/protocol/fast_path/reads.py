@@ -25,7 +25,8 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Origin
 from dynamokv.protocol.coordinator.get import GetOp, seals_of
-from dynamokv.protocol.coordinator.pending import FastOperation, PendingRequests
+from dynamokv.protocol.coordinator.operation import FastOperation
+from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
@@ -88,13 +89,15 @@ class FastGet(FastReadOperation):
         return [e.answer(self.origin, _new(m.GetDone, fields))]
 
     def full(self, state: NodeState) -> GetOp:
-        get = GetOp(self.id, self.origin, self.request, self.began)
-        get.epoch, get.version, get.raised = self.epoch, self.version, self.raised
-        get.keys, get.quorum, get.waiting = self.keys, quorum_so_far(self), [*self.asked]
-        get.local = get.answers[state.node_id] = self.found
-        get.spare = [o for o in self.owners if o not in (state.node_id, *self.asked)]
-        get.backoff, get.turn = self.delay, self.turn
-        return get
+        return GetOp.take_over(
+            state,
+            self,
+            quorum_so_far(self),
+            self.found,
+            version=self.version,
+            raised=self.raised,
+            hedge_delay=self.delay,
+        )
 
 
 class HealthyOthers(dict[Owners, Owners]):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from dynamokv.protocol.coordinator.pending import FastOperation
+from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
 from dynamokv.protocol.extensions.paxos.operation import AtomicOp, AtomicState
@@ -39,10 +39,8 @@ class ShortWrite(FastOperation):
         fields, message = (self.id, self.origin, self.request, self.began), self.message
         it: PutOp | AtomicOp | AtomicBatchOp
         if type(message) is Replicate:
-            it = PutOp(*fields)
-            it.resume(self.keys, self.results, may_reissue=True)
-            it.owner_sets, it.stored = (self.owners,), state.node_id in self.yes
-        elif type(message) is Propose:
+            return PutOp.take_over(state, self, quorum_so_far(self), self.results)
+        if type(message) is Propose:
             it = AtomicOp(*fields, self.atomic)
             [it.key], it.term, [it.record] = self.keys, message.term, message.records
             [it.outcome], it.proposed = self.results, True
@@ -54,8 +52,16 @@ class ShortWrite(FastOperation):
         return it
 
     def _submitted(self) -> SubmittedWrite:
-        it = SubmittedWrite(self.id, self.origin, self.request, self.deadline)
-        it.resume(self.owners, self.coordinator, self.epoch, self.version, self.began)
+        it = SubmittedWrite.take_over(
+            self.id,
+            self.origin,
+            self.request,
+            self.owners,
+            self.coordinator,
+            epoch=self.epoch,
+            version=self.version,
+            began=self.began,
+        )
         it.owners, it.coordinator, it.proposal = self.owners, self.coordinator, self.message
         it.yes = [*self.yes]
         if self.coordinator in self.yes:

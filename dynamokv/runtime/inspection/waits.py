@@ -21,7 +21,7 @@ from typing import Any, Final, TypeAlias
 from zlib import crc32
 
 from dynamokv.causality.hlc import wall_ms_of
-from dynamokv.protocol.coordinator.pending import FastOperation
+from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import replicas_of
 from dynamokv.runtime.calls.observer import SHARE_MIN, SLOW_SECONDS, names_of
