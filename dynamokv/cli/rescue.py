@@ -76,7 +76,7 @@ def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeC
     with closing(LSMEngine(directory)) as copy:
         # The seed of the hashes decides in which partition a key is looked for.
         record = replace(_record_in(copy), seed=old.seed, level=old.level)
-        # An atomic key can only be read in a later term than that of its last write.
+        # An atomic key can only be read in a later ballot than that of its last write.
         epoch = old.epoch + 1
         record = replace(record, epoch=epoch, versions=(epoch,) * old.partitions)
         batch: list[Row] = [(row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))]

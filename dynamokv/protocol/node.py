@@ -44,9 +44,9 @@ from dynamokv.protocol.extensions.feeds.server import FeedServer
 from dynamokv.protocol.extensions.leases import confirmations
 from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
 from dynamokv.protocol.extensions.leases.replies import is_nearer
+from dynamokv.protocol.extensions.paxos.acceptor import on_promise_stored
 from dynamokv.protocol.extensions.paxos.dispatch import REQUESTS, AtomicCoordinator
 from dynamokv.protocol.extensions.paxos.operation import AtomicState
-from dynamokv.protocol.extensions.paxos.replica import on_claim_stored
 from dynamokv.protocol.fast_path.reads import FastHandler, FastPath
 from dynamokv.protocol.fast_path.roles import ShortPath
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
@@ -81,7 +81,7 @@ from dynamokv.wire.messages.features import ASKS_FEATURES
 from dynamokv.wire.messages.inspection import Inspect, ReadSample, SlowCall
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import AnyRelay, write_of
-from dynamokv.wire.messages.submissions import Proposal, Submit, propose_of, request_of
+from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
 from dynamokv.wire.messages.votes import VoteRequest
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
 
@@ -212,7 +212,7 @@ class MemberNode:
             e.Undelivered: self._on_undelivered,
             e.Written: lambda event: pending.reply(event.id, state.node_id, m.Replicated(event.id)),
             e.WriteFailed: self._on_write_failed,
-            e.ClaimStored: lambda event: on_claim_stored(state, event, self._on_reply),
+            e.PromiseStored: lambda event: on_promise_stored(state, event, self._on_reply),
             e.Tick: self._on_tick,
             e.Stop: lambda _: shutdown.begin(state, parts),
         }
@@ -260,7 +260,7 @@ class MemberNode:
         partitions = stored.partitions if stored is not None else limits.PARTITIONS_MAX
         state.horizons.load(forgot=state.health.store_forgot, partitions=partitions)
         state.hybrid.pass_by(state.horizons.watermark)
-        state.terms.load(state.dots.next_ceiling(), sure=state.health.was_clean)
+        state.ballots.load(state.dots.next_ceiling(), sure=state.health.was_clean)
         state.health.on_start(partitions)
         effects = state.horizons.before(self.life.start())
         self.witnesses.start()
@@ -321,16 +321,16 @@ class MemberNode:
             if state.dots.has_new_actor or state.horizons.doubtful or state.hybrid.needs_ceiling:
                 return self._after_event(effects)
             return effects
-        if kind is Proposal:
+        if kind is SubmittedAccept:
             return self._on_proposal(peer, message)
         if kind in RELAYS:
             return self._on_relay(peer, message)
         effects = self._on_received(peer, message)
         return self._after_feed_event(effects) if kind in _OF_FEEDS else self._after_event(effects)
 
-    def _on_proposal(self, peer: bytes, proposal: Proposal) -> list[Effect]:
+    def _on_proposal(self, peer: bytes, proposal: SubmittedAccept) -> list[Effect]:
         """Serve it as if the caller's member had sent it, which may be this one."""
-        state, propose = self.state, propose_of(proposal)
+        state, propose = self.state, accept_of(proposal)
         if state.peers.unheard and self.witnesses.holds_back(peer, proposal):
             return self._after_event([])
         if proposal.caller != state.node_id:
@@ -492,7 +492,7 @@ class MemberNode:
 
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:
         counted = self.hint_delivery.on_write_failed()
-        self.state.terms.end_own()
+        self.state.ballots.end_own()
         counted += self.reach.set_passed_over(self.eviction.is_passed_over)
         if not self.life.identity.has_failed_write:
             self.life.identity.has_failed_write = True
@@ -509,7 +509,7 @@ class MemberNode:
         state = self.state
         state.health.on_lost_writes(range(len(state.ring.owners)), cause)
         state.dots.take_new_actor(regained=True)
-        state.terms.doubt(state.dots.next_ceiling())
+        state.ballots.doubt(state.dots.next_ceiling())
         state.leases.on_loss()
         self.anti_entropy.schedule_doubted()
         return self.pending.restart_coordinated()

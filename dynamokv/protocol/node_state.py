@@ -16,7 +16,7 @@ from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.extensions.leases.state.leases import Leases
-from dynamokv.protocol.extensions.paxos.terms import NodeTerms
+from dynamokv.protocol.extensions.paxos.ballots import NodeBallots
 from dynamokv.protocol.replica.dots import DotSource
 from dynamokv.protocol.replica.eligibility import READ_ALONE
 from dynamokv.protocol.replica.health import ReplicaHealth
@@ -45,7 +45,7 @@ class NodeState(ProcessState):
         store, health, dots: the replica's records, its condition, and the stamps of new versions.
         hybrid: the hybrid logical clock.
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
-        terms: the Paxos ballots of atomic keys.
+        ballots: the Paxos ballots of atomic keys.
         leases: the read leases that it holds and has granted, and the copies that it has lent.
         calls: handlers of answers, by message id; requests have their own table.
         is_arriving: this member owns nothing, or has yet to get a partition that lacks copies.
@@ -77,7 +77,7 @@ class NodeState(ProcessState):
         self.health = health = ReplicaHealth(reader, ring, self.trees, self._on_damage)
         health.on_opened(was_clean=was_clean, forgot=forgot, damaged=damaged)
         self.store = ReplicaStore(reader, ring, dots, self.horizons, health, counters, bounded)
-        self.terms = NodeTerms(reader)
+        self.ballots = NodeBallots(reader)
         self.leases = Leases(self, reader, table)
         self.calls: dict[int, Answered] = {}
         self.topology_listeners: list[TopologyListener] = [health.on_topology_changed]
@@ -157,6 +157,6 @@ class NodeState(ProcessState):
         self.counters["damaged_reads"] += 1
         if is_new:
             # The other owners may restore an older record than this node has accepted.
-            self.terms.doubt(self.dots.next_ceiling())
+            self.ballots.doubt(self.dots.next_ceiling())
         self.leases.on_damage(partitions, is_new=is_new)
         self.deadlines.idle_until = -inf  # their trees are built again

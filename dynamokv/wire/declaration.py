@@ -3,11 +3,11 @@
 ::
 
     @message(65, Trait.TO_REPLICA | Trait.WRITE)
-    class Propose(NamedTuple):
+    class Accept(NamedTuple):
         id: int
         epoch: int
         budget_ms: Duration
-        term: Term
+        ballot: Ballot
         keys: OneAtomicRow
         records: Parallel[list[bytes]]
 

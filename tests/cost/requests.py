@@ -18,7 +18,7 @@ from dynamokv.protocol.base.effects import Write
 from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.protocol.extensions.paxos.operation import own_term
+from dynamokv.protocol.extensions.paxos.operation import own_ballot
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
 from dynamokv.ring.record_codec import encode
@@ -111,14 +111,14 @@ def _in_core(number: int, make: Callable[[MemberNode, bytes], Callable[[], Any]]
 
 
 def _atomic(action: Action, owner: bytes, step: Callable[[Any, Any], Any]) -> Cost:
-    """Of a step for a key that this owner has written under its present term."""
+    """Of a step for a key that this owner has written under its present ballot."""
     core: Any = _core(0)[0]
     state, names = core.state, (atomic_name(b"", b"%d" % number) for number in range(100))
     name = next(name for name in names if first_owner(state, name) == owner)
     key = state.ring.locate(name)[0]
-    term = own_term(state, key)
-    state.terms.promised[partition_of(key)] = state.terms.stored[partition_of(key)] = term
-    value = atomic.Register(term, samples.EARLIER, 0, 0, b"", atomic.integer(1)).encode()
+    ballot = own_ballot(state, key)
+    state.ballots.promised[partition_of(key)] = state.ballots.stored[partition_of(key)] = ballot
+    value = atomic.Register(ballot, samples.EARLIER, 0, 0, b"", atomic.integer(1)).encode()
     actor = samples.ACTORS[samples.NODES.index(owner)]
     write = partial(records.encode_over, None, actor, value=value, tombstone=False, expires_ms=0)
     state.reader.rows[key] = write(samples.EARLIER)
@@ -127,7 +127,9 @@ def _atomic(action: Action, owner: bytes, step: Callable[[Any, Any], Any]) -> Co
     options = (action, content, atomic.ANY_VERSION, 0, False, token, False)
     message: Any = m.AtomicRequest(0, 0, samples.BUDGET_MS, [name], *options)
     if step is _accept:
-        message = atomic.Propose(1, 1, samples.BUDGET_MS, term, [key], [write(samples.EARLIER + 1)])
+        message = atomic.Accept(
+            1, 1, samples.BUDGET_MS, ballot, [key], [write(samples.EARLIER + 1)]
+        )
     return _of(partial(step, core, message))
 
 

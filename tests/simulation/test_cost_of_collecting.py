@@ -62,7 +62,7 @@ def fill(ring: Ring) -> None:
         for first, ttl in enumerate((None, YEAR)):
             keys = (f"{number}" for number in range(first, DOCUMENTS, 2))
             store.batch_put(dict.fromkeys(keys, DOCUMENT), ttl=ttl).raise_for_errors()
-    # The first atomic writes of a term have its coordinator list the keys, once.
+    # The first atomic writes of a ballot have its coordinator list the keys, once.
     ring.advance(1)
 
 

@@ -35,11 +35,11 @@ _KINDS = {
             e.Voted,
             e.Manage,
             e.SeedResolved,
-            e.ClaimStored,
+            e.PromiseStored,
             e.Changed,
             *(e.BlockRead, e.TableBuilt, e.TableInstalled, e.ChangesStored),
             e.OwnRowsStored,
-            *(e.Confirm, e.GrantDue, e.TermsStored),
+            *(e.Confirm, e.GrantDue, e.PromisesStored),
             e.SweepRefused,
         ]
     )

@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 import dynamokv
-from dynamokv.protocol.extensions.paxos.survey import Surveys
+from dynamokv.protocol.extensions.paxos.partition_prepare import PartitionPrepares
 from tests.support.ports import free_addresses
 from tests.upgrade.conftest import COMMIT
 from tests.waiting import SECONDS, until
@@ -63,14 +63,14 @@ class Workload:
 @pytest.fixture
 def without_claim(monkeypatch):
     """The keys that members in this process have taken for new ones."""
-    keys, is_complete = set(), Surveys.is_complete
+    keys, is_complete = set(), PartitionPrepares.is_complete
 
-    def watched(surveys, key, term):
-        if found := is_complete(surveys, key, term):
+    def watched(surveys, key, ballot):
+        if found := is_complete(surveys, key, ballot):
             keys.add(key)
         return found
 
-    monkeypatch.setattr(Surveys, "is_complete", watched)
+    monkeypatch.setattr(PartitionPrepares, "is_complete", watched)
     return keys
 
 

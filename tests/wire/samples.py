@@ -47,7 +47,7 @@ NAMES = [name_of(b"", b"k1"), name_of(b"users", b"k2")]
 
 ATOMIC_NAMES = [atomic_name(b"users", b"k3")]
 ATOMIC_ROWS = [row_key(3, ATOMIC_NAMES[0])]
-TERM = atomic.term_of(97, 98, b"a" * 8)
+BALLOT = atomic.ballot_of(97, 98, b"a" * 8)
 CALL = atomic.encode_call(
     m.AtomicRequest(
         *(0, 0, 0, ATOMIC_NAMES, atomic.Action.INCREMENT, atomic.increment(-1, 7)),
@@ -103,10 +103,10 @@ MESSAGES: tuple[Message, ...] = (
     m.ChangeRequest(67, PEERS[0], 2),
     trees.CompareRoots(68, 69, [0, 511], [b"r" * 16, b"s" * 16]),
     trees.SameRoots(70, [0, 511]),
-    votes.Prepare(71, BALLOTS[0]),
-    votes.Accept(72, BALLOTS[0], b"value"),
-    votes.Promise(73, BALLOTS[1], BALLOTS[0], b"value"),
-    votes.Accepted(74, BALLOTS[0]),
+    votes.RingPrepare(71, BALLOTS[0]),
+    votes.RingAccept(72, BALLOTS[0], b"value"),
+    votes.RingPromise(73, BALLOTS[1], BALLOTS[0], b"value"),
+    votes.RingAccepted(74, BALLOTS[0]),
     votes.Outvoted(75, BALLOTS[0], BALLOTS[1]),
     votes.Superseded(76),
     m.RecoverRequest(77),
@@ -120,14 +120,14 @@ MESSAGES: tuple[Message, ...] = (
         *(85, 86, True, bytes(range(16)), True),
     ),
     m.AtomicDone(87, True, U64 - 1, b"\0value", 88),
-    atomic.Claim(89, 90, 91, TERM, ATOMIC_ROWS, [U64 - 1]),
-    atomic.Claimed(92, [b"record"]),
-    atomic.Outbid(93, TERM),
-    atomic.Propose(94, 95, 96, TERM, ATOMIC_ROWS, [b"record"]),
+    atomic.Prepare(89, 90, 91, BALLOT, ATOMIC_ROWS, [U64 - 1]),
+    atomic.Promise(92, [b"record"]),
+    atomic.Nack(93, BALLOT),
+    atomic.Accept(94, 95, 96, BALLOT, ATOMIC_ROWS, [b"record"]),
     m.AtomicBatch(97, 98, 99, ATOMIC_NAMES * 2, [CALL, CALL], [109, U64 - 1]),
     m.AtomicBatchDone(100, [b"", atomic.encode_outcome(True, U64 - 1, b"\0value", 101)]),
-    atomic.ClaimAll(102, 103, 104, [TERM], ATOMIC_ROWS, [U64 - 1]),
-    atomic.ProposeAll(105, 106, 107, [TERM], ATOMIC_ROWS, [b"record"]),
+    atomic.PrepareAll(102, 103, 104, [BALLOT], ATOMIC_ROWS, [U64 - 1]),
+    atomic.AcceptAll(105, 106, 107, [BALLOT], ATOMIC_ROWS, [b"record"]),
     m.SlowDown(),
     m.Features(1),
     m.Poll(110, 111, 112, 1, U64 - 1, 113, 114, [115, 116], [NAMES[0], *ATOMIC_NAMES], [117]),
@@ -177,8 +177,8 @@ MESSAGES: tuple[Message, ...] = (
     read_leases.PartialLeaseRequest(212, 213, 214, 0, 215, [b"d" * 16]),
     read_leases.AskSummary(216, 217, [0, 218]),
     read_leases.StoreSummary(219, [b"sums"], [220], [221], [b"t" * 24], [2]),
-    read_leases.TakeTerms(222, [223], [b"t" * 24]),
-    read_leases.PromiseTerms(224, [225], [b"t" * 24]),
+    read_leases.TakeBallots(222, [223], [b"t" * 24]),
+    read_leases.PromiseBallots(224, [225], [b"t" * 24]),
     loans.LoanRequest(226, 227, [b"\0name"], [228], [b"\x80used"], 229, [b"\0unused"]),
     loans.LoanGranted(230, 231, 232, 233, 234, [b"\0name"], [b"copy"]),
     loans.LoanRefused(235, 236),
@@ -191,13 +191,13 @@ MESSAGES: tuple[Message, ...] = (
     inspection.ReadSample(250, [b"\0name"], [249]),
     inspection.SlowCall("web1/17", "put", b"\0name", 251, 252, 253, 254),
     submissions.Submit(1, 2, 3, ATOMIC_NAMES * 2, [CALL, CALL]),
-    submissions.Proposal(
-        *(4, 5, 6, bytes(16), [TERM], ATOMIC_ROWS, [b"record"]),
+    submissions.SubmittedAccept(
+        *(4, 5, 6, bytes(16), [BALLOT], ATOMIC_ROWS, [b"record"]),
         [atomic.encode_outcome(True, 7, b"", 8)],
     ),
     m.JoinInRegion(1, "shop", bytes(16), "a:7401", "north", 2, 512, 3, True, "b:7401", "eu"),
     regions.Relay(4, 5, 6, bytes(16), [SENDER], ROWS, [b"one", b"two"], True),
-    regions.RelayProposal(4, 5, 6, bytes(16), [SENDER], [TERM], ATOMIC_ROWS, [b"record"]),
+    regions.RelayAccept(4, 5, 6, bytes(16), [SENDER], [BALLOT], ATOMIC_ROWS, [b"record"]),
     regions.DropRegion(4, "us"),
     WantLevel(13),
 )
@@ -221,7 +221,7 @@ MODEST: tuple[Message, ...] = (
     rounds.Horizons(0, 0, [], [], [], []),
     m.CopyReport(0, 0, [], []),
     trees.SameRoots(0, []),
-    votes.Promise(0, BALLOTS[0], votes.NO_BALLOT, b""),
+    votes.RingPromise(0, BALLOTS[0], votes.NO_BALLOT, b""),
     m.RecoverState(0, [], b""),
     m.ManageRequest(0, 0, 0, 0, []),
     m.Scan(0, 0, 0, False, bytes(2), 0, b""),

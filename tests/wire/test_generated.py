@@ -27,7 +27,7 @@ from dynamokv.wire.stored import keys as row_keys
 from tests.wire.samples import HEAD_BYTES, MESSAGES, ROWS, pack, pack_body, unpack
 
 KINDS: Final = (m.Replicate, m.Replicated, m.Fetch, m.DigestMatch, m.Stamp, m.GetDone)
-ATOMIC_KINDS: Final = (atomic.Propose, atomic.ClaimAll, m.AtomicRequest, m.AtomicDone)
+ATOMIC_KINDS: Final = (atomic.Accept, atomic.PrepareAll, m.AtomicRequest, m.AtomicDone)
 NUMBERS: Final = (0, 23, 24, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, (1 << 64) - 1)
 LENGTHS: Final = (1, 19, 20, 250, 1_000, 65_535, 65_536, 70_000)
 
@@ -45,9 +45,9 @@ def atomic_message(random: Random) -> Message:
     if kind is m.AtomicDone:
         return m.AtomicDone(numbers[0], flags[0], numbers[1], content, numbers[2])
     head = (*numbers[:2], budget_ms)
-    if kind is atomic.Propose:
-        return atomic.Propose(*head, random.randbytes(24), [row_keys.row_key(5, name)], [content])
-    if kind is atomic.ClaimAll:
+    if kind is atomic.Accept:
+        return atomic.Accept(*head, random.randbytes(24), [row_keys.row_key(5, name)], [content])
+    if kind is atomic.PrepareAll:
         return kind(*head, [random.randbytes(24)], [row_keys.row_key(5, name)], numbers[2:])
     options = (content, numbers[2], ttl_ms, flags[0], random.randbytes(16), flags[1])
     return m.AtomicRequest(*head, [name], random.choice(range(len(atomic.Action))), *options)
@@ -91,7 +91,7 @@ def test_frames_decode_as_those_of_the_codec(seed: int) -> None:
     "one",
     [
         m.AtomicRequest(1, 1, 1, [], atomic.Action.READ, b"", 0, 0, False, bytes(16), False),
-        atomic.Outbid(1, b"short term"),
+        atomic.Nack(1, b"short ballot"),
         m.DigestMatch(-1),
     ],
 )
@@ -194,7 +194,7 @@ def test_messages_of_concurrent_calls_raise_no_exception_on_their_way(monkeypatc
     messages = [
         m.Fetch(1, 1, 1000, keys, [1, 2], m.CALL),
         m.Replicate(2, 1, 1000, keys, [b"1", b"2"], m.CALL),
-        atomic.ClaimAll(3, 1, 1000, [bytes(atomic.TERM_BYTES)] * 2, keys, [1, 2]),
+        atomic.PrepareAll(3, 1, 1000, [bytes(atomic.BALLOT_BYTES)] * 2, keys, [1, 2]),
     ]
     assert unpack(pack(*messages)) == messages
 

@@ -10,7 +10,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import MESSAGE_BYTES, chunks, message_bytes
 from dynamokv.wire.messages import Message
 from dynamokv.wire.messages.rounds import BusyRound, Horizons, Round, RoundStep
-from dynamokv.wire.messages.votes import Accept, Promise
+from dynamokv.wire.messages.votes import RingAccept, RingPromise
 
 KEYS, VALUES = [b"k" * 10, b"k" * 20], [b"v" * 1000, b""]
 
@@ -35,8 +35,8 @@ KEYS, VALUES = [b"k" * 10, b"k" * 20], [b"v" * 1000, b""]
         (Round(1, 1, RoundStep.CONFIRM, 1, [1, 2], [b"r" * 16] * 2), 32),
         (BusyRound(1, 1, RoundStep.CONFIRM, 1, [1, 2], [b"r" * 16] * 2, KEYS), 62),
         (trees.CompareRoots(1, 1, [1, 2], [b"r" * 16] * 2), 32),
-        (Accept(1, b"b" * 24, b"v" * 6000), 6000),
-        (Promise(1, b"b" * 24, b"b" * 24, b"v" * 6000), 6000),
+        (RingAccept(1, b"b" * 24, b"v" * 6000), 6000),
+        (RingPromise(1, b"b" * 24, b"b" * 24, b"v" * 6000), 6000),
         (Horizons(1, 1, [1, 2], [1, 1], [0, 0], [b"r" * 16, b""]), 52),
     ],
     ids=lambda value: type(value).__name__,

@@ -17,17 +17,17 @@ from dynamokv.wire.messages.atomic import ANY_VERSION, NO_TOKEN, Action, encode_
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.loans import LoanRequest
 from dynamokv.wire.messages.probes import BOOT_MS_MAX, COUNTER_MAX
-from dynamokv.wire.messages.regions import Relay, RelayProposal
-from dynamokv.wire.messages.submissions import Proposal
+from dynamokv.wire.messages.regions import Relay, RelayAccept
+from dynamokv.wire.messages.submissions import SubmittedAccept
 from dynamokv.wire.schema import TAG_OF, Trait, having
 from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of, row_key
 from tests.wire.samples import (
+    BALLOT,
     CALL,
     MESSAGES,
     MODEST,
     NAMES,
     ROWS,
-    TERM,
     U64,
     fields_of,
     pack_body,
@@ -213,7 +213,7 @@ AT_THE_LIMIT: list[tuple[str, dict[str, Any]]] = [
     ("Touch", {"name": LONG_NAME, "ttl_ms": 2**44 - 1}),
     ("AtomicRequest", {"names": [ATOMIC_NAME], "content": VALUE + b"x"}),
     ("AtomicRequest", {"action": 0, "content": b"", "expected": U64 - 1}),
-    ("Claim", {"keys": [row_key(0x7FFF, ATOMIC_NAME)], "digests": []}),
+    ("Prepare", {"keys": [row_key(0x7FFF, ATOMIC_NAME)], "digests": []}),
 ]
 
 BEYOND: list[tuple[str, dict[str, Any]]] = [
@@ -301,21 +301,21 @@ BEYOND: list[tuple[str, dict[str, Any]]] = [
     ("AtomicRequest", {"token": ID[:15]}),
     ("GetRequest", {"names": [ATOMIC_NAME]}),
     ("PutRequest", {"names": [NAMES[0], ATOMIC_NAME]}),
-    ("Claim", {"keys": ROWS[:1]}),
-    ("Claim", {"term": bytes(23)}),
-    ("Claimed", {"records": []}),
+    ("Prepare", {"keys": ROWS[:1]}),
+    ("Prepare", {"ballot": bytes(23)}),
+    ("Promise", {"records": []}),
     ("AtomicBatch", {"names": [], "calls": []}),
     ("AtomicBatch", {"names": NAMES[:1]}),
     ("AtomicBatch", {"calls": [b"", CALL]}),
     ("AtomicBatch", {"calls": [CALL, b"\4" + CALL[1:]]}),
     ("AtomicBatch", {"calls": [CALL, CALL + bytes(limits.VALUE_BYTES_MAX)]}),
     ("AtomicBatchDone", {"outcomes": [b"\1"]}),
-    ("ClaimAll", {"terms": [bytes(23)]}),
-    ("ClaimAll", {"keys": ROWS[:1]}),
-    ("ProposeAll", {"keys": [row_key(3, ATOMIC_NAME)] * 2}),
-    ("Propose", {"keys": ROWS[:1]}),
-    ("Propose", {"keys": [b"\x80\x00\x01" + ATOMIC_NAME]}),
-    ("Propose", {"term": bytes(25)}),
+    ("PrepareAll", {"ballots": [bytes(23)]}),
+    ("PrepareAll", {"keys": ROWS[:1]}),
+    ("AcceptAll", {"keys": [row_key(3, ATOMIC_NAME)] * 2}),
+    ("Accept", {"keys": ROWS[:1]}),
+    ("Accept", {"keys": [b"\x80\x00\x01" + ATOMIC_NAME]}),
+    ("Accept", {"ballot": bytes(25)}),
     ("Hint", {"target": ID[:15]}),
     ("Hint", {"keys": [ROWS[0], ROWS[0]]}),
     ("Hint", {"keys": [ROWS[0], b"\xff\xfe" + ID + ROWS[0]]}),
@@ -353,14 +353,14 @@ PARALLEL: list[tuple[str, dict[str, Any], bool]] = [
         for column in COLUMNS[1:]
     ),
     ("Scanned", {"records": []}, False),
-    ("Claim", {"digests": []}, True),
-    ("Propose", {"records": []}, False),
+    ("Prepare", {"digests": []}, True),
+    ("Accept", {"records": []}, False),
     ("AtomicBatch", {"calls": [CALL]}, False),
     ("AtomicBatch", {"confirmed": []}, True),
     ("AtomicBatch", {"confirmed": [1]}, False),
-    ("ClaimAll", {"terms": [TERM] * 2}, False),
-    ("ClaimAll", {"digests": []}, True),
-    ("ProposeAll", {"records": []}, False),
+    ("PrepareAll", {"ballots": [BALLOT] * 2}, False),
+    ("PrepareAll", {"digests": []}, True),
+    ("AcceptAll", {"records": []}, False),
     ("Hint", {"records": []}, False),
     ("Hint", {"keys": []}, False),
 ]
@@ -468,7 +468,11 @@ def test_an_answer_has_no_trait_of_a_request():
 
 def test_every_request_with_a_time_budget_is_answered_at_close():
     with_budget = {kind for kind in TAG_OF if "budget_ms" in kind._fields}
-    passed_on = {Proposal, Relay, RelayProposal}  # what they carry is answered, to another member
+    passed_on = {
+        SubmittedAccept,
+        Relay,
+        RelayAccept,
+    }  # what they carry is answered, to another member
     assert having(Trait.ANSWERED_AT_CLOSE) >= with_budget - passed_on
     assert having(Trait.TIMED) == with_budget - {m.StatusRequest, m.ManageRequest, m.Inspect}
 

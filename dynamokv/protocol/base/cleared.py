@@ -1,8 +1,8 @@
 """What the clear marks of the ring record mean for one atomic key (``clearing/``).
 
 Rules:
-    - A register is cleared if its term is of a version before a mark that covers its key. No clock
-      takes part.
+    - A register is cleared if its ballot is of a version before a mark that covers its key. No
+      clock takes part.
     - A cleared register still says that its requests were applied, but only to the member that
       wrote it, and only if the clear has waited for that member. Any other writer may have missed
       the mark, and taken a request after the clear had returned. Such requests become uncertain.
@@ -24,27 +24,27 @@ from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.stored.registers import latest
 
 
-def _over(marks: Sequence[ClearMark], key: bytes, term: bytes) -> list[ClearMark]:
-    """The marks that clear what was written to a row under this term."""
-    name, version = key[ROW_PREFIX_BYTES:], int.from_bytes(term[:8])
+def _over(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:
+    """The marks that clear what was written to a row under this ballot."""
+    name, version = key[ROW_PREFIX_BYTES:], int.from_bytes(ballot[:8])
     return [mark for mark in marks if version < mark.epoch and mark.covers(name)]
 
 
 def has_cleared_value(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bool:
     """Whether a record would have a value but for these marks."""
     register = latest(record)
-    return bool(register and register.content and _over(marks, key, register.term))
+    return bool(register and register.content and _over(marks, key, register.ballot))
 
 
 def emptied(
     marks: Sequence[ClearMark], key: bytes, register: Register, node_id: NodeId, actor: Actor
 ) -> Register:
     """A register as this coordinator has to see it."""
-    over = _over(marks, key, register.term)
+    over = _over(marks, key, register.ballot)
     if not over:
         return register
     register = register._replace(content=b"", expires_ms=0)
-    if register.term.endswith(actor) and not any(node_id in mark.absent for mark in over):
+    if register.ballot.endswith(actor) and not any(node_id in mark.absent for mark in over):
         return register
     return register._replace(applied=b"", crowded_ms=register.youngest_ms())
 
@@ -60,6 +60,6 @@ def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
 
 def _listed(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
     with suppress(ValueError):
-        if _over(marks, key, atomic.decode(version.value).term):
+        if _over(marks, key, atomic.decode(version.value).ballot):
             return version._replace(value=b"", expires_ms=CLEARED_MS)
     return version

@@ -23,7 +23,7 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import ManageRequest, Message, Refused, RefusedReason
 from dynamokv.wire.messages.blocks import Block, BlockSummary
 from dynamokv.wire.messages.read_leases import LeaseGranted
-from dynamokv.wire.messages.votes import Prepare, VoteAnswer
+from dynamokv.wire.messages.votes import RingPrepare, VoteAnswer
 
 _new: Final = tuple.__new__
 
@@ -156,7 +156,7 @@ class TopologyStored(NamedTuple):
 class BallotStored(NamedTuple):
     """The ballot of this node's next attempt is durable, so no later attempt repeats it."""
 
-    prepare: Prepare
+    prepare: RingPrepare
 
 
 class Voted(NamedTuple):
@@ -228,27 +228,27 @@ class HintsRefused(NamedTuple):
     id: int = 0
 
 
-class ClaimStored(NamedTuple):
+class PromiseStored(NamedTuple):
     """What a claim of atomic keys asked for is durable, so it can be answered: the promise of this
-    term, and the records shown. ``term`` is empty if the disk refused."""
+    ballot, and the records shown. ``ballot`` is empty if the disk refused."""
 
     peer: bytes
     partition: int
-    term: bytes
+    ballot: bytes
     answer: Message
 
 
-class TermsStored(NamedTuple):
-    """The promises of these terms, by partition, are durable."""
+class PromisesStored(NamedTuple):
+    """The promises of these ballots, by partition, are durable."""
 
-    terms: dict[int, bytes]
+    ballots: dict[int, bytes]
 
 
 class Confirm(NamedTuple):
     """What a coordinator has requested is durable. The answer may have to wait for copies."""
 
     request: Any
-    answer: Send | ClaimStored
+    answer: Send | PromiseStored
 
 
 class GrantDue(NamedTuple):
@@ -326,8 +326,8 @@ Completion: TypeAlias = (
     | TableInstalled
     | ChangesStored
     | HintsRefused
-    | ClaimStored
-    | TermsStored
+    | PromiseStored
+    | PromisesStored
     | Confirm
     | GrantDue
     | HorizonsGone

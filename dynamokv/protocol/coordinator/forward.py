@@ -234,7 +234,7 @@ class ForwardOp:
                 and not message.no_room
                 and (atomic or not state.load.retries.spend(1))
             ):
-                # Another coordinator of an atomic key would take the term from the busy one.
+                # Another coordinator of an atomic key would take the ballot from the busy one.
                 self.untried.clear()
             return self._try_another(state, peer, message.detail)
         if kind not in CALL_ANSWERS:

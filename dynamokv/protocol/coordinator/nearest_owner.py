@@ -5,13 +5,13 @@ read needs no coordinator: one round trip between regions, in place of two::
 
     client          near owner              coordinator         third owner
     request   ->    Submit            ->    decides
-              <-    counts answers    <-    Proposal      ->    stores
+              <-    counts answers    <-    SubmittedAccept      ->    stores
 
 Rules:
     - The request does not say why it has come. An owner passes on all requests of processes that
       own no copy, if the coordinator is far from itself (``extensions/paxos/dispatch.py``). A
       sender takes the detour only if the distances leave no doubt about that. Otherwise the near
-      owner would coordinate the request, and take the term from the first owner.
+      owner would coordinate the request, and take the ballot from the first owner.
     - An owner coordinates what another owner sends it. So there are two hops at most, and no loops.
     - After a failure, the owners are tried in the order of the ring record, in which they take over
       as coordinators. So all senders choose the same one, in the first region if possible.

@@ -9,7 +9,7 @@ keeps nothing::
 
     caller's member             coordinator                 third owner
     Submit              ->      decides, and logs
-    logs                <-      Proposal            ->      logs
+    logs                <-      SubmittedAccept            ->      logs
                         <-      Replicated
                         <-------------------------------    Replicated
 
@@ -25,7 +25,7 @@ Rules:
     - No rule about owners, versions or load is repeated here. Each is called where it is defined,
       so that the paths cannot diverge.
     - Paxos is unchanged: the write is decided when the coordinator and one more owner have stored
-      it. An owner serves a ``Proposal`` as a ``Propose`` of the caller's member.
+      it. An owner serves a ``SubmittedAccept`` as an ``Accept`` of the caller's member.
     - That member then waits for the holders of read leases. It is an owner, so it is their grantor.
       For a holder that goes without it, the other owners wait, the coordinator among them
       (``extensions/leases/confirmations.py``).

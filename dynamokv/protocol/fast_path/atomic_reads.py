@@ -1,7 +1,7 @@
 """The fast path of atomic reads, and the way to a first owner that is healthy.
 
 Its rules are those of ``fast_path/reads.py``. A read is of one key, and needs a value of the
-promised term, which has not expired.
+promised ballot, which has not expired.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin, 
 from dynamokv.protocol.coordinator.forward import ForwardOp
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.write_path import acknowledge
+from dynamokv.protocol.extensions.paxos.acceptor import promised_for
 from dynamokv.protocol.extensions.paxos.decision import decide
-from dynamokv.protocol.extensions.paxos.operation import AtomicOp, AtomicState, own_term
+from dynamokv.protocol.extensions.paxos.operation import AtomicOp, AtomicState, own_ballot
 from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp, may_be_decided
-from dynamokv.protocol.extensions.paxos.replica import promised_for
 from dynamokv.protocol.fast_path.reads import (
     FastPath,
     FastReadOperation,
@@ -27,7 +27,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
-from dynamokv.wire.messages.atomic import AtomicDone, AtomicRequest, Claim, ClaimAll, Register
+from dynamokv.wire.messages.atomic import AtomicDone, AtomicRequest, Prepare, PrepareAll, Register
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
 
@@ -35,10 +35,10 @@ _new: Final = tuple.__new__
 
 
 class FastRead(FastReadOperation):
-    """A read that completes when another owner confirms this node's term and record."""
+    """A read that completes when another owner confirms this node's ballot and record."""
 
     atomic: AtomicState
-    claim: Claim | ClaimAll
+    claim: Prepare | PrepareAll
     found: tuple[bytes, bytes, Register | None]
 
     def finish(self, state: NodeState) -> list[Effect] | None:
@@ -55,11 +55,11 @@ class FastRead(FastReadOperation):
         fields = self.id, self.origin, self.request, self.began, self.atomic
         it = AtomicOp(*fields) if self.origin.peer else AtomicReadsOp(*fields)
         if isinstance(it, AtomicOp):
-            it.key, (it.term, it.record, _) = self.keys[0], self.found
+            it.key, (it.ballot, it.record, _) = self.keys[0], self.found
         else:
             it.keys, it.owners = self.keys, self.owners
             [key] = self.keys
-            it.terms[key], it.records[key], it.registers[key] = self.found
+            it.ballots[key], it.records[key], it.registers[key] = self.found
         it.epoch, it.quorum, it.turn = self.epoch, quorum_so_far(self), self.turn
         asked = (state.node_id, *self.asked)
         it.spare = [Send(owner, self.claim) for owner in self.owners if owner not in asked]
@@ -153,15 +153,15 @@ class AtomicFastPath:
         found = may_be_decided(state, key)
         if found is None or found[0] != promised_for(state, key) or is_lock_row(key):
             return None
-        term, record, _ = operation.found = found
+        ballot, record, _ = operation.found = found
         head, digests = (
             (id, state.ring.version, operation.request.budget_ms),
             [records.digest(record)],
         )
         if not operation.origin.peer:
-            operation.claim = _new(ClaimAll, (*head, [term], [key], digests))
-        elif term == own_term(state, key) and _is_newest(state, key, record):
-            operation.claim = _new(Claim, (*head, term, [key], digests))
+            operation.claim = _new(PrepareAll, (*head, [ballot], [key], digests))
+        elif ballot == own_ballot(state, key) and _is_newest(state, key, record):
+            operation.claim = _new(Prepare, (*head, ballot, [key], digests))
         else:
             return None
         asked = state.read_order(others, id, operation.began)

@@ -20,7 +20,7 @@ from dynamokv.protocol.coordinator.new_versions import make_plain
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.extensions.leases.confirmations import delayed
 from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain
-from dynamokv.protocol.extensions.paxos.operation import AtomicState, is_suspect, own_term, settle
+from dynamokv.protocol.extensions.paxos.operation import AtomicState, is_suspect, own_ballot, settle
 from dynamokv.protocol.fast_path.atomic_reads import forward, goes_to_first
 from dynamokv.protocol.fast_path.reads import (
     LEVELS,
@@ -39,14 +39,14 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
 from dynamokv.wire.messages.atomic import (
     READ,
+    Accept,
+    AcceptAll,
     AtomicRequest,
-    Propose,
-    ProposeAll,
     calls_of,
     encode_outcome,
 )
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.messages.submissions import Proposal, answer_to, brief, submit_of
+from dynamokv.wire.messages.submissions import SubmittedAccept, answer_to, brief, submit_of
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
 from dynamokv.wire.stored.registers import latest
@@ -120,9 +120,9 @@ class ShortPath:
             made = [*map(_RECORD, write.results)]
             kind, fields = m.Replicate, (keys, made, m.CALL)
         elif decided := self._decide(keys, calls_of(request)):
-            terms, keys, made, write.results = decided
-            kind = Propose if type(request) is AtomicRequest else ProposeAll
-            fields = terms[0] if kind is Propose else terms, keys, made
+            ballots, keys, made, write.results = decided
+            kind = Accept if type(request) is AtomicRequest else AcceptAll
+            fields = ballots[0] if kind is Accept else ballots, keys, made
             write.atomic = self._atomic
         else:
             return None
@@ -143,9 +143,9 @@ class ShortPath:
         state, (caller, id), calls = self._state, origin, calls_of(request)
         if (decided := self._decide(keys, calls)) is None:
             return None
-        terms, keys, made, outcomes = decided
-        fields = caller, terms, keys, made, [*map(brief, calls, outcomes)]
-        proposal = _new(Proposal, (id, state.ring.version, request.budget_ms, *fields))
+        ballots, keys, made, outcomes = decided
+        fields = caller, ballots, keys, made, [*map(brief, calls, outcomes)]
+        proposal = _new(SubmittedAccept, (id, state.ring.version, request.budget_ms, *fields))
         rows = state.reader.stage(zip(keys, made, strict=True))
         stored = _new(Send, (caller, _new(m.Replicated, (id,))))
         not_stored = _new(Send, (caller, _new(m.Failed, (id, *_NOT_STORED))))
@@ -159,24 +159,24 @@ class ShortPath:
     def _decide(
         self, keys: list[bytes], calls: list[AtomicRequest]
     ) -> tuple[list[bytes], list[bytes], list[bytes], list[Outcome]] | None:
-        """The terms, rows and new records of atomic keys, and the outcome of each call."""
+        """The ballots, rows and new records of atomic keys, and the outcome of each call."""
         state, atomic, time = self._state, self._atomic, self._state.hybrid.last
-        terms, changed, outcomes = {}, dict[bytes, bytes](), []
+        ballots, changed, outcomes = {}, dict[bytes, bytes](), []
         try:
             for key, call in zip(keys, calls, strict=True):
-                terms[key] = term = own_term(state, key)
+                ballots[key] = ballot = own_ballot(state, key)
                 held = changed.get(key) or state.reader.newest(key) or records.ABSENT
                 register = latest(held)
-                if call.action == READ or not atomic.surveys.knows(key, term, held, register):
+                if call.action == READ or not atomic.partitions.knows(key, ballot, held, register):
                     break
-                if is_suspect(atomic, key, register, call, term):
+                if is_suspect(atomic, key, register, call, ballot):
                     break
-                outcome, changed[key] = settle(state, atomic, key, held, register, call, term)
+                outcome, changed[key] = settle(state, atomic, key, held, register, call, ballot)
                 if not changed[key]:
                     break
                 outcomes.append(outcome)
             else:
-                return [*terms.values()], [*changed], [*changed.values()], outcomes
+                return [*ballots.values()], [*changed], [*changed.values()], outcomes
         except (StorageError, ValueError, Uncertain):
             pass  # the general path finds it again, and says what follows
         # Nobody has seen the times of this attempt, so the general path may take them again.
@@ -197,7 +197,7 @@ class ShortPath:
         notices = state.leases.messages_with_write((first,)) if state.leases.untold else ()
         return [submit, *notices]
 
-    def on_proposal(self, proposal: Proposal, propose: m.Message) -> None:
+    def on_proposal(self, proposal: SubmittedAccept, propose: m.Message) -> None:
         """A write that this member has submitted is proposed, so all owners will answer."""
         state = self._state
         write: Any = self._pending.operations.get(proposal.id)
@@ -233,9 +233,9 @@ class ShortPath:
         if type(message) is m.Replicate:
             tokens = [*map(_TOKEN, write.results)]
             done = _new(m.PutDone, (ticket, write.epoch, MAJORITY, yes, False, [], tokens, []))
-        elif type(message) is Proposal:
+        elif type(message) is SubmittedAccept:
             done = answer_to(ticket, request, message)
-        elif type(message) is Propose:
+        elif type(message) is Accept:
             done = _new(m.AtomicDone, (ticket, *write.results[0]))
         else:
             done = m.AtomicBatchDone(ticket, [encode_outcome(*it) for it in write.results])

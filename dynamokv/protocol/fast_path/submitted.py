@@ -21,8 +21,8 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import FailedCode, Message, Replicated, Siblings
-from dynamokv.wire.messages.atomic import Outbid
-from dynamokv.wire.messages.submissions import Proposal, answer_to
+from dynamokv.wire.messages.atomic import Nack
+from dynamokv.wire.messages.submissions import SubmittedAccept, answer_to
 from dynamokv.wire.stored.keys import is_lock_row
 
 _new: Final = tuple.__new__
@@ -65,7 +65,7 @@ class SubmittedWrite(ForwardOp):
     owners: Owners
     yes: list[bytes]
     no: tuple[bytes, ...] = ()
-    proposal: Proposal | None = None
+    proposal: SubmittedAccept | None = None
 
     def start(self, state: Any) -> list[Effect]:
         """The coordinator knows later owners."""
@@ -73,7 +73,7 @@ class SubmittedWrite(ForwardOp):
             return self._repeat("the owners of the keys changed during the request")
         return super().start(state)
 
-    def on_proposal(self, state: NodeState, proposal: Proposal, propose: Message) -> None:
+    def on_proposal(self, state: NodeState, proposal: SubmittedAccept, propose: Message) -> None:
         """The coordinator has proposed the write."""
         silent = [it for it in self.untried if it not in (state.node_id, *self.yes, *self.no)]
         self.no += tuple([it for it in silent if it not in state.peers.up])
@@ -87,8 +87,8 @@ class SubmittedWrite(ForwardOp):
             if self.asked == [peer] == [self.coordinator]:
                 self.asked = []
             return self._settle(state)
-        if type(message) is Outbid:
-            # The repetition lets the coordinator find the higher term.
+        if type(message) is Nack:
+            # The repetition lets the coordinator find the higher ballot.
             return self._repeat("another coordinator took over the keys")
         return super().on_reply(state, peer, message)
 
@@ -129,7 +129,7 @@ class SubmittedWrite(ForwardOp):
             return []
         return self._finish(state, self.proposal)
 
-    def _finish(self, state: NodeState, proposal: Proposal) -> list[Effect]:
+    def _finish(self, state: NodeState, proposal: SubmittedAccept) -> list[Effect]:
         self.done = True
         if state.node_id not in self.yes:
             for key, record in zip(proposal.keys, proposal.records, strict=True):

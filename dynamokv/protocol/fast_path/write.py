@@ -13,7 +13,7 @@ from dynamokv.protocol.fast_path.submitted import SubmittedWrite
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Replicate
-from dynamokv.wire.messages.atomic import Propose, encode_outcome
+from dynamokv.wire.messages.atomic import Accept, encode_outcome
 
 
 class ShortWrite(FastOperation):
@@ -21,8 +21,8 @@ class ShortWrite(FastOperation):
 
     Attributes:
         asked: all owners, once they have been sent the write. Before, only its coordinator.
-        message: what the owners store: a ``Replicate``, ``Propose``, ``ProposeAll`` or
-            ``Proposal``. ``None`` until another coordinator has proposed the write.
+        message: what the owners store: a ``Replicate``, ``Accept``, ``AcceptAll`` or
+            ``SubmittedAccept``. ``None`` until another coordinator has proposed the write.
         results: of this member's own decision: the new versions, or the outcomes of the calls.
         version: of the topology under which it was submitted.
     """
@@ -40,9 +40,9 @@ class ShortWrite(FastOperation):
         it: PutOp | AtomicOp | AtomicBatchOp
         if type(message) is Replicate:
             return PutOp.take_over(state, self, quorum_so_far(self), self.results)
-        if type(message) is Propose:
+        if type(message) is Accept:
             it = AtomicOp(*fields, self.atomic)
-            [it.key], it.term, [it.record] = self.keys, message.term, message.records
+            [it.key], it.ballot, [it.record] = self.keys, message.ballot, message.records
             [it.outcome], it.proposed = self.results, True
         else:
             it = AtomicBatchOp(*fields, self.atomic)

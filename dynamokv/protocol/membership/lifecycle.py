@@ -120,9 +120,9 @@ class IdentityRows:
         identity = self.write(clean=True)
         state = self.state
         rows = state.trees.keep(state.dots.actor)
-        if state.terms.has_lost_promises and state.ring.topology is not None:
+        if state.ballots.has_lost_promises and state.ring.topology is not None:
             # The next run trusts the stored promises.
-            rows += state.terms.rows(state.ring.topology.versions)
+            rows += state.ballots.rows(state.ring.topology.versions)
         kept = state.reader.stage(rows)
         return [identity._replace(rows=Staged([*identity.rows, *kept]))]
 

@@ -29,7 +29,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.abstention import abstain
 from dynamokv.protocol.replica import eligibility
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Propose, ProposeAll
+from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.schema import Trait, having
 from dynamokv.wire.stored.keys import partition_of
 
@@ -92,7 +92,7 @@ def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
 def catch_up_soon(state: NodeState, refused: m.Message) -> None:
     """If a refused message is a proposal, have its partitions compared. The other owners may have
     decided it, and the coordinator does not wait for this one's answer then."""
-    if isinstance(refused, Propose | ProposeAll):
+    if isinstance(refused, Accept | AcceptAll):
         state.hints.unhinted.update(map(partition_of, refused.keys))
 
 

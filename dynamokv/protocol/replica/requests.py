@@ -55,7 +55,7 @@ from dynamokv.wire.messages import (
     Scanned,
     Siblings,
 )
-from dynamokv.wire.messages.atomic import Propose, ProposeAll, is_emptied
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, is_emptied
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_row, partition_of, partition_range, prefix_range
 from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
@@ -81,7 +81,7 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
 def grows(state: NodeState, message: Any) -> bool:
     """Whether this is a new write that adds data to this member's store, as its coordinator or as
     a replica. Repair may use the reserve of a full store."""
-    if isinstance(message, (Replicate, Propose, ProposeAll)):
+    if isinstance(message, (Replicate, Accept, AcceptAll)):
         is_new = not isinstance(message, Replicate) or message.purpose is not REPAIR
         return is_new and any_grows(message.keys, message.records, state.store.peek)
     if state.ring.topology is None or not state.ring.owns(message.names[0]):

@@ -268,7 +268,7 @@ class WriteOrder:
             return repeated
         # A batch may have failed for its size, or for the shortest timeout of its calls.
         may_repeat = type(reply) is m.Failed and (len(writes) > 1 or reply.code in _SEND_AGAIN)
-        writes[0].is_alone = True  # only a single request can claim the key under a new term
+        writes[0].is_alone = True  # only a single request can claim the key under a new ballot
         for write in writes:
             if may_repeat and write.deadline - now >= 0.001:
                 repeated.append(write)

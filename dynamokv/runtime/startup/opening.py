@@ -101,4 +101,4 @@ def _is_evictable(row: Row) -> bool:
 
 def _is_bookkeeping(key: bytes) -> bool:
     """Whether a member needs this row to serve at all, or to collect deleted and expired rows."""
-    return key >= row_keys.TERMS and not key.startswith(row_keys.HINTS)
+    return key >= row_keys.BALLOTS and not key.startswith(row_keys.HINTS)

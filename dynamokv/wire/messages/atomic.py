@@ -6,13 +6,13 @@ so copies of it travel, merge, and are collected like all others.
 ::
 
     name    = 128 + bucket length u8 | bucket | key
-    value   = format u8 = 1 | term 24 bytes | version u64 | expires_ms u64 | crowded_ms u64
+    value   = format u8 = 1 | ballot 24 bytes | version u64 | expires_ms u64 | crowded_ms u64
               | requests u8 | requests x (token 16 bytes | version u64 | number i64)
               | content
     content = nothing, if the key has no value
               0 u8 | the encoded value
               1 u8 | integer i64
-    term    = version of the partition u64 | counter u64 | actor 8 bytes
+    ballot    = version of the partition u64 | counter u64 | actor 8 bytes
     token   = 0xDA7ED001 | when the request began, ms u48 | 6 random bytes
               or any other 16 bytes: the hash of a name that the caller gave
 
@@ -22,7 +22,7 @@ A batch carries several calls in one message, and its answer has their outcomes:
     outcome = applied u8 | version u64 | expires_ms u64 | content
               empty: this call was not applied, and has to be retried alone
 
-Rule: terms are ordered as bytes. Those of a later version of the partition are above all earlier
+Rule: ballots are ordered as bytes. Those of a later version of the partition are above all earlier
 ones.
 """
 
@@ -66,13 +66,13 @@ INTEGER_MAX: Final = (1 << 63) - 1
 
 _HEAD: Final = Struct(">B24sQQQB")
 _APPLIED: Final = Struct(">16sQq")
-_TERM: Final = Struct(">QQ8s")
+_BALLOT: Final = Struct(">QQ8s")
 _INTEGER: Final = Struct(">q")
 _INTEGERS: Final = Struct(">qq")
 
 _APPLIED_BYTES: Final = _APPLIED.size
 
-TERM_BYTES: Final = _TERM.size
+BALLOT_BYTES: Final = _BALLOT.size
 ANY_VERSION: Final = (1 << 64) - 1
 """``AtomicRequest.expected`` of a write that does not depend on the version."""
 
@@ -93,8 +93,8 @@ READ, WRITE, INCREMENT, TOUCH = map(int, Action)
 """The same as plain numbers, which are several times as quick to find and to compare."""
 
 
-Term: TypeAlias = Annotated[bytes, exactly(TERM_BYTES)]
-Terms: TypeAlias = Annotated[list[Term], NOT_EMPTY]
+Ballot: TypeAlias = Annotated[bytes, exactly(BALLOT_BYTES)]
+Ballots: TypeAlias = Annotated[list[Ballot], NOT_EMPTY]
 Token: TypeAlias = Annotated[bytes, exactly(TOKEN_BYTES)]
 ActionNumber: TypeAlias = Annotated[int, Bounds(most=max(Action).value)]
 AtomicContent: TypeAlias = Annotated[bytes, Bounds(most=limits.VALUE_BYTES_MAX + 1)]
@@ -148,20 +148,20 @@ class AtomicDone(NamedTuple):
 
 
 @message(62, Trait.TO_REPLICA)
-class Claim(NamedTuple):
-    """Promise to refuse writes of these keys under lower terms, and show the records. Answered by
-    ``DigestMatch`` if they match the digests, by ``Claimed``, or by ``Outbid``."""
+class Prepare(NamedTuple):
+    """Promise to refuse writes of these keys under lower ballots, and show the records. Answered by
+    ``DigestMatch`` if they match the digests, by ``Promise``, or by ``Nack``."""
 
     id: int
     version: int
     budget_ms: Duration
-    term: Term
+    ballot: Ballot
     keys: OneAtomicRow
     digests: ParallelOrEmpty[list[int]]
 
 
 @message(63, Trait.REPLICA_ANSWER | Trait.HEAVY)
-class Claimed(NamedTuple):
+class Promise(NamedTuple):
     """The records that a claim asked for, ``b""`` for a missing one."""
 
     id: int
@@ -169,21 +169,21 @@ class Claimed(NamedTuple):
 
 
 @message(64, Trait.REPLICA_ANSWER)
-class Outbid(NamedTuple):
-    """The replica has promised this higher term to another coordinator."""
+class Nack(NamedTuple):
+    """The replica has promised this higher ballot to another coordinator."""
 
     id: int
-    term: Term
+    ballot: Ballot
 
 
 @message(65, Trait.TO_REPLICA | Trait.WRITE)
-class Propose(NamedTuple):
-    """``Replicate`` for atomic keys: refused if the replica has promised a higher term."""
+class Accept(NamedTuple):
+    """``Replicate`` for atomic keys: refused if the replica has promised a higher ballot."""
 
     id: int
     version: int
     budget_ms: Duration
-    term: Term
+    ballot: Ballot
     keys: OneAtomicRow
     records: Parallel[list[bytes]]
 
@@ -192,7 +192,7 @@ class Register(NamedTuple):
     """What an atomic key holds.
 
     Attributes:
-        term: under which it was written.
+        ballot: under which it was written.
         version: of the value, or of the delete. It does not change when another coordinator writes
             the same again.
         expires_ms: 0 for never.
@@ -201,7 +201,7 @@ class Register(NamedTuple):
         content: nothing, if there is no value.
     """
 
-    term: bytes
+    ballot: bytes
     version: int
     expires_ms: int
     crowded_ms: int
@@ -209,9 +209,11 @@ class Register(NamedTuple):
     content: bytes
 
     def encode(self) -> bytes:
-        term, version, expires_ms, crowded_ms, applied, content = self
+        ballot, version, expires_ms, crowded_ms, applied, content = self
         count = len(applied) // _APPLIED_BYTES
-        return _HEAD.pack(FORMAT, term, version, expires_ms, crowded_ms, count) + applied + content
+        return (
+            _HEAD.pack(FORMAT, ballot, version, expires_ms, crowded_ms, count) + applied + content
+        )
 
     def outcome_of(self, token: bytes) -> tuple[int, int] | None:
         """The version that the request with this token made, and the number that was its result;
@@ -257,7 +259,7 @@ def decode(value: bytes) -> Register:
         ValueError: ``Register.encode`` did not make this.
     """
     try:
-        form, term, version, expires_ms, crowded_ms, count = _HEAD.unpack_from(value)
+        form, ballot, version, expires_ms, crowded_ms, count = _HEAD.unpack_from(value)
     except struct.error:
         raise ValueError(
             f"the stored value of an atomic key is truncated: it has only {len(value)} bytes"
@@ -268,7 +270,7 @@ def decode(value: bytes) -> Register:
             "the stored value of an atomic key is truncated or has an unknown format: its format "
             f"is {form}, and this release reads {FORMAT}"
         )
-    fields = (term, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
+    fields = (ballot, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
     return _new(Register, fields)
 
 
@@ -293,23 +295,23 @@ def date_of(token: bytes) -> int | None:
     return int.from_bytes(token[_DATE])
 
 
-def term_of(version: int, counter: int, actor: Actor | bytes) -> bytes:
-    return _TERM.pack(version, counter, actor)
+def ballot_of(version: int, counter: int, actor: Actor | bytes) -> bytes:
+    return _BALLOT.pack(version, counter, actor)
 
 
-def next_term(version: int, above: bytes, actor: Actor) -> bytes:
-    """The lowest term of this actor, under this version of the partition, that is above another
+def next_ballot(version: int, above: bytes, actor: Actor) -> bytes:
+    """The lowest ballot of this actor, under this version of the partition, that is above another
     one."""
     counter = 0
     if above:
-        known, last, _ = _TERM.unpack(above)
+        known, last, _ = _BALLOT.unpack(above)
         counter = last if known == version else 0
-    return term_of(version, counter + 1, actor)
+    return ballot_of(version, counter + 1, actor)
 
 
-def highest_term(version: int, counter: int) -> bytes:
-    """Above all terms with this counter."""
-    return term_of(version, counter, b"\xff" * ACTOR_BYTES)
+def highest_ballot(version: int, counter: int) -> bytes:
+    """Above all ballots with this counter."""
+    return ballot_of(version, counter, b"\xff" * ACTOR_BYTES)
 
 
 def integer(number: int) -> bytes:
@@ -384,26 +386,26 @@ class AtomicBatchDone(NamedTuple):
 
 
 @message(68, Trait.TO_REPLICA)
-class ClaimAll(NamedTuple):
-    """Confirm that these terms are promised, and that the records match the digests. Answered by
+class PrepareAll(NamedTuple):
+    """Confirm that these ballots are promised, and that the records match the digests. Answered by
     ``DigestMatch``, or refused as a whole."""
 
     id: int
     version: int
     budget_ms: Duration
-    terms: Terms
+    ballots: Ballots
     keys: Parallel[AtomicRows]
     digests: ParallelOrEmpty[list[int]]
 
 
 @message(69, Trait.TO_REPLICA | Trait.WRITE)
-class ProposeAll(NamedTuple):
-    """``Propose`` for several keys: refused as a whole if a higher term is promised for any."""
+class AcceptAll(NamedTuple):
+    """``Accept`` for several keys: refused as a whole if a higher ballot is promised for any."""
 
     id: int
     version: int
     budget_ms: Duration
-    terms: Terms
+    ballots: Ballots
     keys: Parallel[AtomicRows]
     records: Parallel[list[bytes]]
 

@@ -20,7 +20,7 @@ from dynamokv.wire.fields import (
     MemberId,
     RowKeys,
 )
-from dynamokv.wire.messages.atomic import Terms
+from dynamokv.wire.messages.atomic import Ballots
 
 
 @message(86)
@@ -134,7 +134,7 @@ class AskSummary(NamedTuple):
 
 
 class Promised(IntEnum):
-    """How an owner has promised a term. Append only."""
+    """How an owner has promised a ballot. Append only."""
 
     IN_MEMORY = 0
     DURABLE = 1
@@ -149,30 +149,30 @@ class StoreSummary(NamedTuple):
     Attributes:
         branches: their hashes, from the Merkle tree; empty without one.
         busy, decided: a bit for each branch that proves nothing, and for each settled one.
-        terms, promised: the term that it has promised, if any, and a ``Promised``.
+        ballots, promised: the ballot that it has promised, if any, and a ``Promised``.
     """
 
     id: int
     branches: list[bytes]
     busy: Parallel[list[int]]
     decided: Parallel[list[int]]
-    terms: Parallel[list[bytes]]
+    ballots: Parallel[list[bytes]]
     promised: Parallel[list[int]]
 
 
 @message(121)
-class TakeTerms(NamedTuple):
-    """To the coordinator of these partitions: some owner has promised each of these terms."""
+class TakeBallots(NamedTuple):
+    """To the coordinator of these partitions: some owner has promised each of these ballots."""
 
     epoch: int
     partitions: list[int]
-    terms: Parallel[Terms]
+    ballots: Parallel[Ballots]
 
 
 @message(122)
-class PromiseTerms(NamedTuple):
+class PromiseBallots(NamedTuple):
     """From that coordinator: a claim without a key, which is not answered."""
 
     epoch: int
     partitions: list[int]
-    terms: Parallel[Terms]
+    ballots: Parallel[Ballots]

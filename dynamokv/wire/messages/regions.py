@@ -29,15 +29,15 @@ class Relay(NamedTuple):
 
 
 @message(139, Trait.TIMED | Trait.BY_KEYS)
-class RelayProposal(NamedTuple):
-    """The same for a ``Propose`` or a ``ProposeAll``."""
+class RelayAccept(NamedTuple):
+    """The same for an ``Accept`` or an ``AcceptAll``."""
 
     id: int
     version: int
     budget_ms: Duration
     coordinator: MemberId
     onward: Onward
-    terms: atomic.Terms
+    ballots: atomic.Ballots
     keys: Parallel[atomic.AtomicRows]
     records: Parallel[list[bytes]]
 
@@ -50,24 +50,24 @@ class DropRegion(NamedTuple):
     region: str
 
 
-Replicating: TypeAlias = Replicate | atomic.Propose | atomic.ProposeAll
-AnyRelay: TypeAlias = Relay | RelayProposal
+Replicating: TypeAlias = Replicate | atomic.Accept | atomic.AcceptAll
+AnyRelay: TypeAlias = Relay | RelayAccept
 
 
 def relay_of(write: Replicating, coordinator: bytes, onward: list[bytes]) -> AnyRelay:
     head = write.id, write.version, write.budget_ms, coordinator, onward
     if isinstance(write, Replicate):
         return Relay(*head, write.keys, write.records, write.purpose is Purpose.REGIONAL)
-    terms = write.terms if isinstance(write, atomic.ProposeAll) else [write.term]
-    return RelayProposal(*head, terms, write.keys, write.records)
+    ballots = write.ballots if isinstance(write, atomic.AcceptAll) else [write.ballot]
+    return RelayAccept(*head, ballots, write.keys, write.records)
 
 
 def write_of(relay: AnyRelay) -> Replicating:
-    """The reverse of ``relay_of``. A proposal of one key is a ``Propose``."""
+    """The reverse of ``relay_of``. A proposal of one key is an ``Accept``."""
     head = relay.id, relay.version, relay.budget_ms
     if isinstance(relay, Relay):
         purpose = Purpose.REGIONAL if relay.is_regional else CALL
         return Replicate(*head, relay.keys, relay.records, purpose)
     if len(relay.keys) > 1:
-        return atomic.ProposeAll(*head, relay.terms, relay.keys, relay.records)
-    return atomic.Propose(*head, relay.terms[0], relay.keys, relay.records)
+        return atomic.AcceptAll(*head, relay.ballots, relay.keys, relay.records)
+    return atomic.Accept(*head, relay.ballots[0], relay.keys, relay.records)

@@ -22,7 +22,8 @@ _TO_COORDINATOR: Final = Trait.TAKES_CREDIT | Trait.ANSWERED_AT_CLOSE | Trait.HA
 @message(135, _TO_COORDINATOR | Trait.TIMED | Trait.BY_NAMES)
 class Submit(NamedTuple):
     """From an owner to the coordinator: an ``AtomicRequest``, or an ``AtomicBatch`` of several
-    calls. It is answered like these, or by a ``Proposal`` and a ``Replicated`` of each owner."""
+    calls. It is answered like these, or by a ``SubmittedAccept`` and a ``Replicated`` of each
+    owner."""
 
     id: int
     version: int
@@ -32,8 +33,8 @@ class Submit(NamedTuple):
 
 
 @message(136, Trait.TIMED | Trait.BY_KEYS)
-class Proposal(NamedTuple):
-    """From the coordinator to the other owners: the ``Propose`` or ``ProposeAll`` for a ``Submit``
+class SubmittedAccept(NamedTuple):
+    """From the coordinator to the other owners: the ``Accept`` or ``AcceptAll`` for a ``Submit``
     with this id. Each owner sends its answer to ``caller``, the sender of that ``Submit``.
 
     ``outcomes``: of the calls. They leave out a content that the caller has sent itself."""
@@ -42,7 +43,7 @@ class Proposal(NamedTuple):
     version: int
     budget_ms: Duration
     caller: MemberId
-    terms: atomic.Terms
+    ballots: atomic.Ballots
     keys: Parallel[atomic.AtomicRows]
     records: Parallel[list[bytes]]
     outcomes: Annotated[list[Annotated[bytes, Bounds(least=1, test=atomic.is_outcome)]], NOT_EMPTY]
@@ -60,15 +61,15 @@ def request_of(submit: Submit) -> AtomicRequest | AtomicBatch:
     return _new(AtomicRequest, submit[:3] + atomic.decode_call(names[0], calls[0])[3:])
 
 
-def propose_of(proposal: Proposal) -> atomic.Propose | atomic.ProposeAll:
-    id, version, budget_ms, _, terms, keys, records, _ = proposal
+def accept_of(proposal: SubmittedAccept) -> atomic.Accept | atomic.AcceptAll:
+    id, version, budget_ms, _, ballots, keys, records, _ = proposal
     if len(keys) > 1:
-        return _new(atomic.ProposeAll, (id, version, budget_ms, terms, keys, records))
-    return _new(atomic.Propose, (id, version, budget_ms, terms[0], keys, records))
+        return _new(atomic.AcceptAll, (id, version, budget_ms, ballots, keys, records))
+    return _new(atomic.Accept, (id, version, budget_ms, ballots[0], keys, records))
 
 
 def brief(call: AtomicRequest, outcome: tuple[bool, int, bytes, int]) -> bytes:
-    """The outcome of a call in a ``Proposal``."""
+    """The outcome of a call in a ``SubmittedAccept``."""
     applied, version, content, expires_ms = outcome
     is_known = applied and call.action == atomic.WRITE and content == call.content
     return atomic.encode_outcome(applied, version, b"" if is_known else content, expires_ms)
@@ -80,7 +81,7 @@ def _whole(call: AtomicRequest, outcome: bytes) -> bytes:
     return outcome + call.content if is_brief else outcome
 
 
-def answer_to(id: int, request: Any, proposal: Proposal) -> AtomicDone | AtomicBatchDone:
+def answer_to(id: int, request: Any, proposal: SubmittedAccept) -> AtomicDone | AtomicBatchDone:
     """What the coordinator would have answered to a request."""
     if type(request) is AtomicRequest:
         return atomic.decode_outcome(id, _whole(request, *proposal.outcomes))

@@ -20,7 +20,7 @@ NO_BALLOT: Final = b""
 
 
 @message(48, Trait.NEEDS_STORED_TOPOLOGY)
-class Prepare(NamedTuple):
+class RingPrepare(NamedTuple):
     """Phase 1: asks for a promise to refuse all lower ballots."""
 
     epoch: int
@@ -28,7 +28,7 @@ class Prepare(NamedTuple):
 
 
 @message(49, Trait.NEEDS_STORED_TOPOLOGY)
-class Accept(NamedTuple):
+class RingAccept(NamedTuple):
     """Phase 2: asks a voter to accept a value."""
 
     epoch: int
@@ -37,8 +37,8 @@ class Accept(NamedTuple):
 
 
 @message(50)
-class Promise(NamedTuple):
-    """Answers ``Prepare``, with the value that this voter accepted last: ``accepted`` is its
+class RingPromise(NamedTuple):
+    """Answers ``RingPrepare``, with the value that this voter accepted last: ``accepted`` is its
     ballot, or ``NO_BALLOT``."""
 
     epoch: int
@@ -48,8 +48,8 @@ class Promise(NamedTuple):
 
 
 @message(51)
-class Accepted(NamedTuple):
-    """Answers ``Accept``."""
+class RingAccepted(NamedTuple):
+    """Answers ``RingAccept``."""
 
     epoch: int
     ballot: Label
@@ -73,5 +73,5 @@ class Superseded(NamedTuple):
     epoch: int
 
 
-VoteRequest: TypeAlias = Prepare | Accept
-VoteAnswer: TypeAlias = Promise | Accepted | Outvoted | Superseded
+VoteRequest: TypeAlias = RingPrepare | RingAccept
+VoteAnswer: TypeAlias = RingPromise | RingAccepted | Outvoted | Superseded

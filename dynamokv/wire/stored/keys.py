@@ -9,7 +9,7 @@
 So each partition is one contiguous key range in the store. Partitions from 0x8000 up hold no data.
 The last of these prefixes hold the node's own rows, which are never sent under these keys::
 
-    term     = 0xFFFA | partition u16
+    ballot     = 0xFFFA | partition u16
     copy     = 0xFFFB | partition u16
     horizon  = 0xFFFC | partition u16                       0xFFFF: the write watermark
     tree     = 0xFFFD | partition u16
@@ -34,8 +34,8 @@ ROW_KEY_BYTES_MAX: Final = (
     ROW_PREFIX_BYTES + 1 + limits.BUCKET_NAME_BYTES_MAX + limits.KEY_BYTES_MAX
 )
 
-TERMS: Final = b"\xff\xfa"
-END_OF_TERMS: Final = b"\xff\xfb"
+BALLOTS: Final = b"\xff\xfa"
+END_OF_BALLOTS: Final = b"\xff\xfb"
 """The promises to coordinators of atomic keys, one row for each partition."""
 
 COPIES: Final = b"\xff\xfb"
@@ -166,9 +166,9 @@ def marks_row(peer: NodeId) -> bytes:
     return b"\xff\xff\x00marks" + peer
 
 
-def term_row(partition: int) -> bytes:
-    """The row key of a partition's promised term."""
-    return TERMS + partition.to_bytes(2)
+def ballot_row(partition: int) -> bytes:
+    """The row key of a partition's promised ballot."""
+    return BALLOTS + partition.to_bytes(2)
 
 
 def horizon_row(partition: int) -> bytes:

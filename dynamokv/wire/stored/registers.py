@@ -21,5 +21,5 @@ def latest(record: bytes) -> Register | None:
     for version in records.decode(record).versions if record else ():
         with suppress(ValueError):
             register = atomic.decode(version.value)
-            found.append((register.term, version.dot.time, register))
+            found.append((register.ballot, version.dot.time, register))
     return max(found)[2] if found else None

@@ -12,7 +12,7 @@ from dynamokv.protocol.coordinator.scan import AGAIN_SECONDS, ATTEMPT_SECONDS
 from dynamokv.protocol.replica.requests import SKIPPED_PER_ROW
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Register, term_of
+from dynamokv.wire.messages.atomic import Register, ballot_of
 from dynamokv.wire.messages.pages import UNKNOWN, Content
 from dynamokv.wire.stored.keys import atomic_name, name_of, partition_of, partition_range, row_key
 from dynamokv.wire.stored.record import LONG_AGO_MS
@@ -193,7 +193,7 @@ def test_a_deleted_atomic_key_is_listed_as_a_tombstone_or_not_at_all():
     time, wall_ms = lone.state.hybrid.last + 1, lone.state.clock.wall_ms()
     rows = []
     for content in (b"", b"\0\1"):
-        register = Register(term_of(1, 1, X), time, 0, 0, b"", content).encode()
+        register = Register(ballot_of(1, 1, X), time, 0, 0, b"", content).encode()
         rows.append(record(value(X, time, wall_ms)._replace(value=register)))
     rows.append(record(tombstone(X, time)))
     keys = [write(lone, [atomic_name(b"b", b"%d" % at)], it)[0] for at, it in enumerate(rows)]

@@ -180,8 +180,8 @@ def test_a_region_without_copies_refuses_local_calls_and_never_serves_them_abroa
     [
         m.Replicate(1, 2, 3, [b"a"], [b"1"]),
         m.Replicate(1, 2, 3, [b"a"], [b"1"], m.Purpose.REGIONAL),
-        atomic.Propose(1, 2, 3, b"term", [b"a"], [b"1"]),
-        atomic.ProposeAll(1, 2, 3, [b"term"] * 2, [b"a", b"b"], [b"1", b"2"]),
+        atomic.Accept(1, 2, 3, b"ballot", [b"a"], [b"1"]),
+        atomic.AcceptAll(1, 2, 3, [b"ballot"] * 2, [b"a", b"b"], [b"1", b"2"]),
     ],
 )
 def test_a_relay_carries_the_same_write(write):

@@ -24,7 +24,14 @@ from tests.protocol.single_node import of, sent
 
 
 class AtomicTwins(Twins):
-    QUESTIONS = (atomic.Claim, atomic.ClaimAll, atomic.Propose, m.AtomicRequest, m.Scan, DropCopies)
+    QUESTIONS = (
+        atomic.Prepare,
+        atomic.PrepareAll,
+        atomic.Accept,
+        m.AtomicRequest,
+        m.Scan,
+        DropCopies,
+    )
 
     def __init__(self, seed):
         super().__init__(seed)
@@ -65,18 +72,16 @@ class AtomicTwins(Twins):
         kind, chance, id = type(asked), self.random.random(), asked.id
         if chance < 0.03:
             return m.Refused(id, m.RefusedReason.STORAGE, "no")
-        if chance < 0.05 and kind in (atomic.Claim, atomic.Propose):
-            return atomic.Outbid(id, atomic.next_term(asked.version, asked.term, OTHER))
-        if chance < 0.1 and kind is atomic.Claim:
-            return atomic.Claimed(id, [elsewhere(atomic.term_of(0, 1, OTHER), b"\0other")])
+        if chance < 0.05 and kind in (atomic.Prepare, atomic.Accept):
+            return atomic.Nack(id, atomic.next_ballot(asked.version, asked.ballot, OTHER))
+        if chance < 0.1 and kind is atomic.Prepare:
+            return atomic.Promise(id, [elsewhere(atomic.ballot_of(0, 1, OTHER), b"\0other")])
         if kind is m.AtomicRequest:
             failed = m.Failed.because(id, m.FailedCode.UNAVAILABLE, "no")
             return failed if chance < 0.2 else m.AtomicDone(id, True, 7, asked.content, 0)
         if kind is m.Scan:
             return m.Scanned(id, partition_range(asked.until)[0], [], [])
-        return {atomic.Propose: m.Replicated, DropCopies: CopiesDropped}.get(kind, m.DigestMatch)(
-            id
-        )
+        return {atomic.Accept: m.Replicated, DropCopies: CopiesDropped}.get(kind, m.DigestMatch)(id)
 
     def grant(self):
         self.tickets += 1
@@ -106,7 +111,7 @@ def test_a_row_that_breaks_during_a_clients_read_is_not_shown(quarantines):
     one = Coordinator()
     one.put()
     request = requests.read(id=9, version=one.state.ring.version, names=[one.name_])
-    [(peer, claim)] = sent(atomic.Claim, one.receive(CLIENT, request)).items()
+    [(peer, claim)] = sent(atomic.Prepare, one.receive(CLIENT, request)).items()
     assert type(one.node.pending.operations[claim.id]) is FastRead
     one.store.disk.quarantines = quarantines
     one.store.disk.damaged.add(one.key)
@@ -119,7 +124,7 @@ def test_nothing_is_proposed_over_a_row_whose_read_finds_the_damage():
     one.put()
     one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
-    assert not sent(atomic.Propose, one.ask(requests.write()))
+    assert not sent(atomic.Accept, one.ask(requests.write()))
     assert one.state.counters["damaged_reads"] == 1
 
 
@@ -139,5 +144,5 @@ def test_a_member_whose_disk_refuses_forwards_on_the_general_path(writable):
 def test_a_request_that_arrives_twice_begins_once(fast_path):
     one = Coordinator(fast_path=fast_path)
     request = requests.write()._replace(id=9, version=one.state.ring.version, names=[one.name_])
-    assert sent(atomic.Claim, one.receive(CLIENT, request))
+    assert sent(atomic.Prepare, one.receive(CLIENT, request))
     assert one.receive(CLIENT, request) == []

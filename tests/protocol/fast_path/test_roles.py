@@ -14,10 +14,10 @@ from dynamokv.protocol.fast_path.submitted import OWN_DISK_SECONDS
 from dynamokv.protocol.fast_path.write import ShortWrite
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import AtomicBatch, Outbid, Propose, decode_outcome, encode_call
+from dynamokv.wire.messages.atomic import Accept, AtomicBatch, Nack, decode_outcome, encode_call
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from dynamokv.wire.messages.read_leases import DropCopies, LeaseRequest, PartialLeaseRequest
-from dynamokv.wire.messages.submissions import Proposal, Submit
+from dynamokv.wire.messages.submissions import Submit, SubmittedAccept
 from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, partition_of
 from dynamokv.wire.stored.registers import latest
 from tests.protocol.extensions.paxos import requests
@@ -131,7 +131,7 @@ def test_the_answer_does_not_return_through_the_coordinator():
     trio = Trio()
     done = trio.call(requests.write(b"\0new", names=trio.names[:1]))
     assert (done.applied, done.content) == (True, b"\0new")
-    assert trio.delivered == {Submit: 1, Proposal: 2, m.Replicated: 2}
+    assert trio.delivered == {Submit: 1, SubmittedAccept: 2, m.Replicated: 2}
     assert {latest(held[0]).version for held in trio.records()} == {done.version}
     assert not any(trio.credit_taken())
     assert not any(it.node.pending.operations for it in trio.members)
@@ -164,7 +164,7 @@ def test_both_paths_give_the_same_records_and_answers(seed):
         assert short.records() == general.records()
         if type(reply) is m.AtomicDone:
             versions[request.names[0]] = reply.version
-    assert short.delivered[Proposal] > 10
+    assert short.delivered[SubmittedAccept] > 10
     assert not general.delivered[Submit]
     assert not any(short.credit_taken())
 
@@ -221,7 +221,7 @@ def test_calls_of_one_key_in_a_batch_build_on_each_other():
     trio = Trio()
     done = trio.call(batch_of(*[requests.increment(1, names=trio.names[:1]) for _ in range(3)]))
     assert [atomic.integer_in(decode_outcome(0, it).content) for it in done.outcomes] == [1, 2, 3]
-    assert trio.delivered[Proposal] == 2
+    assert trio.delivered[SubmittedAccept] == 2
 
 
 @pytest.mark.slow
@@ -244,7 +244,7 @@ def test_an_earlier_release_gets_no_new_message(is_old, knows):
     getattr(trio, knows).state.features.levels[getattr(trio, is_old).me] = Feature.FLOORS
     assert trio.call(requests.write(names=trio.names[:1])).applied
     assert bool(trio.delivered[Submit]) == (knows == "coordinator")
-    assert bool(trio.delivered[Proposal]) == (knows == is_old)
+    assert bool(trio.delivered[SubmittedAccept]) == (knows == is_old)
 
 
 def test_a_batch_for_an_earlier_release_takes_the_general_path():
@@ -264,7 +264,7 @@ def test_a_coordinator_whose_frames_are_late_takes_the_general_path():
     trio = Trio()
     trio.coordinator.state.load.queue_delay.late_since = trio.coordinator.state.clock.monotonic()
     assert trio.call(requests.write(names=trio.names[:1])).applied
-    assert not trio.delivered[Proposal]
+    assert not trio.delivered[SubmittedAccept]
 
 
 def test_a_write_for_a_silent_coordinator_goes_to_the_next_owner():
@@ -290,7 +290,7 @@ def test_a_submission_that_arrives_twice_is_decided_once():
     trio.begin()
     trio.frames *= 2
     trio.settle()
-    assert trio.delivered[Proposal] == 2
+    assert trio.delivered[SubmittedAccept] == 2
 
 
 @pytest.mark.parametrize("is_late", [False, True])
@@ -357,7 +357,7 @@ def test_the_caller_repeats_a_write_of_which_only_the_third_owner_tells():
 
 def test_the_caller_repeats_a_write_that_is_outbid():
     trio = Trio()
-    trio.tell_caller(trio.third, Outbid(trio.propose(), atomic.highest_term(1, 9)))
+    trio.tell_caller(trio.third, Nack(trio.propose(), atomic.highest_ballot(1, 9)))
     assert trio.reply.code == m.FailedCode.REPEAT
 
 
@@ -416,7 +416,7 @@ def test_a_slow_write_is_waited_for_and_its_lost_proposal_is_sent_again():
     trio.store(trio.coordinator)
     for _ in range(2):
         trio.take(trio.caller, trio.caller.node.retransmission.upkeep(0.0))
-    assert [(to, type(message)) for _, to, message in trio.frames] == [(trio.third, Propose)]
+    assert [(to, type(message)) for _, to, message in trio.frames] == [(trio.third, Accept)]
     trio.deliver(trio.caller, trio.third)
     trio.store(trio.third)
     assert trio.reply.applied

@@ -11,7 +11,7 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.votes import Accept, Accepted, Prepare, Promise
+from dynamokv.wire.messages.votes import RingAccept, RingAccepted, RingPrepare, RingPromise
 from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import ELSE, NOW, Bench, SingleNode, of, sent
@@ -47,10 +47,14 @@ def repair(member):
 def test_rows_that_are_lost_in_a_run_come_back_from_memory():
     member = damaged()
     state, store = member.state, member.store
-    term = atomic.term_of(1, 5, ELSE)
-    rows = [*state.terms.promise(2, term), state.horizons.adopt(3, NOW), *state.horizons.promise(9)]
+    ballot = atomic.ballot_of(1, 5, ELSE)
+    rows = [
+        *state.ballots.promise(2, ballot),
+        state.horizons.adopt(3, NOW),
+        *state.horizons.promise(9),
+    ]
     store.disk.apply(rows, sync=True)
-    member.receive(member.peers[0], Accept(1, BALLOT, b"record"))
+    member.receive(member.peers[0], RingAccept(1, BALLOT, b"record"))
     member.durable()
     before = {**store.rows, row_keys.TOPOLOGY_ROW: codec.encode(encode(RING))}
     store.disk.apply([(key, b"an older version") for key in before], sync=True)
@@ -87,20 +91,20 @@ def test_lost_hints_are_made_up_for_by_anti_entropy():
     assert member.state.hints.unhinted == set(range(8))
 
 
-def test_a_lost_term_is_not_forgotten_at_the_next_clean_start():
+def test_a_lost_ballot_is_not_forgotten_at_the_next_clean_start():
     member = damaged()
-    promised = atomic.term_of(1, 5, ELSE)
+    promised = atomic.ballot_of(1, 5, ELSE)
     member.state.hybrid.pass_by(NOW)
-    member.store.disk.damaged = {row_keys.term_row(2)}
-    member.state.terms.load(member.state.hybrid.last, sure=True)
+    member.store.disk.damaged = {row_keys.ballot_row(2)}
+    member.state.ballots.load(member.state.hybrid.last, sure=True)
     repair(member)
     assert not member.store.quarantined()
-    assert SingleNode(store=member.store).state.terms.promised_in(2, 1) > promised
+    assert SingleNode(store=member.store).state.ballots.promised_in(2, 1) > promised
 
 
 def test_the_quarantine_stays_while_the_disk_refuses_the_rows():
     member = damaged()
-    member.store.disk.damaged = {row_keys.term_row(2)}
+    member.store.disk.damaged = {row_keys.ballot_row(2)}
     member.after(RETRY_SECONDS)
     assert not of(e.LiftQuarantine, member.durable(failing="no space left"))
     assert not of(e.LiftQuarantine, member.after(1.0) + member.durable())
@@ -110,7 +114,7 @@ def test_the_quarantine_stays_while_the_disk_refuses_the_rows():
 def test_only_partitions_that_are_held_wait_for_other_owners():
     member = damaged(count=4)
     member.after(1.0)
-    member.store.quarantined = lambda: [(b"", row_keys.TERMS)]
+    member.store.quarantined = lambda: [(b"", row_keys.BALLOTS)]
     [lift] = of(e.LiftQuarantine, repair(member))
     held = set(filter(member.state.ring.holds, range(8)))
     assert 0 < len(held) < 8
@@ -126,24 +130,24 @@ def test_only_partitions_that_are_held_wait_for_other_owners():
 def test_a_voter_that_lost_its_votes_has_none_until_the_others_end_the_epoch():
     member = damaged(row_keys.VOTES_ROW)
     one, other = member.peers
-    member.receive(one, Prepare(1, b"\xff" + BALLOT[1:]))
-    assert not sent(Promise, member.last + member.durable())
-    asked = sent(Prepare, member.after(1.0))
+    member.receive(one, RingPrepare(1, b"\xff" + BALLOT[1:]))
+    assert not sent(RingPromise, member.last + member.durable())
+    asked = sent(RingPrepare, member.after(1.0))
     ballot = asked[one].ballot
     assert ballot > BALLOT
-    assert not sent(Accept, member.receive(one, Promise(1, ballot, b"", b"")))
-    assert sent(Accept, member.receive(other, Promise(1, ballot, b"", b"")))
-    member.receive(one, Accepted(1, ballot))
+    assert not sent(RingAccept, member.receive(one, RingPromise(1, ballot, b"", b"")))
+    assert sent(RingAccept, member.receive(other, RingPromise(1, ballot, b"", b"")))
+    member.receive(one, RingAccepted(1, ballot))
     member.durable()
     assert member.store.disk.damaged == {row_keys.VOTES_ROW}, "a restart must find the loss"
     assert member.state.ring.epoch == 1
-    member.receive(other, Accepted(1, ballot))
+    member.receive(other, RingAccepted(1, ballot))
     assert member.state.ring.topology == RING.batched()
     member.durable()
     repair(member)
     assert not member.store.quarantined()
-    member.receive(one, Prepare(2, BALLOT))
-    assert sent(Promise, member.durable())
+    member.receive(one, RingPrepare(2, BALLOT))
+    assert sent(RingPromise, member.durable())
 
 
 def test_an_only_voter_goes_on_without_its_votes():

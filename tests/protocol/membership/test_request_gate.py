@@ -27,7 +27,7 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import NAMES_LEVEL
-from dynamokv.wire.messages.votes import Prepare
+from dynamokv.wire.messages.votes import RingPrepare
 from dynamokv.wire.stored.keys import name_of, partition_of, row_key
 from tests.protocol.membership.changing_ring import (
     SECONDS,
@@ -174,7 +174,7 @@ def test_so_many_wait_and_no_more() -> None:
 
 
 def test_without_a_ring_there_are_no_votes() -> None:
-    assert Bench(node_id(0), None).receive(PEER, Prepare(1, b"ballot")) == []
+    assert Bench(node_id(0), None).receive(PEER, RingPrepare(1, b"ballot")) == []
 
 
 def test_a_partition_that_this_node_does_not_know_is_not_agreed_on() -> None:

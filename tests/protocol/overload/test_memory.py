@@ -9,8 +9,8 @@ from dynamokv.protocol.membership.agreeing import progress
 from dynamokv.protocol.overload.memory import memory_full
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import (
+    BALLOT_BYTES,
     INTEGER,
-    TERM_BYTES,
     Action,
     AtomicBatch,
     AtomicRequest,
@@ -118,7 +118,7 @@ def test_a_bad_context_is_refused_as_such():
 )
 def test_an_atomic_write_passes_if_it_does_not_grow(request_, is_refused):
     member = full(1, n=1)
-    register = Register(bytes(TERM_BYTES), 1, 0, 0, b"", INTEGER + bytes(8))
+    register = Register(bytes(BALLOT_BYTES), 1, 0, 0, b"", INTEGER + bytes(8))
     member.hold(record((ELSE, NOW - 9, register.encode())), KEY)
     member.step(e.Request(1, request_))
     assert member.state.counters["overloaded_memory"] == is_refused

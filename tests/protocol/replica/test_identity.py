@@ -130,8 +130,8 @@ def test_time_does_not_go_back_behind_the_first_write_after_a_pause(
 
 
 @pytest.mark.slow
-def test_an_idle_member_that_crashes_refuses_all_earlier_terms() -> None:
-    """The terms of a member that has crashed begin at its ceiling, which is ahead of the time."""
+def test_an_idle_member_that_crashes_refuses_all_earlier_ballots() -> None:
+    """The ballots of a member that has crashed begin at its ceiling, which is ahead of the time."""
     cluster = plain_cluster()
     busy, idle, _ = cluster.ring(3)
     cluster.run(20.0)
@@ -139,9 +139,9 @@ def test_an_idle_member_that_crashes_refuses_all_earlier_terms() -> None:
         busy = cluster.start(cluster.kill(busy))
         cluster.run(0.1)
     version = busy.state.ring.topology.versions[0]
-    term = busy.state.terms.own(0, version, busy.state.dots.actor)
+    ballot = busy.state.ballots.own(0, version, busy.state.dots.actor)
     idle = cluster.start(cluster.power_cut(idle))
-    assert idle.state.terms.promised_in(0, version) > term
+    assert idle.state.ballots.promised_in(0, version) > ballot
 
 
 # --- A member that lost a row reports the loss at each start until its new identity is on the disk.

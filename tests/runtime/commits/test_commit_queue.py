@@ -9,7 +9,7 @@ import pytest
 
 from dynamokv.errors import CorruptionError, DiskFull
 from dynamokv.ports import Changes, Quarantines, ReportsLoss, Row
-from dynamokv.protocol.base.effects import TermsStored, Write, Written
+from dynamokv.protocol.base.effects import PromisesStored, Write, Written
 from dynamokv.runtime.commits.commit_queue import CommitQueue, Job
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.memory import MemoryEngine
@@ -340,7 +340,7 @@ def test_a_drop_that_is_missing_or_fails_is_no_failed_write(error: Exception | N
     assert (queue.failures, queue.idle, queue.is_changing(b"a", b"b")) == (0, True, False)
 
 
-@pytest.mark.parametrize(("then", "is_late"), [(Written(1), True), (TermsStored({}), False)])
+@pytest.mark.parametrize(("then", "is_late"), [(Written(1), True), (PromisesStored({}), False)])
 def test_the_listener_follows_acknowledgements_and_precedes_all_else(then, is_late) -> None:
     queue, calls = Queue(), Mock()
     queue.answers_first, queue.release, queue.change_listener = True, calls.release, calls.listener

@@ -1,7 +1,7 @@
 """Users of atomic keys: counters, values that are compared and set, and deletes, each call by way
 of another process than the last.
 
-Knows: the calls of an atomic bucket, and what their answers mean. Must not know: terms, owners,
+Knows: the calls of an atomic bucket, and what their answers mean. Must not know: ballots, owners,
 majorities.
 
 Rule: for each key there is one order of all calls that explains what every caller was told. It is

@@ -21,8 +21,8 @@ _SINCE_LOANS = (
     wire.PartialLeaseRequest,
     wire.AskSummary,
     wire.StoreSummary,
-    wire.TakeTerms,
-    wire.PromiseTerms,
+    wire.TakeBallots,
+    wire.PromiseBallots,
 )
 
 

@@ -10,22 +10,22 @@ from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic, loans, read_leases
 from dynamokv.wire.messages.marks import Mark
-from dynamokv.wire.messages.submissions import Proposal
+from dynamokv.wire.messages.submissions import SubmittedAccept
 from tests.simulation.campaign.family import Family
 from tests.simulation.campaign.faults_clock import ClockDrift
 
 RATE_PPM: Final = 50_000
 
 HELD_KINDS: Final = {
-    (m.Replicate, m.Hint, atomic.Propose, atomic.ProposeAll, Proposal): 0.7,
+    (m.Replicate, m.Hint, atomic.Accept, atomic.AcceptAll, SubmittedAccept): 0.7,
     (m.Replicated, m.Siblings): 0.2,
-    (m.DigestMatch, m.Fetched, atomic.Claimed): 0.3,
+    (m.DigestMatch, m.Fetched, atomic.Promise): 0.3,
     (read_leases.DropCopies,): 0.4,
     (read_leases.WritesSettled,): 0.5,
     (read_leases.LeaseGranted,): 0.3,
     (read_leases.LeaseRequest, read_leases.PartialLeaseRequest): 0.1,
     (read_leases.LeaseRefused, read_leases.LeaseReturned, Mark): 0.5,
-    (read_leases.AskSummary, read_leases.TakeTerms, read_leases.PromiseTerms): 0.2,
+    (read_leases.AskSummary, read_leases.TakeBallots, read_leases.PromiseBallots): 0.2,
     (read_leases.StoreSummary,): 0.3,
     (loans.Recall,): 0.5,
     (loans.LoanGranted,): 0.3,

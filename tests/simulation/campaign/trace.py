@@ -152,8 +152,8 @@ class Trace:
             return f"hint for {self.name(target)} {self.key(missed)}"
         if row_keys.COPIES <= row < row_keys.END_OF_COPIES:
             return f"copy {row_keys.partition_of(row[len(row_keys.COPIES) :])}"
-        if row_keys.TERMS <= row < row_keys.END_OF_TERMS:
-            return f"term {row_keys.partition_of(row[len(row_keys.TERMS) :])}"
+        if row_keys.BALLOTS <= row < row_keys.END_OF_BALLOTS:
+            return f"ballot {row_keys.partition_of(row[len(row_keys.BALLOTS) :])}"
         if row.startswith(marks := row_keys.marks_row(NodeId(b""))):
             return f"marks for {self.name(row.removeprefix(marks))}"
         return row[3 if row >= row_keys.END_OF_HINTS else 4 :].decode(errors="replace")
@@ -346,7 +346,7 @@ class Trace:
                 yield f"for {message.address}"
             case m.TopologyReply() | m.Announce():
                 yield self.topology(decode(message.topology))
-            case m.KnownEpoch() | m.Refresh() | v.Prepare() | v.Accept() | v.Superseded():
+            case m.KnownEpoch() | m.Refresh() | v.RingPrepare() | v.RingAccept() | v.Superseded():
                 yield f"e{message.epoch}"
             case m.CopyReport():
                 pairs = zip(message.partitions, message.marks, strict=True)

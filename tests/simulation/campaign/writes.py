@@ -24,9 +24,9 @@ from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Propose, ProposeAll
+from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.messages.regions import write_of
-from dynamokv.wire.messages.submissions import Proposal
+from dynamokv.wire.messages.submissions import SubmittedAccept
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_row, is_data_row, partition_of
 from tests.simulation.campaign.faults_clock import WRONG_MS_MAX
@@ -36,7 +36,7 @@ from tests.simulation.campaign.key_history import Minted
 
 Records = dict[bytes, bytes | None]
 
-PROPOSALS: Final = (Propose, ProposeAll, Proposal)
+PROPOSALS: Final = (Accept, AcceptAll, SubmittedAccept)
 
 ANSWERS: Final = frozenset({m.Replicated, m.Siblings, m.Refused, e.Written})
 """After which a put may be made again."""
@@ -193,7 +193,7 @@ class Writes:
         """An owner tells a coordinator of versions that it does not know."""
         if type(asked) is m.Hint:
             return  # a page of hints, for which no put waits
-        assert isinstance(asked, (m.Replicate, ProposeAll))
+        assert isinstance(asked, (m.Replicate, AcceptAll))
         assert type(answer.message) is m.Siblings
         rows = dict(write.rows)
         for key, sent, context in zip(

@@ -383,11 +383,11 @@ LOST_WRITES = (
     Mutant(
         "an owner accepts what it promised to refuse",
         Edit(
-            "dynamokv.protocol.extensions.paxos.replica:serve_propose",
-            "if term < promised:",
+            "dynamokv.protocol.extensions.paxos.acceptor:serve_accept",
+            "if ballot < promised:",
             "if False:",
         ),
-        "protocol/extensions/paxos/test_replica.py::test_lower_terms_are_refused_after_a_promise",
+        "protocol/extensions/paxos/test_acceptor.py::test_lower_ballots_are_refused_after_a_promise",
     ),
     Mutant(
         "a repeated request is applied again",

@@ -170,7 +170,7 @@ SPLIT_RINGS = (
     Mutant(
         "half of the voters decide",
         Edit(
-            "dynamokv.protocol.membership.agreeing.paxos:Proposer._completes_majority",
+            "dynamokv.protocol.membership.agreeing.paxos:RingProposer._completes_majority",
             "> len(self._voters)",
             ">= len(self._voters)",
         ),
@@ -179,16 +179,16 @@ SPLIT_RINGS = (
     Mutant(
         "a voter forgets what it has accepted",
         Edit(
-            "dynamokv.protocol.membership.agreeing.paxos:Acceptor.receive",
+            "dynamokv.protocol.membership.agreeing.paxos:RingAcceptor.receive",
             "return self.state, answer",
-            "return self.state if isinstance(request, Prepare) else None, answer",
+            "return self.state if isinstance(request, RingPrepare) else None, answer",
         ),
         "protocol/membership/agreeing/test_paxos.py::test_an_epoch_has_one_value",
     ),
     Mutant(
         "a voter breaks its promise",
         Edit(
-            "dynamokv.protocol.membership.agreeing.paxos:Acceptor.receive",
+            "dynamokv.protocol.membership.agreeing.paxos:RingAcceptor.receive",
             "request.ballot < state.promised",
             "False",
         ),
@@ -197,7 +197,7 @@ SPLIT_RINGS = (
     Mutant(
         "a proposer ignores what it finds",
         Edit(
-            "dynamokv.protocol.membership.agreeing.paxos:Proposer.receive",
+            "dynamokv.protocol.membership.agreeing.paxos:RingProposer.receive",
             "answer.accepted > self._found",
             "False",
         ),
@@ -206,7 +206,7 @@ SPLIT_RINGS = (
     Mutant(
         "a newer voter votes",
         Edit(
-            "dynamokv.protocol.membership.agreeing.paxos:Acceptor.receive",
+            "dynamokv.protocol.membership.agreeing.paxos:RingAcceptor.receive",
             "request.epoch < state.ring.epoch",
             "False",
         ),

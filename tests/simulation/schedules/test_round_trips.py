@@ -5,16 +5,18 @@ from __future__ import annotations
 from dynamokv.protocol.fast_path.submitted import OWN_DISK_SECONDS
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claim, ClaimAll, Propose
+from dynamokv.wire.messages.atomic import Accept, Prepare, PrepareAll
 from dynamokv.wire.messages.read_leases import DropCopies
-from dynamokv.wire.messages.submissions import Proposal
+from dynamokv.wire.messages.submissions import SubmittedAccept
 from tests.simulation.lending_ring import LendingRing
 from tests.simulation.schedules.steps import with_a_settled_key
 
 
 def _write_in_one_round_trip(ring: LendingRing, caller: Process) -> None:
-    proposals: list[Proposal] = []
-    ring.hold_if(ring.owners[0], caller, lambda it: type(it) is Proposal and proposals.append(it))
+    proposals: list[SubmittedAccept] = []
+    ring.hold_if(
+        ring.owners[0], caller, lambda it: type(it) is SubmittedAccept and proposals.append(it)
+    )
     ring.write(caller)
     assert proposals, "the write has taken the general path"
 
@@ -22,7 +24,7 @@ def _write_in_one_round_trip(ring: LendingRing, caller: Process) -> None:
 def test_a_holder_hears_nothing_of_the_write() -> None:
     """Rule: the member that answers a write waits for the holders."""
     ring, coordinator, caller, holder = with_a_settled_key(is_atomic=True)
-    ring.hold(coordinator, holder, Proposal)
+    ring.hold(coordinator, holder, SubmittedAccept)
     ring.hold(caller, holder, DropCopies)
     _write_in_one_round_trip(ring, caller)
 
@@ -30,10 +32,10 @@ def test_a_holder_hears_nothing_of_the_write() -> None:
 def test_a_holder_goes_without_the_callers_member() -> None:
     """Rule: the other owners wait for a holder in the place of an owner that it goes without."""
     ring, coordinator, caller, holder = with_a_settled_key(is_atomic=True)
-    ring.hold(holder, caller, but=(m.Fetch, Claim, ClaimAll))
+    ring.hold(holder, caller, but=(m.Fetch, Prepare, PrepareAll))
     ring.hold(caller, holder, but=(m.DigestMatch,))
     ring.run_until(lambda: holder.state.leases.lacks_a_grantor and ring.read_locally(holder))
-    ring.hold(coordinator, holder, Proposal)
+    ring.hold(coordinator, holder, SubmittedAccept)
     _write_in_one_round_trip(ring, caller)
 
 
@@ -47,7 +49,7 @@ def test_a_borrower_of_the_coordinator_is_frozen() -> None:
 def test_the_callers_member_does_not_store_the_write() -> None:
     """Rule: a member that answers a write without having stored it drops its own copy."""
     ring, _, _, caller = with_a_settled_key(is_atomic=True)
-    ring.hold(caller, caller, Propose)
+    ring.hold(caller, caller, Accept)
     _write_in_one_round_trip(ring, caller)
 
 

@@ -9,7 +9,7 @@ import pytest
 from dynamokv.protocol.base.effects import Received
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claim, Propose
+from dynamokv.wire.messages.atomic import Accept, Prepare
 from dynamokv.wire.messages.read_leases import (
     DropCopies,
     LeaseRequest,
@@ -94,7 +94,7 @@ def test_only_its_coordinator_has_a_proposal(while_comparing: bool) -> None:
     ring, writer, *others = with_a_settled_key(is_atomic=True)
     ring.settle(writer)
     for other in others:
-        ring.hold(writer, other, Propose)
+        ring.hold(writer, other, Accept)
     ring.slow_disk(writer, TERM / 2)
     ring.begin_write(writer)
     if while_comparing:
@@ -108,7 +108,7 @@ def test_two_owners_have_a_write_that_waits_for_the_third(both_hold_leases: bool
     grantor that has it settled, an atomic value needs all owners; a branch is decided if a grantor
     has all of it settled."""
     ring, writer, other, holder = with_a_settled_key(is_atomic=True)
-    ring.hold(writer, holder, LeaseRequest, PartialLeaseRequest, Propose, DropCopies)
+    ring.hold(writer, holder, LeaseRequest, PartialLeaseRequest, Accept, DropCopies)
     ring.keep_leases(writer)
     ring.run_until(lambda: writer.state.leases.copies.partitions)
     if both_hold_leases:
@@ -128,7 +128,7 @@ def test_repair_spreads_a_value_that_a_late_proposal_replaces() -> None:
 
 
 def test_a_majority_has_a_value_that_was_outbid() -> None:
-    """Rule: a value of an earlier term is proposed again, unless all owners hold it."""
+    """Rule: a value of an earlier ballot is proposed again, unless all owners hold it."""
     ring, proposal, first, second, third = _with_an_outbid_value()
     proposal.deliver()
     _repair(ring, first, second)
@@ -138,14 +138,14 @@ def test_a_majority_has_a_value_that_was_outbid() -> None:
 
 def _with_an_outbid_value() -> tuple[LendingRing, Held, Process, Process, Process]:
     """Only the first owner has a new value. The second has proposed the old one under a higher
-    term, and crashed before storing it. That proposal is on its way to the third."""
+    ballot, and crashed before storing it. That proposal is on its way to the third."""
     ring = LendingRing(is_atomic=True)
     first, second, third = ring.owners
     for source, target in permutations(ring.owners, 2):  # only ``_repair`` copies records
         ring.hold_if(source, target, lambda it: type(it) in (m.Fetched, m.Replicate) and it.id != 1)
     cuts = [*ring.cut(first, second), *ring.cut(first, third)]
     ring.begin_write(first, budget_ms=20)
-    proposal = ring.hold(second, third, Propose)
+    proposal = ring.hold(second, third, Accept)
     promise = ring.hold(third, second)
     refused = ring.put_request(id=1, version=second.state.ring.version, expected=0)
     second.feed(Received(b"a client", refused))
@@ -170,7 +170,7 @@ def _repair(ring: LendingRing, source: Process, *targets: Process) -> None:
 
 def _read_without(ring: LendingRing, reader: Process, owner: Process) -> None:
     ring.run(MOMENT)
-    lost = ring.hold(reader, owner, Claim)
+    lost = ring.hold(reader, owner, Prepare)
     ring.call(reader, ring.get_request()._replace(again=True))
     lost.stop()
 

@@ -10,8 +10,8 @@ from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Register
 
 ACTOR = Actor(b"actor 01")
-TERM = atomic.term_of(3, 4, ACTOR)
-REGISTER = Register(TERM, 5, 6, 7, b"", b"\0value")
+BALLOT = atomic.ballot_of(3, 4, ACTOR)
+REGISTER = Register(BALLOT, 5, 6, 7, b"", b"\0value")
 TOKENS = [bytes((number,)) * 16 for number in range(1, 6)]
 
 
@@ -71,11 +71,11 @@ def test_a_token_counts_only_where_a_request_begins() -> None:
     assert register.outcome_of(second) == (7, 8)
 
 
-def test_terms_are_ordered_by_version_then_counter() -> None:
-    later = atomic.next_term(3, TERM, Actor(b"actor 00"))
-    assert TERM < later < atomic.highest_term(3, 5) < atomic.next_term(4, later, ACTOR)
-    assert atomic.next_term(4, later, ACTOR) == atomic.term_of(4, 1, ACTOR)
-    assert atomic.next_term(4, b"", ACTOR) == atomic.term_of(4, 1, ACTOR)
+def test_ballots_are_ordered_by_version_then_counter() -> None:
+    later = atomic.next_ballot(3, BALLOT, Actor(b"actor 00"))
+    assert BALLOT < later < atomic.highest_ballot(3, 5) < atomic.next_ballot(4, later, ACTOR)
+    assert atomic.next_ballot(4, later, ACTOR) == atomic.ballot_of(4, 1, ACTOR)
+    assert atomic.next_ballot(4, b"", ACTOR) == atomic.ballot_of(4, 1, ACTOR)
 
 
 def test_integers() -> None:
@@ -105,7 +105,7 @@ def test_the_youngest_request_may_be_remembered_or_dropped():
 
 
 def test_only_a_register_without_content_is_emptied():
-    register = atomic.Register(bytes(atomic.TERM_BYTES), 1, 0, 0, b"", b"")
+    register = atomic.Register(bytes(atomic.BALLOT_BYTES), 1, 0, 0, b"", b"")
     _, applied = register.requests_with(bytes(atomic.TOKEN_BYTES), 1, 0, 0, 1)
     emptied = register._replace(applied=applied)
     values = [register.encode(), emptied.encode(), emptied._replace(content=b"\0").encode(), b""]

@@ -3,12 +3,12 @@
 import pytest
 
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import AtomicBatch, AtomicDone, Propose, ProposeAll, encode_call
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, AtomicBatch, AtomicDone, encode_call
 from dynamokv.wire.messages.submissions import (
-    Proposal,
+    SubmittedAccept,
+    accept_of,
     answer_to,
     brief,
-    propose_of,
     request_of,
     submit_of,
 )
@@ -20,8 +20,8 @@ BATCH = AtomicBatch(0, 0, 5000, [requests.NAME] * 3, [*map(encode_call, CALLS)],
 
 
 def proposal_of(keys, outcomes=()):
-    terms, records = [b"term"] * len(keys), [b"record"] * len(keys)
-    return Proposal(1, 2, 3, b"caller", terms, keys, records, [*outcomes])
+    ballots, records = [b"ballot"] * len(keys), [b"record"] * len(keys)
+    return SubmittedAccept(1, 2, 3, b"caller", ballots, keys, records, [*outcomes])
 
 
 @pytest.mark.parametrize("request_", [CALLS[0], BATCH])
@@ -30,9 +30,9 @@ def test_a_submission_is_its_request(request_):
 
 
 def test_a_proposal_is_the_question_for_its_keys():
-    assert propose_of(proposal_of([b"a"])) == Propose(1, 2, 3, b"term", [b"a"], [b"record"])
-    both = ProposeAll(1, 2, 3, [b"term"] * 2, [b"a", b"b"], [b"record"] * 2)
-    assert propose_of(proposal_of([b"a", b"b"])) == both
+    assert accept_of(proposal_of([b"a"])) == Accept(1, 2, 3, b"ballot", [b"a"], [b"record"])
+    both = AcceptAll(1, 2, 3, [b"ballot"] * 2, [b"a", b"b"], [b"record"] * 2)
+    assert accept_of(proposal_of([b"a", b"b"])) == both
 
 
 def test_an_answer_has_the_content_that_its_proposal_leaves_out():

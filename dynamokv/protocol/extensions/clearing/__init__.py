@@ -1,7 +1,7 @@
 """Range tombstones for atomic keys: a *clear mark* in the ring record empties a cache of any size.
 
-The record that brings a mark gives every partition a new version, and a term begins with that
-version. So each value shows by its term whether it was written before the mark, and owners that
+The record that brings a mark gives every partition a new version, and a ballot begins with that
+version. So each value shows by its ballot whether it was written before the mark, and owners that
 know the mark refuse coordinators that do not. Restarts, moves and repair need no rule of their own.
 
 - ``../cleared.py`` says what a mark means for a key. Like an expiry, it takes effect by a decided
@@ -11,6 +11,6 @@ know the mark refuse coordinators that do not. Restarts, moves and repair need n
 - ``sweep`` deletes the cleared values in the background.
 - ``dispatch`` connects these with the node.
 
-New versions end all terms, so every atomic key is written once more at its next use. That is why
+New versions end all ballots, so every atomic key is written once more at its next use. That is why
 small caches are cleared key by key (``api/large/clearing.py``).
 """

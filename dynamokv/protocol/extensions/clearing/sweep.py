@@ -141,7 +141,7 @@ class ClearSweep:
         rate.spend(now, 0, 1 + len(keys))
         if keys or state.health.why_not(eligibility.LIST, [partition_of(start)]):
             self._is_clean = False
-        # The first delete wins the term that a batch needs. A batch is refused as a whole.
+        # The first delete wins the ballot that a batch needs. A batch is refused as a whole.
         self._deletes = [(keys, False), (keys, True), (keys[:1], False)] if keys else []
         if self._ranges:
             return []

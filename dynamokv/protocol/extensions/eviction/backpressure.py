@@ -31,11 +31,11 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.atomic import (
+    Accept,
+    AcceptAll,
     Action,
     AtomicBatch,
     AtomicRequest,
-    Propose,
-    ProposeAll,
     calls_of,
 )
 from dynamokv.wire.stored import evictable
@@ -54,7 +54,7 @@ ADMITTED_SECONDS: Final = 0.05
 WAITING_SHARE_MAX: Final = 1 / 2
 """The most room that is made for waiting writes at once."""
 
-_OF_REPLICAS: Final = (m.Replicate, Propose, ProposeAll)
+_OF_REPLICAS: Final = (m.Replicate, Accept, AcceptAll)
 
 WRITES: Final = frozenset({m.PutRequest, AtomicRequest, AtomicBatch, *_OF_REPLICAS})
 """The messages that may have to wait."""

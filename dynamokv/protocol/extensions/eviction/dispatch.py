@@ -20,7 +20,7 @@ from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.extensions.leases.replies import READS
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages import CALL, Fetch
-from dynamokv.wire.messages.atomic import Claim, ClaimAll
+from dynamokv.wire.messages.atomic import Prepare, PrepareAll
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.submissions import Submit, request_of
 from dynamokv.wire.messages.uses import AskUses, Reads, Uses
@@ -165,7 +165,7 @@ class Eviction(Mechanism):
         assert self.uses is not None
         if kind in READS:
             self.uses.note(message.names)
-        elif kind is ClaimAll or kind is Claim or (kind is Fetch and message.purpose is CALL):
+        elif kind is PrepareAll or kind is Prepare or (kind is Fetch and message.purpose is CALL):
             self.uses.note([key[ROW_PREFIX_BYTES:] for key in message.keys])
         return None
 

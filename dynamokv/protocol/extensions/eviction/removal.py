@@ -99,7 +99,7 @@ class Remover:
         self._tickets = []
         left = [it for it in self.victims if is_unchanged(state, it)]
         if self._may_retry and (again := [it for it in left if it.version]):
-            # A batch is refused as a whole, for example if its coordinator has no term yet.
+            # A batch is refused as a whole, for example if its coordinator has no ballot yet.
             self._may_retry = False
             requests = map(self._delete, again)
             return [it for one in requests for it in self._coordinate(self._origin(now), one)]

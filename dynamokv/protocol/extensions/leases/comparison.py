@@ -7,7 +7,7 @@ Rules:
     - A branch that equals that of each grantor is current, if the holder has lost no knowledge
       since it asked (``extensions/leases/state/settled.py``).
     - It is decided too if a grantor has all of it settled, or if all owners take part, and the
-      partition is fenced (``summaries.py``). Otherwise its coordinator is asked to take a term.
+      partition is fenced (``summaries.py``). Otherwise its coordinator is asked to take a ballot.
     - Passes also settle the keys whose notices never came. Without those, they send nothing.
 """
 
@@ -19,12 +19,12 @@ from typing import Final
 from dynamokv.merkle.tree import differing
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES, UNSETTLED_MAX
-from dynamokv.protocol.extensions.leases.summaries import is_fenced, summary_of, take_terms
+from dynamokv.protocol.extensions.leases.summaries import is_fenced, summary_of, take_ballots
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.messages.read_leases import AskSummary, StoreSummary, TakeTerms
+from dynamokv.wire.messages.read_leases import AskSummary, StoreSummary, TakeBallots
 from dynamokv.wire.stored.keys import partition_of
 
 PARTITIONS_AT_ONCE: Final = 64
@@ -128,14 +128,16 @@ class Comparisons:
                     decided = ALL_BRANCHES
                 else:
                     first = min(owners, key=state.peers.full.__contains__)
-                    wanted.setdefault(first, {})[partition] = max(it.terms[at] for it in summaries)
+                    wanted.setdefault(first, {})[partition] = max(
+                        it.ballots[at] for it in summaries
+                    )
             found[partition] = equal, equal & decided
         self._settled.on_compared(question.began, found)
         effects: list[Effect] = []
-        for first, terms in wanted.items():
-            message = TakeTerms(state.ring.epoch, [*terms], [*terms.values()])
+        for first, ballots in wanted.items():
+            message = TakeBallots(state.ring.epoch, [*ballots], [*ballots.values()])
             is_own = first == state.node_id
-            effects += take_terms(state, first, message) if is_own else [Send(first, message)]
+            effects += take_ballots(state, first, message) if is_own else [Send(first, message)]
         return effects
 
 

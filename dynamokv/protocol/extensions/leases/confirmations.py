@@ -19,14 +19,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from dynamokv.protocol.base.effects import ClaimStored, Confirm, Effect, Send, Write
+from dynamokv.protocol.base.effects import Confirm, Effect, PromiseStored, Send, Write
 from dynamokv.protocol.extensions.leases.state.answers import CONFIRMING
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages import CALL, Replicate
-from dynamokv.wire.messages.atomic import Claim, ClaimAll, Propose, ProposeAll
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll
 from dynamokv.wire.stored.keys import is_lock_row
 
-_QUESTIONS: Final = (Replicate, Propose, ProposeAll, Claim, ClaimAll)
+_QUESTIONS: Final = (Replicate, Accept, AcceptAll, Prepare, PrepareAll)
 
 
 def is_needed(state: NodeState) -> bool:
@@ -56,7 +56,7 @@ def delayed(state: NodeState, peer: bytes, request: Any, effects: list[Effect]) 
     for effect in effects:
         if type(effect) is Send and type(effect.message) in CONFIRMING:
             diverted += on_confirm(state, Confirm(request, effect))
-        elif type(effect) is Write and isinstance(effect.then, (Send, ClaimStored)):
+        elif type(effect) is Write and isinstance(effect.then, (Send, PromiseStored)):
             diverted.append(effect._replace(then=Confirm(request, effect.then)))
         else:
             diverted.append(effect)
@@ -66,8 +66,8 @@ def delayed(state: NodeState, peer: bytes, request: Any, effects: list[Effect]) 
 def on_confirm(state: NodeState, event: Confirm) -> list[Effect]:
     """Send a replica's answer, now or when no copy can be older."""
     request, answer = event
-    if isinstance(answer, ClaimStored):
-        state.terms.stored[answer.partition] = answer.term
+    if isinstance(answer, PromiseStored):
+        state.ballots.stored[answer.partition] = answer.ballot
         answer = Send(answer.peer, answer.answer)
     if type(answer.message) not in CONFIRMING:
         return [answer]

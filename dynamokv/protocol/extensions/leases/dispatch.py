@@ -14,10 +14,10 @@ from dynamokv.protocol.base.effects import (
     Effect,
     GrantDue,
     Origin,
+    PromisesStored,
     Received,
     Requeue,
     Send,
-    TermsStored,
     answer,
 )
 from dynamokv.protocol.base.mechanism import Mechanism, MessageHandler
@@ -72,8 +72,8 @@ class ReadLeases(Mechanism):
             wire.CopiesDropped: self.on_reply,
             wire.WritesSettled: self._on_settled,
             wire.AskSummary: partial(summaries.serve_summary, state),
-            wire.TakeTerms: partial(summaries.take_terms, state),
-            wire.PromiseTerms: partial(summaries.promise_terms, state),
+            wire.TakeBallots: partial(summaries.take_ballots, state),
+            wire.PromiseBallots: partial(summaries.promise_ballots, state),
             loans.LoanRequest: self.lender.on_request,
             loans.LoanReturned: self.lender.on_returned,
             loans.Recalled: self._loans.on_recalled,
@@ -93,7 +93,7 @@ class ReadLeases(Mechanism):
         self.events = {
             Confirm: partial(confirmations.on_confirm, state),
             GrantDue: self._grants.on_due,
-            TermsStored: partial(summaries.on_terms_stored, state),
+            PromisesStored: partial(summaries.on_promises_stored, state),
         }
 
     def start(self) -> None:

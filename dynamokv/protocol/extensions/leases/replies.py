@@ -39,7 +39,7 @@ def reply_from(table: CopyReader, state: ProcessState, id: int, request: Any) ->
 
 def only_reads(request: m.AtomicRequest | m.AtomicBatch) -> bool:
     """Whether any owner may serve the request. A repeated read has failed at an owner, which may
-    lack the Paxos term or the value: only a round of the coordinator brings it those."""
+    lack the Paxos ballot or the value: only a round of the coordinator brings it those."""
     if isinstance(request, m.AtomicRequest):
         return request.action == Action.READ and not request.again
     return all(call[0] == Action.READ for call in request.calls)

@@ -1,14 +1,14 @@
-"""An owner's part in a comparison: it sums up its partitions, and promises new terms for them.
+"""An owner's part in a comparison: it sums up its partitions, and promises new ballots for them.
 
 Equal records do not prove that an atomic value is decided. Repair may have copied it, while the
-proposal of a coordinator that has crashed is still on its way, under a higher term. A partition is
-*fenced* against that if all owners have promised one term, and its coordinator still uses it: that
-one has all its proposals in its own store.
+proposal of a coordinator that has crashed is still on its way, under a higher ballot. A partition
+is *fenced* against that if all owners have promised one ballot, and its coordinator still uses it:
+that one has all its proposals in its own store.
 
 Rules:
     - A branch with a write or a recall under way is *busy*, and equals no other.
     - So are all branches of a partition for which this owner would answer no claim.
-    - Only the coordinator of a partition takes a term, so a comparison outbids nobody.
+    - Only the coordinator of a partition takes a ballot, so a comparison outbids nobody.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import chain
 
-from dynamokv.protocol.base.effects import Effect, Send, TermsStored, Write
+from dynamokv.protocol.base.effects import Effect, PromisesStored, Send, Write
 from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.read_leases import (
     AskSummary,
+    PromiseBallots,
     Promised,
-    PromiseTerms,
     StoreSummary,
-    TakeTerms,
+    TakeBallots,
 )
 
 
@@ -41,35 +41,36 @@ def summary_of(state: NodeState, id: int, partitions: list[int]) -> StoreSummary
         tree = state.trees.tree(partition)
         if is_unsure or state.health.why_not(eligibility.PROMISE, (partition,)):
             tree = None
-        term, promised = _promise(state, partition)
+        ballot, promised = _promise(state, partition)
         summary.branches.append(b"" if tree is None else tree.branches())
         summary.busy.append(ALL_BRANCHES if tree is None else busy[partition])
         summary.decided.append(settled.decided.get(partition, 0) & ~unsettled[partition])
-        summary.terms.append(term)
+        summary.ballots.append(ballot)
         summary.promised.append(promised)
     return summary
 
 
 def _promise(state: NodeState, partition: int) -> tuple[bytes, int]:
-    """The promised term, unless it is of an earlier version, whose requests are refused anyway."""
+    """The promised ballot, unless it is of an earlier version, whose requests are refused
+    anyway."""
     assert state.ring.topology is not None
-    terms, version = state.terms, state.ring.topology.versions[partition]
-    term = terms.promised_in(partition, version)
-    if term[:8] < version.to_bytes(8):
+    ballots, version = state.ballots, state.ring.topology.versions[partition]
+    ballot = ballots.promised_in(partition, version)
+    if ballot[:8] < version.to_bytes(8):
         return b"", Promised.IN_USE
-    if term != terms.stored.get(partition):
-        return term, Promised.IN_MEMORY
-    return term, Promised.IN_USE if terms.is_own(partition, term) else Promised.DURABLE
+    if ballot != ballots.stored.get(partition):
+        return ballot, Promised.IN_MEMORY
+    return ballot, Promised.IN_USE if ballots.is_own(partition, ballot) else Promised.DURABLE
 
 
 def is_fenced(summaries: list[StoreSummary], at: int) -> bool:
     """Whether the summaries of all owners rule out a proposal that none of them has."""
-    terms, promised = {it.terms[at] for it in summaries}, {it.promised[at] for it in summaries}
-    return len(terms) == 1 and Promised.IN_USE in promised and Promised.IN_MEMORY not in promised
+    ballots, promised = {it.ballots[at] for it in summaries}, {it.promised[at] for it in summaries}
+    return len(ballots) == 1 and Promised.IN_USE in promised and Promised.IN_MEMORY not in promised
 
 
 def _may_serve(
-    state: NodeState, peer: bytes, message: AskSummary | TakeTerms | PromiseTerms
+    state: NodeState, peer: bytes, message: AskSummary | TakeBallots | PromiseBallots
 ) -> bool:
     is_current = (
         message.epoch == state.ring.epoch == state.ring.stored_epoch
@@ -85,39 +86,40 @@ def serve_summary(state: NodeState, peer: bytes, message: AskSummary) -> list[Ef
     return [Send(peer, summary_of(state, message.id, message.partitions))]
 
 
-def take_terms(state: NodeState, peer: bytes, message: TakeTerms) -> list[Effect]:
-    """Have all owners promise an own term that is not below the given one."""
+def take_ballots(state: NodeState, peer: bytes, message: TakeBallots) -> list[Effect]:
+    """Have all owners promise an own ballot that is not below the given one."""
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
     assert state.ring.topology is not None
     own, shared = dict[int, bytes](), dict[NodeId, dict[int, bytes]]()
-    for partition, highest in zip(message.partitions, message.terms, strict=True):
-        state.terms.give_up(partition, highest)
-        own[partition] = state.terms.own(
+    for partition, highest in zip(message.partitions, message.ballots, strict=True):
+        state.ballots.give_up(partition, highest)
+        own[partition] = state.ballots.own(
             partition, state.ring.topology.versions[partition], state.dots.actor
         )
         for owner in state.ring.other_owners(partition):
             shared.setdefault(owner, {})[partition] = own[partition]
     asked = [
-        Send(it, PromiseTerms(state.ring.epoch, [*of], [*of.values()])) for it, of in shared.items()
+        Send(it, PromiseBallots(state.ring.epoch, [*of], [*of.values()]))
+        for it, of in shared.items()
     ]
     return [*_store(state, own.items()), *asked]
 
 
-def promise_terms(state: NodeState, peer: bytes, message: PromiseTerms) -> list[Effect]:
+def promise_ballots(state: NodeState, peer: bytes, message: PromiseBallots) -> list[Effect]:
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
-    return _store(state, zip(message.partitions, message.terms, strict=True))
+    return _store(state, zip(message.partitions, message.ballots, strict=True))
 
 
-def _store(state: NodeState, terms: Iterable[tuple[int, bytes]]) -> list[Effect]:
+def _store(state: NodeState, ballots: Iterable[tuple[int, bytes]]) -> list[Effect]:
     assert state.ring.topology is not None
-    versions, promised_in = state.ring.topology.versions, state.terms.promised_in
-    new = {it: term for it, term in terms if term >= promised_in(it, versions[it])}
-    rows = [row for it in new.items() for row in state.terms.promise(*it)]
-    return [Write(state.reader.stage(rows), TermsStored(new))] if rows else []
+    versions, promised_in = state.ring.topology.versions, state.ballots.promised_in
+    new = {it: ballot for it, ballot in ballots if ballot >= promised_in(it, versions[it])}
+    rows = [row for it in new.items() for row in state.ballots.promise(*it)]
+    return [Write(state.reader.stage(rows), PromisesStored(new))] if rows else []
 
 
-def on_terms_stored(state: NodeState, event: TermsStored) -> list[Effect]:
-    state.terms.stored.update(event.terms)
+def on_promises_stored(state: NodeState, event: PromisesStored) -> list[Effect]:
+    state.ballots.stored.update(event.ballots)
     return []

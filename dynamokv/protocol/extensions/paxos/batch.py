@@ -1,7 +1,7 @@
 """Batched CASPaxos for uncontended keys. After a conflict, each request is retried alone.
 
 The rules are those of a single request (``operation.py``), and so are its two steps. But an owner
-agrees to all keys, or refuses all: it has promised their terms already, and its records are those
+agrees to all keys, or refuses all: it has promised their ballots already, and its records are those
 of the coordinator.
 
 After a refusal, or a failure, the sender repeats each request by itself. Its token keeps it from
@@ -18,27 +18,27 @@ from dynamokv.protocol.base.effects import Effect, Send, answer
 from dynamokv.protocol.base.ring_map import NO_OWNERS
 from dynamokv.protocol.coordinator.quorum import QuorumResult, why_not_here
 from dynamokv.protocol.coordinator.write_path import replicate
+from dynamokv.protocol.extensions.paxos.acceptor import agrees, awaits_repair
 from dynamokv.protocol.extensions.paxos.decision import Uncertain
 from dynamokv.protocol.extensions.paxos.operation import (
     AtomicSteps,
     is_suspect,
     may_stand,
-    own_term,
+    own_ballot,
     settle,
 )
-from dynamokv.protocol.extensions.paxos.replica import agrees, awaits_repair
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.messages.atomic import (
     ALONE,
+    AcceptAll,
     Action,
     AtomicBatch,
     AtomicBatchDone,
     AtomicRequest,
-    ClaimAll,
-    Outbid,
-    ProposeAll,
+    Nack,
+    PrepareAll,
     Register,
     decode_call,
     encode_outcome,
@@ -56,7 +56,7 @@ class AtomicBatchOp(AtomicSteps):
 
     Attributes:
         keys, calls: the row and the request of each call.
-        terms: by row.
+        ballots: by row.
         records, registers: by row, as this node held them at the beginning.
         outcomes: of the calls; None until they are decided.
         changed: by row, the records that are proposed.
@@ -69,7 +69,7 @@ class AtomicBatchOp(AtomicSteps):
         self.owners = NO_OWNERS
         self.keys: list[bytes] = []
         self.calls: list[AtomicRequest] = []
-        self.terms: dict[bytes, bytes] = {}
+        self.ballots: dict[bytes, bytes] = {}
         self.records: dict[bytes, bytes] = {}
         self.registers: dict[bytes, Register | None] = {}
         self.outcomes: list[bytes] | None = None
@@ -101,20 +101,20 @@ class AtomicBatchOp(AtomicSteps):
         for key in keys:
             if awaits_repair(state, key):
                 return self._repeat(UNREADABLE)
-            term = own_term(state, key)
+            ballot = own_ballot(state, key)
             record = newest(key) or records.ABSENT
-            self.terms[key], self.records[key] = term, record
+            self.ballots[key], self.records[key] = ballot, record
             self.registers[key] = register = latest(record)
-            knows_all = knows_all and self._atomic.surveys.knows(key, term, record, register)
+            knows_all = knows_all and self._atomic.partitions.knows(key, ballot, record, register)
         return self._decide(state, sure=False) if knows_all else self._claim(state)
 
     # --- what comes back --------------------------------------------------------------------------
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
         """Count an owner's answer, this node's own among them."""
-        if type(message) is Outbid:
-            # A relay passes the proposal of a single key on as a ``Propose``.
-            return self.on_failure(state, peer, "has promised a higher term", untouched=True)
+        if type(message) is Nack:
+            # A relay passes the proposal of a single key on as an ``Accept``.
+            return self.on_failure(state, peer, "has promised a higher ballot", untouched=True)
         self.quorum.add(NodeId(peer))
         return self._settle(state)
 
@@ -150,18 +150,18 @@ class AtomicBatchOp(AtomicSteps):
         for at, call in enumerate(self.calls):
             key = self.keys[at]
             if call.action != Action.READ:
-                effects += self._survey(state, key, self.terms[key], self.records[key])
+                effects += self._survey(state, key, self.ballots[key], self.records[key])
         return effects
 
     # --- the two steps ----------------------------------------------------------------------------
 
     def _claim(self, state: NodeState) -> list[Effect]:
-        """Let a majority confirm the terms and the records."""
+        """Let a majority confirm the ballots and the records."""
         keys = list(self.records)
         digests = list(map(records.digest, self.records.values()))
-        message = ClaimAll(*self._head(state), list(self.terms.values()), keys, digests)
+        message = PrepareAll(*self._head(state), list(self.ballots.values()), keys, digests)
         if not agrees(state, message):
-            return self._repeat("the coordinator has no Paxos term for these keys yet")
+            return self._repeat("the coordinator has no Paxos ballot for these keys yet")
         others = self._begin(state, self.owners)
         self.quorum.add(state.node_id)
         others = state.read_order(others, self.id, state.clock.monotonic())
@@ -186,16 +186,18 @@ class AtomicBatchOp(AtomicSteps):
         except StorageError:
             return self._repeat(UNREADABLE)
         for key, call in zip(self.keys, self.calls, strict=True):
-            term, record = self.terms[key], held[key]
+            ballot, record = self.ballots[key], held[key]
             register = self.registers[key] if record == self.records[key] else latest(record)
-            if register is not None and register.term > term:
+            if register is not None and register.ballot > ballot:
                 return self._repeat("another coordinator took over the keys")
-            needs_all = call.action == Action.READ and may_stand(state, key, register, term)
-            if is_suspect(self._atomic, key, register, call, term) or needs_all:
+            needs_all = call.action == Action.READ and may_stand(state, key, register, ballot)
+            if is_suspect(self._atomic, key, register, call, ballot) or needs_all:
                 outcomes.append(ALONE)
                 continue
             try:
-                outcome, following = settle(state, self._atomic, key, record, register, call, term)
+                outcome, following = settle(
+                    state, self._atomic, key, record, register, call, ballot
+                )
             except (ValueError, Uncertain):
                 outcomes.append(ALONE)
                 continue
@@ -212,7 +214,7 @@ class AtomicBatchOp(AtomicSteps):
 
     def _propose(self, state: NodeState, changed: dict[bytes, bytes]) -> list[Effect]:
         """Write the records locally, and ask the other owners to accept them."""
-        if any(self.terms[key] != own_term(state, key) for key in changed):
+        if any(self.ballots[key] != own_ballot(state, key) for key in changed):
             return self._repeat("another coordinator took over the keys")
         others, keys = self._begin(state, self.owners), list(changed)
         if self.quorum.result is QuorumResult.LOST:
@@ -220,8 +222,8 @@ class AtomicBatchOp(AtomicSteps):
         self.proposed = True
         if self.quorum.failed:
             state.hints.add_unhinted(self.quorum.failed, keys)
-        terms = [self.terms[key] for key in keys]
-        message = ProposeAll(*self._head(state), terms, keys, list(changed.values()))
+        ballots = [self.ballots[key] for key in keys]
+        message = AcceptAll(*self._head(state), ballots, keys, list(changed.values()))
         return replicate(state, self.id, changed.items(), message, others)
 
     # --- the end ----------------------------------------------------------------------------------

@@ -118,7 +118,7 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
     elif not content:
         expires_ms = 0
     crowded_ms, applied = held.requests_with(request.token, version, number, oldest, REQUESTS_KEPT)
-    after = _new(Register, (held.term, version, expires_ms, crowded_ms, applied, content))
+    after = _new(Register, (held.ballot, version, expires_ms, crowded_ms, applied, content))
     return _new(Decision, (_new(Outcome, (True, version, content, expires_ms)), after))
 
 

@@ -10,16 +10,16 @@ from typing import Any, Final
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.leases.replies import only_reads
+from dynamokv.protocol.extensions.paxos.acceptor import (
+    awaits_repair,
+    serve_accept,
+    serve_accept_all,
+    serve_prepare,
+    serve_prepare_all,
+)
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
 from dynamokv.protocol.extensions.paxos.operation import AtomicOp, AtomicState, first_up
 from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp
-from dynamokv.protocol.extensions.paxos.replica import (
-    awaits_repair,
-    serve_claim,
-    serve_claim_all,
-    serve_propose,
-    serve_propose_all,
-)
 from dynamokv.protocol.fast_path.atomic_reads import AtomicFastPath
 from dynamokv.protocol.fast_path.reads import FastHandler, FastPath, serve_current
 from dynamokv.protocol.membership.request_gate import Handler
@@ -29,16 +29,16 @@ from dynamokv.ring.record import replicas_of
 from dynamokv.wire.messages import Siblings
 from dynamokv.wire.messages.atomic import (
     READ,
+    Accept,
+    AcceptAll,
     AtomicBatch,
     AtomicBatchDone,
     AtomicDone,
     AtomicRequest,
-    Claim,
-    ClaimAll,
-    Claimed,
-    Outbid,
-    Propose,
-    ProposeAll,
+    Nack,
+    Prepare,
+    PrepareAll,
+    Promise,
 )
 from dynamokv.wire.messages.submissions import Submit, request_of
 from dynamokv.wire.schema import Trait, having
@@ -77,10 +77,10 @@ class AtomicCoordinator:
         self._atomic, self._write = atomic, write
         # What a coordinator asks the owners, and how they serve it.
         self.questions: dict[type[Any], Handler] = {
-            Claim: serve_claim,
-            ClaimAll: serve_claim_all,
-            Propose: partial(serve_propose, atomic.lock_timers),
-            ProposeAll: partial(serve_propose_all, atomic.lock_timers),
+            Prepare: serve_prepare,
+            PrepareAll: serve_prepare_all,
+            Accept: partial(serve_accept, atomic.lock_timers),
+            AcceptAll: partial(serve_accept_all, atomic.lock_timers),
         }
         self.read = AtomicFastPath(fast_path, self._atomic).read
         # By sender, id and version. When the first set is full, it takes the place of the second.
@@ -153,5 +153,5 @@ class AtomicCoordinator:
         return {
             **dict.fromkeys((*REQUESTS, Submit), serve_current(state, self._begin_for)),
             **{kind: serve_current(state, serve) for kind, serve in self.questions.items()},
-            **dict.fromkeys((Claimed, Outbid, Siblings, AtomicDone, AtomicBatchDone), answer),
+            **dict.fromkeys((Promise, Nack, Siblings, AtomicDone, AtomicBatchDone), answer),
         }

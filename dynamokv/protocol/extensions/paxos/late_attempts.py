@@ -4,12 +4,13 @@ The request has waited in the socket of a frozen member, while its sender retrie
 If later writes have evicted its token, the request looks new, and would be applied twice.
 
 Rules:
-    - Only two things can have applied a first attempt: another term, or a repetition at this node.
-      So the coordinator keeps, for each partition, the date of the youngest request of either kind.
+    - Only two things can have applied a first attempt: another ballot, or a repetition at this
+      node. So the coordinator keeps, for each partition, the date of the youngest request of either
+      kind.
     - A first attempt is *suspect* if it is no younger than that, and may have been crowded out. The
       coordinator does not apply it, but asks its sender to send it again.
     - A sender that does so has not repeated the request elsewhere, so this copy is applied. That
-      holds until the term ends, or a repetition arrives. A sender that has moved on ignores the
+      holds until the ballot ends, or a repetition arrives. A sender that has moved on ignores the
       question. So wrong clocks cost a round trip, and never an error.
 """
 
@@ -28,11 +29,11 @@ class LateAttempts:
 
     def __init__(self) -> None:
         self._youngest_ms: dict[int, int] = {}
-        # By token: the term in which its sender was asked.
+        # By token: the ballot in which its sender was asked.
         self._asked: dict[bytes, bytes] = {}
 
     def took_over(self, partition: int, register: Register) -> None:
-        """This node builds on a register of another term."""
+        """This node builds on a register of another ballot."""
         self._note(partition, register.youngest_ms())
 
     def saw_repetition(self, partition: int, request: AtomicRequest, wall_ms: int) -> None:
@@ -44,15 +45,15 @@ class LateAttempts:
         """No first attempt that began later can have been applied."""
         return self._youngest_ms.get(partition, 0)
 
-    def ask(self, token: bytes, term: bytes) -> None:
+    def ask(self, token: bytes, ballot: bytes) -> None:
         """The sender of a suspect request is asked to send it again."""
-        self._asked[token] = term
+        self._asked[token] = ballot
         if len(self._asked) > ASKED_MAX:
             del self._asked[next(iter(self._asked))]
 
-    def was_asked(self, token: bytes, term: bytes) -> bool:
+    def was_asked(self, token: bytes, ballot: bytes) -> bool:
         """Whether a first attempt is the answer to ``ask``."""
-        return self._asked.get(token) == term
+        return self._asked.get(token) == ballot
 
     def _note(self, partition: int, date_ms: int) -> None:
         self._youngest_ms[partition] = max(date_ms, self.youngest_ms(partition))

@@ -1,16 +1,16 @@
 """Lookahead: a coordinator whose majority is far runs the first phase of Paxos before it is needed.
 
-A claim costs a write one more round trip, and each partition needs one in each term. In a local
+A claim costs a write one more round trip, and each partition needs one in each ballot. In a local
 network nobody notices. Between regions, the first thousand writes after a start or a move would
 take twice as long. So one claim of a write that has waited for a far owner makes the coordinator
 claim all its other partitions in the background, and survey them (``survey.py``). A leader of
 Multi-Paxos does the same when it is elected.
 
 Rules:
-    - It is an ordinary ``Claim``, of a key that is never written. The survey begins when a majority
-      has promised, this node among them.
+    - It is an ordinary ``Prepare``, of a key that is never written. The survey begins when a
+      majority has promised, this node among them.
     - Only the first owner of a partition claims it ahead. Two members that cannot reach each other
-      would otherwise keep taking each other's terms, even of partitions that neither uses.
+      would otherwise keep taking each other's ballots, even of partitions that neither uses.
     - A claim that fails, or gets no answer, is left to the next round. So there are no timers here.
 """
 
@@ -23,12 +23,17 @@ from typing import Any, Final
 
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
-from dynamokv.protocol.extensions.paxos.replica import serve_claim
-from dynamokv.protocol.extensions.paxos.survey import BUDGET_MS, RETRY_SECONDS, Surveys, unused_key
+from dynamokv.protocol.extensions.paxos.acceptor import serve_prepare
+from dynamokv.protocol.extensions.paxos.partition_prepare import (
+    BUDGET_MS,
+    RETRY_SECONDS,
+    PartitionPrepares,
+    unused_key,
+)
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import DigestMatch
-from dynamokv.wire.messages.atomic import Claim, Outbid
+from dynamokv.wire.messages.atomic import Nack, Prepare
 from dynamokv.wire.stored.keys import partition_of
 
 CLAIMS_MAX: Final = 128
@@ -39,7 +44,7 @@ where they must leave room for requests (``limits.PARKED_MAX``)."""
 class Lookahead:
     """The claims that one member makes ahead."""
 
-    def __init__(self, state: NodeState, surveys: Surveys) -> None:
+    def __init__(self, state: NodeState, surveys: PartitionPrepares) -> None:
         self._state, self._surveys = state, surveys
         self._open: set[int] = set()
         self._left: Iterator[int] = iter(())
@@ -58,23 +63,23 @@ class Lookahead:
         return self._go_on()
 
     def _go_on(self) -> list[Effect]:
-        """Claim the next partitions that this node should survey."""
+        """Prepare the next partitions that this node should survey."""
         state, effects = self._state, list[Effect]()
         while len(self._open) < CLAIMS_MAX and (partition := next(self._left, None)) is not None:
             if state.ring.owners_of(partition)[:1] != (state.node_id,):
                 continue
             assert state.ring.topology is not None
-            term = state.terms.own(
+            ballot = state.ballots.own(
                 partition, state.ring.topology.versions[partition], state.dots.actor
             )
-            if self._surveys.is_due(partition, term):
-                effects += self._claim(unused_key(partition), term)
+            if self._surveys.is_due(partition, ballot):
+                effects += self._claim(unused_key(partition), ballot)
         return effects
 
-    def _claim(self, key: bytes, term: bytes) -> list[Effect]:
+    def _claim(self, key: bytes, ballot: bytes) -> list[Effect]:
         state = self._state
         quorum = quorum_of(state, Consistency.QUORUM, *state.ring.owner_sets([key]))
-        claim = Claim(state.new_id(), state.ring.version, BUDGET_MS, term, [key], [0])
+        claim = Prepare(state.new_id(), state.ring.version, BUDGET_MS, ballot, [key], [0])
         self._open.add(claim.id)
         state.calls[claim.id] = partial(self._on_answer, claim, quorum)
         effects: list[Effect] = []
@@ -83,24 +88,24 @@ class Lookahead:
                 quorum.leave_out(owner, why_not)
             elif owner != state.node_id:
                 effects.append(Send(owner, claim))
-        for effect in serve_claim(state, state.node_id, claim):
+        for effect in serve_prepare(state, state.node_id, claim):
             effects += self._count(claim, quorum, *effect) if type(effect) is Send else [effect]
         return effects
 
-    def _on_answer(self, claim: Claim, quorum: Quorum, peer: bytes, answer: Any) -> list[Effect]:
+    def _on_answer(self, claim: Prepare, quorum: Quorum, peer: bytes, answer: Any) -> list[Effect]:
         return self._count(claim, quorum, peer, answer) + self._go_on()
 
-    def _count(self, claim: Claim, quorum: Quorum, peer: bytes, answer: Any) -> list[Effect]:
+    def _count(self, claim: Prepare, quorum: Quorum, peer: bytes, answer: Any) -> list[Effect]:
         """Count an owner's answer, this node's own among them."""
         state, [key] = self._state, claim.keys
         if type(answer) is DigestMatch:
             quorum.add(NodeId(peer))
         else:
             quorum.fail(NodeId(peer), "refused")
-        if type(answer) is Outbid:
-            state.terms.give_up(partition_of(key), answer.term)
+        if type(answer) is Nack:
+            state.ballots.give_up(partition_of(key), answer.ballot)
         is_won = quorum.result is QuorumResult.WON and state.node_id in quorum.yes
         if is_won or quorum.result is QuorumResult.LOST or state.node_id in quorum.failed:
             self._open.remove(claim.id)
             del state.calls[claim.id]
-        return self._surveys.begin(key, claim.term, quorum.yes) if is_won else []
+        return self._surveys.begin(key, claim.ballot, quorum.yes) if is_won else []

@@ -19,23 +19,23 @@ from dynamokv.protocol.coordinator.quorum import QuorumOperation, QuorumResult, 
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.extensions.paxos import lock_timers
+from dynamokv.protocol.extensions.paxos.acceptor import awaits_repair, promised_for, serve_prepare
 from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain, decide, may_be_forgotten
 from dynamokv.protocol.extensions.paxos.late_attempts import LateAttempts
 from dynamokv.protocol.extensions.paxos.lookahead import Lookahead
-from dynamokv.protocol.extensions.paxos.replica import awaits_repair, promised_for, serve_claim
-from dynamokv.protocol.extensions.paxos.survey import Surveys
+from dynamokv.protocol.extensions.paxos.partition_prepare import PartitionPrepares
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.horizons import KeptOut, has_ended
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.messages.atomic import (
     READ,
+    Accept,
     AtomicDone,
     AtomicRequest,
-    Claim,
-    Claimed,
-    Outbid,
-    Propose,
+    Nack,
+    Prepare,
+    Promise,
     Register,
 )
 from dynamokv.wire.messages.features import Feature
@@ -48,20 +48,20 @@ from dynamokv.wire.stored.registers import latest
 _new: Final = tuple.__new__
 
 
-def own_term(state: NodeState, key: bytes) -> bytes:
-    """The term under which this node coordinates requests for a key."""
+def own_ballot(state: NodeState, key: bytes) -> bytes:
+    """The ballot under which this node coordinates requests for a key."""
     assert state.ring.topology is not None
     partition = key[0] << 8 | key[1]  # ``partition_of``, inlined: each write comes here
-    return state.terms.own(partition, state.ring.topology.versions[partition], state.dots.actor)
+    return state.ballots.own(partition, state.ring.topology.versions[partition], state.dots.actor)
 
 
 class AtomicState:
-    """What one member keeps in memory for atomic keys. Its durable terms are in ``NodeState``."""
+    """What one member keeps in memory for atomic keys. Its durable ballots are in ``NodeState``."""
 
     def __init__(self, state: NodeState) -> None:
         self.clock = state.clock
-        self.surveys = Surveys(state)
-        self.lookahead = Lookahead(state, self.surveys)
+        self.partitions = PartitionPrepares(state)
+        self.lookahead = Lookahead(state, self.partitions)
         self.lock_timers = lock_timers.LockTimers(state.clock, state.reader.newest)
         self.late_attempts = LateAttempts()
 
@@ -107,13 +107,13 @@ class AtomicSteps(QuorumOperation):
         claims, self.spare = self.spare, []
         return [*claims]
 
-    def _survey(self, state: NodeState, key: bytes, term: bytes, record: bytes) -> list[Effect]:
+    def _survey(self, state: NodeState, key: bytes, ballot: bytes, record: bytes) -> list[Effect]:
         """The claim of a write has its majority: spare later writes their claims. A survey reads
         the whole partition, which pays if keys are being created, or if claims are slow."""
         atomic, majority, distances = self._atomic, self.quorum.yes, state.round_trips.distances
         if distances and not distances.keys().isdisjoint(majority):
-            return atomic.surveys.begin(key, term, majority) + atomic.lookahead.begin()
-        return [] if record else atomic.surveys.begin(key, term, majority)
+            return atomic.partitions.begin(key, ballot, majority) + atomic.lookahead.begin()
+        return [] if record else atomic.partitions.begin(key, ballot, majority)
 
     def _answer(
         self, state: NodeState, done: Message, shown: dict[bytes, bytes], *, is_covered: bool
@@ -163,7 +163,7 @@ def settle(
     record: bytes,
     register: Register | None,
     request: AtomicRequest,
-    term: bytes,
+    ballot: bytes,
 ) -> tuple[Outcome, bytes]:
     """What comes of a request for a key with this record, and the record to propose for that;
     nothing if the record stands as it is. Raises what ``decide`` raises."""
@@ -171,9 +171,9 @@ def settle(
     if is_lock:
         request = lock_timers.with_ttl_as_value(request)
         if register is not None:
-            own = _is_sole_writer(state, key, register, term)
+            own = _is_sole_writer(state, key, register, ballot)
             register = atomic.lock_timers.localize(key, register, wall_ms, own=own)
-    known = register is None or register.term == term
+    known = register is None or register.ballot == ballot
     if state.ring.clears and register is not None and not known:
         applied = register.outcome_of(request.token)
         register = emptied(state.ring.clears, key, register, state.node_id, state.dots.actor)
@@ -193,8 +193,8 @@ def settle(
         if register is None or known:
             return outcome, b""
         change = register
-    if change.term != term:
-        change = _new(Register, (term, *change[1:]))
+    if change.ballot != ballot:
+        change = _new(Register, (ballot, *change[1:]))
     # Without a value, it is collected like a tombstone.
     expires_ms = change.expires_ms if change.content else wall_ms
     if is_lock:
@@ -213,11 +213,15 @@ def settle(
 
 
 def is_suspect(
-    atomic: AtomicState, key: bytes, register: Register | None, request: AtomicRequest, term: bytes
+    atomic: AtomicState,
+    key: bytes,
+    register: Register | None,
+    request: AtomicRequest,
+    ballot: bytes,
 ) -> bool:
     """Whether a first attempt may have been applied already (``late_attempts.py``). It has to see
     each register and request before ``settle`` does."""
-    if register is not None and register.term != term:
+    if register is not None and register.ballot != ballot:
         atomic.late_attempts.took_over(partition_of(key), register)
     if request.again:
         if request.action != READ:
@@ -231,10 +235,10 @@ def is_suspect(
     return may_be_forgotten(register, request, until_ms, atomic.clock.wall_ms())
 
 
-def may_stand(state: NodeState, key: bytes, register: Register | None, term: bytes) -> bool:
-    """Whether a read leaves a value of an earlier term as it is, if all owners hold it. Without
+def may_stand(state: NodeState, key: bytes, register: Register | None, ballot: bytes) -> bool:
+    """Whether a read leaves a value of an earlier ballot as it is, if all owners hold it. Without
     read leases it is better written again, because each later read would need all owners too."""
-    if register is None or register.term >= term or not state.settings.read_lease:
+    if register is None or register.ballot >= ballot or not state.settings.read_lease:
         return False
     owners, lacks = state.ring.owners[partition_of(key)], state.features.lacks
     are_fit = state.peers.up.issuperset(owners) and not any(
@@ -243,9 +247,9 @@ def may_stand(state: NodeState, key: bytes, register: Register | None, term: byt
     return are_fit and not (state.ring.clears or is_lock_row(key))
 
 
-def _is_sole_writer(state: NodeState, key: bytes, register: Register, term: bytes) -> bool:
+def _is_sole_writer(state: NodeState, key: bytes, register: Register, ballot: bytes) -> bool:
     """Whether this node is the only owner of a key, and was so when the register was written."""
-    return len(state.ring.owners[partition_of(key)]) == 1 and register.term[:8] == term[:8]
+    return len(state.ring.owners[partition_of(key)]) == 1 and register.ballot[:8] == ballot[:8]
 
 
 class AtomicOp(AtomicSteps):
@@ -253,7 +257,7 @@ class AtomicOp(AtomicSteps):
 
     Attributes:
         key: the row of the key.
-        term: under which it claims and proposes.
+        ballot: under which it claims and proposes.
         record: what the other owners' records are compared with, or what is proposed.
         found: the records of owners that hold something else.
         outcome: what the caller is told when the proposal is accepted; None during a claim.
@@ -262,21 +266,21 @@ class AtomicOp(AtomicSteps):
     """
 
     request: AtomicRequest
-    key = term = record = b""
+    key = ballot = record = b""
     found: tuple[bytes, ...] = ()
     outcome: Outcome | None = None
     waits = awaits_all = False
 
     def start(self, state: NodeState) -> list[Effect]:
-        """Begin, or begin again under another topology or a higher term. What was proposed before
+        """Begin, or begin again under another topology or a higher ballot. What was proposed before
         is recognised by its token."""
         self.epoch, self.waits = state.ring.epoch, False
         self.key, owners = state.ring.locate(self.request.names[0])
         if state.node_id not in owners:
             return self._end(FailedCode.REGROUP, "the key has other owners now")
-        term, self.term = self.term, own_term(state, self.key)
-        if self.proposed and term == self.term:
-            # This term may have applied it. After another one, ``is_suspect`` finds that out.
+        ballot, self.ballot = self.ballot, own_ballot(state, self.key)
+        if self.proposed and ballot == self.ballot:
+            # This ballot may have applied it. After another one, ``is_suspect`` finds that out.
             self.request = self.request._replace(again=True)
         record = self._read(state)
         if record is None:
@@ -285,8 +289,8 @@ class AtomicOp(AtomicSteps):
             )
         register = latest(record)
         is_read = self.request.action == READ
-        self.awaits_all = is_read and may_stand(state, self.key, register, self.term)
-        known = self._atomic.surveys.knows(self.key, self.term, record, register)
+        self.awaits_all = is_read and may_stand(state, self.key, register, self.ballot)
+        known = self._atomic.partitions.knows(self.key, self.ballot, record, register)
         if known and not is_read:
             return self._decide(state, record, register, sure=False)
         return self._claim(state, record)
@@ -295,9 +299,9 @@ class AtomicOp(AtomicSteps):
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
         """Count an owner's answer, this node's own among them."""
-        if type(message) is Outbid:
-            return self._give_way(state, message.term)
-        if type(message) is Claimed:
+        if type(message) is Nack:
+            return self._give_way(state, message.ballot)
+        if type(message) is Promise:
             try:
                 if message.records[0]:
                     records.check(message.records[0])
@@ -337,7 +341,7 @@ class AtomicOp(AtomicSteps):
             return []
         if self.outcome is not None:
             return self._finish(state, self.outcome, is_covered=True)
-        if self.epoch != state.ring.epoch and self.term != own_term(state, self.key):
+        if self.epoch != state.ring.epoch and self.ballot != own_ballot(state, self.key):
             # The partition may have moved, and this node may have deleted its copy.
             return self.start(state)
         record = self._read(state)
@@ -350,7 +354,7 @@ class AtomicOp(AtomicSteps):
             if change is None:
                 return self._finish(state, outcome, is_covered=True)
         is_read = self.request.action == READ
-        survey = [] if is_read else self._survey(state, self.key, self.term, record)
+        survey = [] if is_read else self._survey(state, self.key, self.ballot, record)
         for found in self.found:
             record = records.join_records(record or None, found) if found else record
         return self._decide(state, record, latest(record), sure=True) + survey
@@ -364,11 +368,11 @@ class AtomicOp(AtomicSteps):
         if self.quorum.result is QuorumResult.LOST:
             return self._end(*self.quorum.why_not(state))
         digests = [records.digest(record)]
-        message = Claim(*self._head(state), self.term, [self.key], digests)
+        message = Prepare(*self._head(state), self.ballot, [self.key], digests)
         others = state.read_order(others, self.id, state.clock.monotonic())
         missing = self.quorum.missing((state.node_id,), others)
-        if state.terms.stored.get(partition_of(self.key)) != self.term:
-            # An owner can read the partition only if it has promised the term.
+        if state.ballots.stored.get(partition_of(self.key)) != self.ballot:
+            # An owner can read the partition only if it has promised the ballot.
             missing = len(others)
         elif self.awaits_all or (state.leases.granted and self.request.action == READ):
             # The answer needs the holders of read leases.
@@ -377,7 +381,7 @@ class AtomicOp(AtomicSteps):
         patience = ALL_OWNERS_SECONDS if self.awaits_all else state.load.hedging.delay
         self.turn = state.clock.monotonic() + state.patience(patience, others[:missing])
         effects: list[Effect] = [Send(owner, message) for owner in others[:missing]]
-        for effect in serve_claim(state, state.node_id, message):
+        for effect in serve_prepare(state, state.node_id, message):
             if type(effect) is Send:
                 effects += self.on_reply(state, state.node_id, effect.message)
             else:
@@ -388,21 +392,21 @@ class AtomicOp(AtomicSteps):
         self, state: NodeState, record: bytes, register: Register | None, *, sure: bool
     ) -> list[Effect]:
         """Decide about the request. ``sure``: ``record`` covers what a majority holds."""
-        if register is not None and register.term > self.term:
-            return self._give_way(state, register.term)
+        if register is not None and register.ballot > self.ballot:
+            return self._give_way(state, register.ballot)
         token, late = self.request.token, self._atomic.late_attempts
-        if is_suspect(self._atomic, self.key, register, self.request, self.term):
+        if is_suspect(self._atomic, self.key, register, self.request, self.ballot):
             if self.proposed:
                 return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
-            if not late.was_asked(token, self.term):
-                late.ask(token, self.term)
+            if not late.was_asked(token, self.ballot):
+                late.ask(token, self.ballot)
                 return self._end(
                     FailedCode.REGROUP,
                     "the request may be a delayed duplicate, and has to be sent again",
                 )
         try:
             outcome, changed = settle(
-                state, self._atomic, self.key, record, register, self.request, self.term
+                state, self._atomic, self.key, record, register, self.request, self.ballot
             )
         except ValueError as error:
             return self._end(FailedCode.USAGE, str(error))
@@ -422,7 +426,7 @@ class AtomicOp(AtomicSteps):
 
     def _propose(self, state: NodeState, outcome: Outcome, record: bytes) -> list[Effect]:
         """Write a record locally, and ask the other owners to accept it."""
-        if self.term != own_term(state, self.key):
+        if self.ballot != own_ballot(state, self.key):
             return self._give_way(state, promised_for(state, self.key))
         self.record, self.outcome = record, outcome
         others = self._begin(state, state.ring.locate(self.request.names[0])[1])
@@ -431,7 +435,7 @@ class AtomicOp(AtomicSteps):
         self.proposed = True
         if self.quorum.failed:
             state.hints.add_unhinted(self.quorum.failed, [self.key])
-        message = _new(Propose, (*self._head(state), self.term, [self.key], [record]))
+        message = _new(Accept, (*self._head(state), self.ballot, [self.key], [record]))
         return replicate(state, self.id, [(self.key, record)], message, others)
 
     def _read(self, state: NodeState) -> bytes | None:
@@ -446,9 +450,9 @@ class AtomicOp(AtomicSteps):
 
     # --- the end ----------------------------------------------------------------------------------
 
-    def _give_way(self, state: NodeState, term: bytes) -> list[Effect]:
-        """Another coordinator has a higher term. Leave the request to it, or begin again soon."""
-        state.terms.give_up(partition_of(self.key), term)
+    def _give_way(self, state: NodeState, ballot: bytes) -> list[Effect]:
+        """Another coordinator has a higher ballot. Leave the request to it, or begin again soon."""
+        state.ballots.give_up(partition_of(self.key), ballot)
         state.counters["atomic_outbid"] += 1
         if first_up(state, self.request.names[0]) != state.node_id:
             return self._end(FailedCode.REGROUP, "another owner coordinates the key now")

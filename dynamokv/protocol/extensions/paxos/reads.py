@@ -1,13 +1,13 @@
 """Reads of atomic keys at one of their owners, whether it coordinates them or not.
 
-A value is decided if a majority holds it, and has promised no later term than that of the value. An
-owner can find that out by itself: it asks as many others as a majority needs whether they have
-promised the same term, and hold the same record. No coordinator of another term can have decided
-anything else. That of the same term builds on all that it has proposed.
+A value is decided if a majority holds it, and has promised no later ballot than that of the value.
+An owner can find that out by itself: it asks as many others as a majority needs whether they have
+promised the same ballot, and hold the same record. No coordinator of another ballot can have
+decided anything else. That of the same ballot builds on all that it has proposed.
 
 Rules:
     - Only what is durable is compared and shown.
-    - Nothing is written. If a key needs that, because its value is of an earlier term or has
+    - Nothing is written. If a key needs that, because its value is of an earlier ballot or has
       expired, its coordinator reads it.
     - An owner agrees to all keys, or refuses all. Then the callers ask again, and the coordinators
       read each key by itself.
@@ -42,13 +42,13 @@ _READ: Final = AtomicRequest(0, 0, 0, [], Action.READ, b"", ANY_VERSION, 0, Fals
 
 
 def may_be_decided(state: NodeState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:
-    """This node's durable term, record and register of a key, unless they need a proposal."""
+    """This node's durable ballot, record and register of a key, unless they need a proposal."""
     assert state.ring.topology is not None
     partition, record = partition_of(key), state.reader.visible(key) or records.ABSENT
-    term, register = state.terms.stored.get(partition, b""), latest(record)
-    is_of_term = not record or (register is not None and register.term == term)
-    is_current = term[:8] == state.ring.topology.versions[partition].to_bytes(8)
-    return (term, record, register) if is_of_term and is_current else None
+    ballot, register = state.ballots.stored.get(partition, b""), latest(record)
+    is_of_ballot = not record or (register is not None and register.ballot == ballot)
+    is_current = ballot[:8] == state.ring.topology.versions[partition].to_bytes(8)
+    return (ballot, record, register) if is_of_ballot and is_current else None
 
 
 class AtomicReadsOp(AtomicBatchOp):
@@ -60,7 +60,7 @@ class AtomicReadsOp(AtomicBatchOp):
         """Read what this node holds, and ask the other owners about what may be decided."""
         for key in keys:
             if found := may_be_decided(state, key):
-                self.terms[key], self.records[key], self.registers[key] = found
+                self.ballots[key], self.records[key], self.registers[key] = found
         return self._claim(state) if self.records else self._decide(state, sure=True)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:

@@ -20,7 +20,12 @@ from typing import Final
 
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import BallotStored, Effect, Send, TopologyStored, Voted, Write
-from dynamokv.protocol.membership.agreeing.paxos import Acceptor, AcceptorState, Chosen, Proposer
+from dynamokv.protocol.membership.agreeing.paxos import (
+    AcceptorState,
+    Chosen,
+    RingAcceptor,
+    RingProposer,
+)
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
@@ -51,12 +56,12 @@ class Ballots:
 
     def __init__(self, state: NodeState, votes: AcceptorState | None) -> None:
         self.state = state
-        self.acceptor = Acceptor(votes or AcceptorState(0))
+        self.acceptor = RingAcceptor(votes or AcceptorState(0))
         self.seeds: tuple[bytes, ...] = ()
         self.forgot = False
         self.due = math.inf
         self._value: bytes | None = None
-        self._proposer: Proposer | None = None
+        self._proposer: RingProposer | None = None
         self._until = 0.0
         self._above = NO_BALLOT
 
@@ -102,7 +107,7 @@ class Ballots:
         if self._value is None or event.prepare.epoch != self.state.ring.epoch:
             return []
         voters = self.seeds if topology is None else topology.voters
-        self._proposer = Proposer(event.prepare, self._value, voters)
+        self._proposer = RingProposer(event.prepare, self._value, voters)
         return self._ask()
 
     def tick(self, now: float) -> list[Effect]:

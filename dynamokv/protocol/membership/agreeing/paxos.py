@@ -1,7 +1,7 @@
 """Single-decree Paxos: the voters of one epoch choose one value, the record of the next epoch.
 
-An ``Acceptor`` is one voter's part, and a ``Proposer`` is one attempt to have a value chosen. They
-follow Lamport, "Paxos Made Simple" (2001).
+An ``RingAcceptor`` is one voter's part, and a ``RingProposer`` is one attempt to have a value
+chosen. They follow Lamport, "Paxos Made Simple" (2001).
 
 Rules:
     - *The voters of the last record decide.* A value needs promises of a majority of them, and then
@@ -29,11 +29,11 @@ from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.votes import (
     NO_BALLOT,
-    Accept,
-    Accepted,
     Outvoted,
-    Prepare,
-    Promise,
+    RingAccept,
+    RingAccepted,
+    RingPrepare,
+    RingPromise,
     Superseded,
     VoteAnswer,
     VoteRequest,
@@ -69,7 +69,7 @@ class AcceptorState(NamedTuple):
     value: bytes = b""
 
 
-class Acceptor:
+class RingAcceptor:
     """The part of one voter.
 
     Its methods return a state together with a message. The message may leave as soon as that state
@@ -88,7 +88,9 @@ class Acceptor:
         if epoch > self.state.epoch:
             self.state = AcceptorState(epoch)
 
-    def new_ballot(self, node: NodeId, above: bytes = NO_BALLOT) -> tuple[AcceptorState, Prepare]:
+    def new_ballot(
+        self, node: NodeId, above: bytes = NO_BALLOT
+    ) -> tuple[AcceptorState, RingPrepare]:
         """Begin an attempt of the proposer in the same process, in the newest epoch.
 
         Args:
@@ -98,7 +100,7 @@ class Acceptor:
         last = max(self.state.promised, above)
         ballot = (int.from_bytes(last[:_COUNTER_BYTES]) + 1).to_bytes(_COUNTER_BYTES) + node
         self.state = self.state._replace(promised=ballot)
-        return self.state, Prepare(self.state.epoch, ballot)
+        return self.state, RingPrepare(self.state.epoch, ballot)
 
     def receive(self, request: VoteRequest) -> tuple[AcceptorState | None, VoteAnswer] | None:
         """Vote, or refuse. A refusal comes without a state, and may leave at once.
@@ -114,17 +116,17 @@ class Acceptor:
         if request.ballot < state.promised:
             return None, Outvoted(request.epoch, request.ballot, state.promised)
         answer: VoteAnswer
-        if isinstance(request, Prepare):
+        if isinstance(request, RingPrepare):
             self.state = state._replace(promised=request.ballot)
-            answer = Promise(request.epoch, request.ballot, state.accepted, state.value)
+            answer = RingPromise(request.epoch, request.ballot, state.accepted, state.value)
         else:
             self.state = AcceptorState(state.epoch, request.ballot, request.ballot, request.value)
-            answer = Accepted(request.epoch, request.ballot)
+            answer = RingAccepted(request.epoch, request.ballot)
         # A repeated request changes nothing, but its first answer may still wait for the disk.
         return self.state, answer
 
 
-class Proposer:
+class RingProposer:
     """One attempt to have a value chosen, under one ballot.
 
     Send ``requests()`` at the start, and again if answers do not arrive. Pass each answer to
@@ -135,14 +137,14 @@ class Proposer:
         outcome: how the attempt ended, or None while it goes on.
 
     Args:
-        prepare: from ``Acceptor.new_ballot``, once its state is durable.
+        prepare: from ``RingAcceptor.new_ballot``, once its state is durable.
         value: what to propose, if no voter has accepted a value yet.
         voters: the voters of epoch ``prepare.epoch``, by any names that tell them apart.
     """
 
     __slots__ = ("_answered", "_found", "_request", "_value", "_voters", "outcome")
 
-    def __init__(self, prepare: Prepare, value: bytes, voters: Iterable[bytes]) -> None:
+    def __init__(self, prepare: RingPrepare, value: bytes, voters: Iterable[bytes]) -> None:
         self.outcome: Outcome | None = None
         self._request: VoteRequest = prepare
         self._value = value
@@ -173,14 +175,14 @@ class Proposer:
             return []
         if isinstance(answer, Outvoted):
             self.outcome = answer
-        elif isinstance(answer, Promise) and isinstance(request, Prepare):
+        elif isinstance(answer, RingPromise) and isinstance(request, RingPrepare):
             if answer.accepted > self._found:
                 self._found, self._value = answer.accepted, answer.value
             if self._completes_majority(voter):
-                self._request = Accept(request.epoch, request.ballot, self._value)
+                self._request = RingAccept(request.epoch, request.ballot, self._value)
                 self._answered.clear()
                 return self.requests()
-        elif isinstance(answer, Accepted) and isinstance(request, Accept):
+        elif isinstance(answer, RingAccepted) and isinstance(request, RingAccept):
             self.outcome = Chosen(self._value) if self._completes_majority(voter) else None
         return []
 

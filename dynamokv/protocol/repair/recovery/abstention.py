@@ -20,14 +20,14 @@ from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.requests import serve_replicate
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claim, ClaimAll, Propose, ProposeAll
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll
 
 _QUESTIONS: Final = frozenset(get_args(Question))
 
 _COUNTED: Final = frozenset(
     {
         *(m.GetRequest, m.PutRequest, m.AtomicRequest, m.AtomicBatch),
-        *(Claim, ClaimAll, Propose, ProposeAll),
+        *(Prepare, PrepareAll, Accept, AcceptAll),
     }
 )
 

@@ -14,7 +14,7 @@ from dynamokv.protocol.extensions.eviction.sampling import RowScanner, Sample
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.wire.messages import REPAIR, Replicate
-from dynamokv.wire.messages.atomic import Claim
+from dynamokv.wire.messages.atomic import Prepare
 from dynamokv.wire.messages.clears import Swept
 from dynamokv.wire.stored import evictable
 from dynamokv.wire.stored.keys import atomic_name
@@ -113,7 +113,7 @@ def test_a_copy_that_arrives_after_the_mark_has_gone_brings_nothing_back() -> No
 @pytest.mark.slow
 def test_the_sweep_waits_for_its_deletes() -> None:
     ring = CacheRing(sweeps=True)
-    held = [ring.hold(ring.coordinator, it, Claim) for it in ring.owners]
+    held = [ring.hold(ring.coordinator, it, Prepare) for it in ring.owners]
     ring.clear(ring.coordinator)
     ring.cluster.run(1)
     assert max(len(it.messages) for it in held) == 1

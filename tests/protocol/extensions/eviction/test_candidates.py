@@ -4,7 +4,7 @@ import pytest
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, candidate_of
-from dynamokv.wire.messages.atomic import TERM_BYTES, Register, integer
+from dynamokv.wire.messages.atomic import BALLOT_BYTES, Register, integer
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.evictable import HEAD, HEADER, VALUE
 from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of, row_key
@@ -25,7 +25,7 @@ def record(*siblings):
 
 def register(content, expires_ms=0):
     return record(
-        (Register(bytes(TERM_BYTES), 7, expires_ms, 0, b"", content).encode(), expires_ms)
+        (Register(bytes(BALLOT_BYTES), 7, expires_ms, 0, b"", content).encode(), expires_ms)
     )
 
 

@@ -8,7 +8,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.state.term import MARGIN
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claim, ClaimAll, Outbid, Propose, ProposeAll, encode_call
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, PrepareAll, encode_call
 from dynamokv.wire.messages.read_leases import (
     CopiesDropped,
     DropCopies,
@@ -226,15 +226,15 @@ def written():
 
 
 def test_an_atomic_write_waits_for_the_holder(written):
-    id = sent(Propose, written.ask(write()))[written.other].id
+    id = sent(Accept, written.ask(write()))[written.other].id
     written.durable()
     assert written.accept(id) == []
-    assert only(DropCopies, written.receive(written.holder_id, Outbid(id, b"\xff" * 24)))
+    assert only(DropCopies, written.receive(written.holder_id, Nack(id, b"\xff" * 24)))
     assert replies(written.receive(written.holder_id, CopiesDropped(id)))
     assert notices(written)[written.holder_id].keys == [written.key]
 
 
-@pytest.mark.parametrize(("again", "kind"), [(False, ClaimAll), (True, Claim)])
+@pytest.mark.parametrize(("again", "kind"), [(False, PrepareAll), (True, Prepare)])
 def test_an_atomic_read_asks_the_holder_at_once_and_waits_for_it(written, again, kind):
     claims = sent(kind, written.step(e.Request(1, read(names=[written.name_], again=again))))
     id = claims[written.holder_id].id
@@ -244,13 +244,13 @@ def test_an_atomic_read_asks_the_holder_at_once_and_waits_for_it(written, again,
 
 def test_a_read_that_gives_up_on_a_holder_has_failed(written):
     effects = written.step(e.Request(1, read(names=[written.name_], budget_ms=10)))
-    written.agree(sent(ClaimAll, effects)[written.other].id)
+    written.agree(sent(PrepareAll, effects)[written.other].id)
     assert failed(written.after(0.01)) == m.FailedCode.READ_FAILED
 
 
 def test_a_refused_write_shows_a_value_and_waits_too(written):
     written.lease_to(written.other)
-    ((asked, claim),) = sent(Claim, written.ask(write(expected=0))).items()
+    ((asked, claim),) = sent(Prepare, written.ask(write(expected=0))).items()
     ((holder, drop),) = sent(DropCopies, written.receive(asked, m.DigestMatch(claim.id))).items()
     assert (holder != asked, drop.keys) == (True, [written.key])
     (done,) = replies(written.receive(holder, CopiesDropped(drop.id)))
@@ -265,8 +265,8 @@ def test_a_proposal_does_not_confirm_the_reads_of_its_batch(written):
     effects = written.step(
         e.Request(1, m.AtomicBatch(0, 0, 5000, [written.name_, second], calls, []))
     )
-    ((peer, claim),) = sent(ClaimAll, effects).items()
-    id = sent(ProposeAll, written.receive(peer, m.DigestMatch(claim.id)))[peer].id
+    ((peer, claim),) = sent(PrepareAll, effects).items()
+    id = sent(AcceptAll, written.receive(peer, m.DigestMatch(claim.id)))[peer].id
     written.durable()
     effects = written.accept(id, peer=1)
     assert (replies(effects), len(only(DropCopies, effects).keys)) == ([], 2)

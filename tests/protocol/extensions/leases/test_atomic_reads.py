@@ -1,11 +1,11 @@
-"""A read leaves a value of an earlier term as it is, if all owners hold it."""
+"""A read leaves a value of an earlier ballot as it is, if all owners hold it."""
 
 import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos.operation import ALL_OWNERS_SECONDS
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claimed, Propose, Register, term_of
+from dynamokv.wire.messages.atomic import Accept, Promise, Register, ballot_of
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored.keys import atomic_name
 from tests.protocol.extensions.leases.leasing import Leasing, holding, replies, without_one
@@ -13,7 +13,7 @@ from tests.protocol.extensions.paxos.coordinating import claim_in, elsewhere
 from tests.protocol.extensions.paxos.requests import read
 from tests.protocol.single_node import ELSE, NOW, reply, sent
 
-EARLIER = term_of(0, 1, ELSE)
+EARLIER = ballot_of(0, 1, ELSE)
 VALUE = elsewhere(EARLIER, b"\0value")
 
 
@@ -38,17 +38,17 @@ def test_a_value_that_all_owners_hold_is_not_written_again():
 def test_otherwise_it_is_proposed(last):
     lone = Leasing()
     id, _ = with_majority(lone)
-    answer = Claimed(id, [b""]) if last == "differs" else m.Refused(id, m.RefusedReason.STORAGE, "")
+    answer = Promise(id, [b""]) if last == "differs" else m.Refused(id, m.RefusedReason.STORAGE, "")
     is_late = last == "is late"
     effects = lone.after(ALL_OWNERS_SECONDS) if is_late else lone.receive(lone.peers[1], answer)
-    assert (bool(sent(Propose, effects)), replies(effects)) == (True, [])
+    assert (bool(sent(Accept, effects)), replies(effects)) == (True, [])
 
 
 def test_an_expiry_is_proposed_though_all_owners_agree():
     lone = Leasing()
     register = Register(EARLIER, NOW, 0, 0, b"", b"\0value")._replace(expires_ms=1)
     id, _ = with_majority(lone, elsewhere(EARLIER, b"", register=register))
-    assert sent(Propose, lone.agree(id, peer=1))
+    assert sent(Accept, lone.agree(id, peer=1))
 
 
 @pytest.mark.parametrize("case", ["down", "earlier release", "no leases"])
@@ -58,7 +58,7 @@ def test_a_read_does_not_wait_for_all_owners_in_vain(case):
         lone.step(e.PeerDown(lone.peers[1]))
     if case == "earlier release":
         lone.state.features.levels[lone.peers[1]] = Feature.SUMMARIES - 1
-    assert sent(Propose, with_majority(lone)[1])
+    assert sent(Accept, with_majority(lone)[1])
 
 
 @pytest.mark.parametrize("surprise", ["", "other value", "written meanwhile", "owner away"])

@@ -9,17 +9,17 @@ from dynamokv.protocol.extensions.leases import comparison
 from dynamokv.protocol.extensions.leases.state import settled
 from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES
 from dynamokv.protocol.replica.doubt import Cause
-from dynamokv.wire.messages.atomic import term_of
+from dynamokv.wire.messages.atomic import ballot_of
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.read_leases import (
     AskSummary,
     DropCopies,
+    PromiseBallots,
     Promised,
-    PromiseTerms,
     StoreSummary,
-    TakeTerms,
+    TakeBallots,
 )
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of, partition_of, term_row
+from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, ballot_row, name_of, partition_of
 from tests.protocol.extensions.leases.leasing import (
     NEW,
     OLD,
@@ -37,7 +37,7 @@ from tests.protocol.single_node import CLIENT, ELSE, NAME, only, reply, sent
 NAMES = [name_of(b"", b"%d" % number) for number in range(200)]
 COLD = NAMES[0]
 LOCK = atomic_name(LEASE_BUCKET.encode(), b"job")
-LOW, HIGH = term_of(1, 1, ELSE), term_of(1, 2, ELSE)
+LOW, HIGH = ballot_of(1, 1, ELSE), ballot_of(1, 2, ELSE)
 
 
 def is_local(lone, name=COLD):
@@ -146,7 +146,7 @@ def test_a_pass_settles_an_atomic_key_only_if_it_is_decided(lone):
     lone.replicate(elsewhere(LOW, b"\0value"), lone.key)
     lone.durable()
     lone.wait(TERM)
-    lone.compare(terms=HIGH)
+    lone.compare(ballots=HIGH)
     assert not is_local(lone, lone.name_)
     lone.durable()
     lone.compare()
@@ -241,26 +241,26 @@ def test_without_an_owner_equal_records_are_decided_only_if_a_grantor_says_so(de
     [
         (True, {"promised": Promised.DURABLE}, True),
         (True, {"promised": Promised.IN_MEMORY}, False),
-        (True, {"terms": HIGH}, False),
+        (True, {"ballots": HIGH}, False),
         (False, {"promised": Promised.IN_USE}, True),
         (False, {}, False),
     ],
 )
-def test_all_owners_must_have_stored_one_term_that_is_in_use(is_own, fields, is_fenced):
+def test_all_owners_must_have_stored_one_ballot_that_is_in_use(is_own, fields, is_fenced):
     lone = holding()
-    kind = TakeTerms if is_own else PromiseTerms
+    kind = TakeBallots if is_own else PromiseBallots
     lone.receive(lone.peers[0], kind(1, [partition_of(lone.key)], [LOW]))
     lone.durable()
     lone.compare(**fields)
     assert is_local(lone, lone.name_) is is_fenced
 
 
-def test_the_coordinator_of_each_partition_takes_a_term_above_all_promises():
+def test_the_coordinator_of_each_partition_takes_a_ballot_above_all_promises():
     lone = holding()
-    effects = lone.compare(terms=HIGH)
-    own = sent(PromiseTerms, effects)
-    assert (set(own), min(own[lone.peers[0]].terms) > HIGH) == (set(lone.peers), True)
-    takers = sent(TakeTerms, effects) | {lone.me: own[lone.peers[0]]}
+    effects = lone.compare(ballots=HIGH)
+    own = sent(PromiseBallots, effects)
+    assert (set(own), min(own[lone.peers[0]].ballots) > HIGH) == (set(lone.peers), True)
+    takers = sent(TakeBallots, effects) | {lone.me: own[lone.peers[0]]}
     found = {partition: peer for peer, it in takers.items() for partition in it.partitions}
     assert found == {partition: it[0] for partition, it in enumerate(lone.state.ring.owners)}
 
@@ -304,15 +304,15 @@ def test_an_owner_in_doubt_proves_nothing(lone):
 
 def test_a_promise_is_stored_and_never_lowered(lone):
     partition = partition_of(lone.row)
-    lone.receive(lone.peers[0], PromiseTerms(1, [partition], [HIGH]))
+    lone.receive(lone.peers[0], PromiseBallots(1, [partition], [HIGH]))
     assert summary(lone)[-2:] == (HIGH, Promised.IN_MEMORY)
-    assert lone.receive(lone.peers[0], PromiseTerms(1, [partition], [LOW])) == []
+    assert lone.receive(lone.peers[0], PromiseBallots(1, [partition], [LOW])) == []
     lone.durable()
-    assert summary(lone)[-2:] == (lone.store.rows[term_row(partition)], Promised.DURABLE)
+    assert summary(lone)[-2:] == (lone.store.rows[ballot_row(partition)], Promised.DURABLE)
 
 
 @pytest.mark.parametrize(
-    "message", [AskSummary(5, 1, [0]), TakeTerms(1, [0], [LOW]), PromiseTerms(1, [0], [LOW])]
+    "message", [AskSummary(5, 1, [0]), TakeBallots(1, [0], [LOW]), PromiseBallots(1, [0], [LOW])]
 )
 def test_only_owners_under_the_same_topology_are_served(lone, message):
     assert lone.receive(CLIENT, message) == []

@@ -5,7 +5,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.leases.state.term import MARGIN
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claim, ClaimAll, Claimed, Propose, ProposeAll, term_of
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll, Promise, ballot_of
 from dynamokv.wire.messages.read_leases import (
     CopiesDropped,
     DropCopies,
@@ -27,8 +27,8 @@ from tests.protocol.extensions.paxos.coordinating import claim_in, done_in, else
 from tests.protocol.extensions.paxos.requests import read
 from tests.protocol.single_node import ELSE, NAME, of, only, record, sent
 
-PAXOS_TERM = term_of(1, 1, ELSE)
-VALUE = elsewhere(PAXOS_TERM, b"\0value")
+BALLOT = ballot_of(1, 1, ELSE)
+VALUE = elsewhere(BALLOT, b"\0value")
 
 # --- as a grantor
 
@@ -51,28 +51,28 @@ def confirm(lone, effects):
 
 
 @pytest.mark.parametrize(
-    ("kind", "terms"), [(m.Replicate, ()), (Propose, (PAXOS_TERM,)), (ProposeAll, ([PAXOS_TERM],))]
+    ("kind", "ballots"), [(m.Replicate, ()), (Accept, (BALLOT,)), (AcceptAll, ([BALLOT],))]
 )
-def test_the_holder_is_asked_once_a_write_of_the_absent_owner_is_durable(lone, kind, terms):
-    assert not of(e.Send, lone.receive(lone.absent, kind(7, 1, 5000, *terms, [lone.key], [VALUE])))
+def test_the_holder_is_asked_once_a_write_of_the_absent_owner_is_durable(lone, kind, ballots):
+    assert not of(
+        e.Send, lone.receive(lone.absent, kind(7, 1, 5000, *ballots, [lone.key], [VALUE]))
+    )
     effects = lone.durable()
     assert only(DropCopies, effects)[1:] == ([lone.key], digests(VALUE))
     assert confirm(lone, effects) == [e.Send(lone.absent, m.Replicated(7))]
 
 
 def test_the_claims_of_the_absent_owner_wait_too(lone):
-    lone.receive(lone.absent, Claim(7, 1, 5000, PAXOS_TERM, [lone.key], digests(b"")))
+    lone.receive(lone.absent, Prepare(7, 1, 5000, BALLOT, [lone.key], digests(b"")))
     assert confirm(lone, lone.durable()) == [e.Send(lone.absent, m.DigestMatch(7))]
-    effects = lone.receive(
-        lone.absent, ClaimAll(8, 1, 5000, [PAXOS_TERM], [lone.key], digests(b""))
-    )
+    effects = lone.receive(lone.absent, PrepareAll(8, 1, 5000, [BALLOT], [lone.key], digests(b"")))
     assert only(DropCopies, effects)[1:] == ([lone.key], digests(b""))
     assert confirm(lone, effects) == [e.Send(lone.absent, m.DigestMatch(8))]
 
 
 def test_an_answer_that_confirms_nothing_does_not_wait(lone):
-    lone.receive(lone.absent, Claim(7, 1, 5000, PAXOS_TERM, [lone.key], digests(VALUE)))
-    assert sent(Claimed, lone.durable())
+    lone.receive(lone.absent, Prepare(7, 1, 5000, BALLOT, [lone.key], digests(VALUE)))
+    assert sent(Promise, lone.durable())
 
 
 @pytest.mark.parametrize("case", ["repair", "lock", "other owner", "full lease", "returned"])
@@ -171,7 +171,7 @@ def test_a_read_whose_owners_differ_about_a_missing_key_makes_no_copy():
     claim = claim_in(lone.ask(read()))
     lone.durable()
     emptied = record(knows={ELSE: 1})
-    assert not done_in(lone.receive(lone.peers[0], Claimed(claim.id, [emptied]))).content
+    assert not done_in(lone.receive(lone.peers[0], Promise(claim.id, [emptied]))).content
     assert not lone.has_copy(lone.name_)
 
 

@@ -10,7 +10,7 @@ from dynamokv.protocol.extensions.leases.state import copies
 from dynamokv.protocol.fast_path.reads import FastGet
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claim, ClaimAll, decode_outcome, encode_call
+from dynamokv.wire.messages.atomic import Prepare, PrepareAll, decode_outcome, encode_call
 from dynamokv.wire.messages.read_leases import CopiesDropped, DropCopies, WritesSettled
 from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of
 from tests.protocol.extensions.leases.leasing import NEW, OLD, Leasing, digests, holding, replies
@@ -221,7 +221,7 @@ def test_a_coordinator_restores_its_own_copy_when_it_answers():
 def atomic_read(lone, name=None):
     """The effects of a read, once a peer has confirmed it."""
     effects = lone.step(e.Request(1, read(names=[name or lone.name_])))
-    for peer, claim in sent(ClaimAll, effects).items():
+    for peer, claim in sent(PrepareAll, effects).items():
         effects = lone.receive(peer, m.DigestMatch(claim.id))
     return effects
 
@@ -239,12 +239,12 @@ def test_an_atomic_key_is_read_from_its_copy_with_its_version():
     assert decode_outcome(1, outcome) == m.AtomicDone(1, False, 0, b"", 0)
 
 
-def test_a_read_that_has_failed_at_a_holder_brings_it_the_term():
+def test_a_read_that_has_failed_at_a_holder_brings_it_the_ballot():
     lone = holding()
     lone.put()
     atomic_read(lone)
     lone.lease_to(lone.peers[0])
-    assert set(sent(Claim, lone.ask(read(again=True)))) == set(lone.peers)
+    assert set(sent(Prepare, lone.ask(read(again=True)))) == set(lone.peers)
 
 
 def test_a_write_is_never_answered_from_a_copy():
@@ -261,7 +261,7 @@ def test_the_expiry_of_an_atomic_key_has_to_be_decided():
     atomic_read(lone)
     lone.wait(0.1)
     assert lone.has_copy(lone.name_)
-    assert sent(ClaimAll, lone.step(e.Request(1, read(names=[lone.name_]))))
+    assert sent(PrepareAll, lone.step(e.Request(1, read(names=[lone.name_]))))
 
 
 def test_a_lock_has_no_copy():

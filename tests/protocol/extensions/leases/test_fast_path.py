@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.protocol.fast_path.write import ShortWrite
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claim, ClaimAll, Propose, term_of
+from dynamokv.wire.messages.atomic import Accept, Prepare, PrepareAll, ballot_of
 from dynamokv.wire.messages.loans import Recall, Recalled
 from dynamokv.wire.messages.read_leases import (
     CopiesDropped,
@@ -68,15 +68,15 @@ class LendingTwins(Twins):
     def serve(self):
         """The owner that the holder may go without coordinates."""
         self.tickets += 1
-        key, term = (
+        key, ballot = (
             self.short.state.ring.locate(self.random.choice(self.names))[0],
-            term_of(1, 9, ELSE),
+            ballot_of(1, 9, ELSE),
         )
-        head, new = (self.tickets, 1, 5000), [elsewhere(term, b"\0new", NOW + self.tickets)]
+        head, new = (self.tickets, 1, 5000), [elsewhere(ballot, b"\0new", NOW + self.tickets)]
         request, held = m.Replicate(*head, [key], new), digests(self.short.store.rows.get(key))
         if is_atomic_row(key):
-            claims = Claim(*head, term, [key], held), ClaimAll(*head, [term], [key], held)
-            request = self.random.choice((*claims, Propose(*head, term, [key], new)))
+            claims = Prepare(*head, ballot, [key], held), PrepareAll(*head, [ballot], [key], held)
+            request = self.random.choice((*claims, Accept(*head, ballot, [key], new)))
         self.do(lambda lone: lone.receive(lone.peers[0], request))
 
 

@@ -9,11 +9,11 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import (
+    Accept,
     Action,
     AtomicDone,
     AtomicRequest,
-    Claim,
-    Propose,
+    Prepare,
     Register,
 )
 from dynamokv.wire.stored.keys import atomic_name, partition_of
@@ -45,9 +45,9 @@ class Coordinator(SingleNode):
         again = request.again or request.action == Action.READ
         return self.step(e.Request(1, request._replace(names=[self.name_], again=again)))
 
-    def claim(self) -> Claim:
+    def claim(self) -> Prepare:
         """The claim that is under way."""
-        return next(iter(sent(Claim, self.last).values()))
+        return next(iter(sent(Prepare, self.last).values()))
 
     def agree(self, id: int, peer: int = 0) -> list[Effect]:
         return self.receive(self.peers[peer], m.DigestMatch(id))
@@ -57,12 +57,12 @@ class Coordinator(SingleNode):
 
     def put(self, request: AtomicRequest | None = None) -> AtomicDone:  # type: ignore[override]
         """A write that all accept."""
-        claims = sent(Claim, self.ask(request or write()))
+        claims = sent(Prepare, self.ask(request or write()))
         proposed = self.last
         if claims:
             self.durable()
             proposed = self.agree(next(iter(claims.values())).id)
-        proposal = sent(Propose, proposed)[self.peers[0]]
+        proposal = sent(Accept, proposed)[self.peers[0]]
         self.durable()
         done = reply(self.accept(proposal.id))
         assert isinstance(done, AtomicDone)
@@ -75,16 +75,16 @@ class Coordinator(SingleNode):
 
 
 def elsewhere(
-    term: bytes, content: bytes, time: int = NOW, register: Register | None = None
+    ballot: bytes, content: bytes, time: int = NOW, register: Register | None = None
 ) -> bytes:
     """A record that another coordinator has made."""
-    register = register or Register(term, time, 0, 0, b"", content)
+    register = register or Register(ballot, time, 0, 0, b"", content)
     return record((ELSE, time, register.encode()))
 
 
-def claim_in(effects: list[Effect]) -> Claim:
+def claim_in(effects: list[Effect]) -> Prepare:
     """The claim that the other owners get."""
-    first, *others = sent(Claim, effects).values()
+    first, *others = sent(Prepare, effects).values()
     assert all(other == first for other in others)
     return first
 

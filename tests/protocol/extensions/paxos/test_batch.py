@@ -11,13 +11,13 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, atomic
 from dynamokv.wire.messages.atomic import (
+    AcceptAll,
     AtomicBatch,
     AtomicBatchDone,
     AtomicDone,
     AtomicRequest,
-    ClaimAll,
-    Outbid,
-    ProposeAll,
+    Nack,
+    PrepareAll,
     decode_outcome,
     encode_call,
 )
@@ -54,7 +54,7 @@ def test_writes_of_one_round_are_one_proposal() -> None:
     """Each one builds on those before it."""
     one = Together()
     one.put(write(atomic.integer(5)))
-    proposals = sent(ProposeAll, one.ask_all(increment(1), increment(2)))
+    proposals = sent(AcceptAll, one.ask_all(increment(1), increment(2)))
     assert set(proposals) == set(one.peers)
     proposal = proposals[one.peers[0]]
     assert proposal.keys == [one.key]
@@ -65,28 +65,28 @@ def test_writes_of_one_round_are_one_proposal() -> None:
 
 
 def test_an_owner_that_is_outbid_has_not_accepted_the_batch() -> None:
-    """Through a relay, the proposal of one key arrives as a ``Propose``, with its answers."""
+    """Through a relay, the proposal of one key arrives as an ``Accept``, with its answers."""
     one = Together()
-    proposal = sent(ProposeAll, one.ask_all(write(), write()))[one.peers[0]]
+    proposal = sent(AcceptAll, one.ask_all(write(), write()))[one.peers[0]]
     one.durable()
-    outbid = Outbid(proposal.id, atomic.term_of(1, 9, OTHER))
+    outbid = Nack(proposal.id, atomic.ballot_of(1, 9, OTHER))
     assert no_reply(one.receive(one.peers[0], outbid))
     assert reply(one.receive(one.peers[1], outbid)).code == FailedCode.REPEAT
 
 
 def test_reads_of_one_round_are_one_claim() -> None:
     one = Together()
-    claim = only(ClaimAll, one.ask_all(read(), read()))
+    claim = only(PrepareAll, one.ask_all(read(), read()))
     done = outcomes(one.agree(claim.id))
     assert [it.content for it in done] == [b"\0value"] * 2
-    assert sent(ProposeAll, one.last) == {}
+    assert sent(AcceptAll, one.last) == {}
 
 
 def test_what_does_nothing_is_confirmed_first() -> None:
     """The coordinator may be one no more."""
     one = Together()
-    claim = only(ClaimAll, one.ask_all(write(expected=0), write(b"\0next")))
-    proposals = sent(ProposeAll, one.agree(claim.id))
+    claim = only(PrepareAll, one.ask_all(write(expected=0), write(b"\0next")))
+    proposals = sent(AcceptAll, one.agree(claim.id))
     one.durable()
     first, second = outcomes(one.accept(proposals[one.peers[0]].id))
     assert (first.applied, second.applied) == (False, True)
@@ -94,8 +94,8 @@ def test_what_does_nothing_is_confirmed_first() -> None:
 
 def test_a_read_after_a_write_of_the_same_round_shows_it() -> None:
     one = Together()
-    claim = only(ClaimAll, one.ask_all(write(b"\0next"), read()))
-    proposal = sent(ProposeAll, one.agree(claim.id))[one.peers[0]]
+    claim = only(PrepareAll, one.ask_all(write(b"\0next"), read()))
+    proposal = sent(AcceptAll, one.agree(claim.id))[one.peers[0]]
     one.durable()
     assert [it.content for it in outcomes(one.accept(proposal.id))] == [b"\0next"] * 2
 
@@ -104,10 +104,10 @@ def test_what_was_proposed_meanwhile_is_decided_before_it_is_shown() -> None:
     """Another request of this node has written the key since the claim. Its value may be on this
     node only."""
     one = Together()
-    claim = only(ClaimAll, one.ask_all(write(expected=0)))
+    claim = only(PrepareAll, one.ask_all(write(expected=0)))
     one.ask(write(b"\0next"))
     one.durable()
-    proposal = sent(ProposeAll, one.agree(claim.id))[one.peers[0]]
+    proposal = sent(AcceptAll, one.agree(claim.id))[one.peers[0]]
     one.durable()
     (done,) = outcomes(one.accept(proposal.id))
     assert done.content == b"\0next"
@@ -116,7 +116,7 @@ def test_what_was_proposed_meanwhile_is_decided_before_it_is_shown() -> None:
 def test_a_call_that_does_not_fit_the_value_is_left_out() -> None:
     """By itself, it gets the error that explains it."""
     one = Together()
-    proposal = sent(ProposeAll, one.ask_all(increment(1), write(b"\0next")))[one.peers[0]]
+    proposal = sent(AcceptAll, one.ask_all(increment(1), write(b"\0next")))[one.peers[0]]
     one.accept(proposal.id)
     done = reply(one.durable())
     assert [bool(outcome) for outcome in done.outcomes] == [False, True]
@@ -124,7 +124,7 @@ def test_a_call_that_does_not_fit_the_value_is_left_out() -> None:
 
 def test_alone_a_node_decides() -> None:
     one = Together(count=1)
-    assert failed(one.ask_all(delete())) == FailedCode.REGROUP, "no term is promised yet"
+    assert failed(one.ask_all(delete())) == FailedCode.REGROUP, "no ballot is promised yet"
     one.ask(write())
     one.durable()
     one.durable()
@@ -134,7 +134,7 @@ def test_alone_a_node_decides() -> None:
 # --- trouble: each call is repeated by itself -----------------------------------------------------
 
 
-def test_a_key_without_a_promised_term_is_left_to_a_single_request() -> None:
+def test_a_key_without_a_promised_ballot_is_left_to_a_single_request() -> None:
     one = Coordinator()
     batch = AtomicBatch(0, 0, 1_000, [one.name_], [encode_call(write())], [])
     assert failed(one.step(e.Request(1, batch))) == FailedCode.REGROUP
@@ -143,25 +143,25 @@ def test_a_key_without_a_promised_term_is_left_to_a_single_request() -> None:
 def test_an_owner_that_holds_something_else_stops_a_read() -> None:
     one = Together()
     effects = one.ask_all(write(expected=0))
-    claim = only(ClaimAll, effects)
-    ((first, _),) = sent(ClaimAll, effects).items()
+    claim = only(PrepareAll, effects)
+    ((first, _),) = sent(PrepareAll, effects).items()
     refused = m.Refused(claim.id, m.RefusedReason.DIFFERS, "")
-    ((second, _),) = sent(ClaimAll, one.receive(first, refused)).items()
+    ((second, _),) = sent(PrepareAll, one.receive(first, refused)).items()
     assert {first, second} == set(one.peers)
     assert failed(one.receive(second, refused)) == FailedCode.REGROUP
 
 
 def test_a_late_owner_is_not_waited_for() -> None:
     one = Together()
-    ((first, claim),) = sent(ClaimAll, one.ask_all(write(expected=0))).items()
-    ((second, _),) = sent(ClaimAll, one.after(one.state.load.hedging.delay)).items()
+    ((first, claim),) = sent(PrepareAll, one.ask_all(write(expected=0))).items()
+    ((second, _),) = sent(PrepareAll, one.after(one.state.load.hedging.delay)).items()
     assert first != second
     assert outcomes(one.receive(second, m.DigestMatch(claim.id)))
 
 
 def test_a_proposal_without_a_majority_may_take_effect() -> None:
     one = Together()
-    proposal = sent(ProposeAll, one.ask_all(write()))[one.peers[0]]
+    proposal = sent(AcceptAll, one.ask_all(write()))[one.peers[0]]
     refused = m.Refused(proposal.id, m.RefusedReason.DIFFERS, "")
     assert no_reply(one.receive(one.peers[0], refused))
     assert failed(one.receive(one.peers[1], refused)) == FailedCode.REPEAT
@@ -182,8 +182,8 @@ def test_no_answer_in_time() -> None:
 def test_an_owner_is_lost_during_a_claim() -> None:
     """The other one is asked instead."""
     one = Together()
-    ((first, _),) = sent(ClaimAll, one.ask_all(read())).items()
-    ((second, claim),) = sent(ClaimAll, one.step(e.PeerDown(first))).items()
+    ((first, _),) = sent(PrepareAll, one.ask_all(read())).items()
+    ((second, claim),) = sent(PrepareAll, one.step(e.PeerDown(first))).items()
     assert first != second
     assert outcomes(one.receive(second, m.DigestMatch(claim.id)))
 
@@ -200,44 +200,44 @@ def test_one_owner_down_is_noted() -> None:
     """It lacks what is written now, and no hint brings it."""
     one = Together()
     one.step(e.PeerDown(one.peers[0]))
-    proposals = sent(ProposeAll, one.ask_all(write()))
+    proposals = sent(AcceptAll, one.ask_all(write()))
     assert set(proposals) == {one.peers[1]}
     assert partition_of(one.key) in one.state.hints.unhinted
 
 
 def test_an_unreadable_key() -> None:
     one = Together()
-    claim = only(ClaimAll, one.ask_all(write(expected=0)))
+    claim = only(PrepareAll, one.ask_all(write(expected=0)))
     one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
     assert failed(one.agree(claim.id)) == FailedCode.REGROUP
     assert failed(one.ask_all(write())) == FailedCode.REGROUP
 
 
-def test_another_coordinator_has_the_term() -> None:
+def test_another_coordinator_has_the_ballot() -> None:
     one = Together()
-    rival = atomic.term_of(1, 9, OTHER)
-    one.state.terms.promise(partition_of(one.key), rival)
+    rival = atomic.ballot_of(1, 9, OTHER)
+    one.state.ballots.promise(partition_of(one.key), rival)
     assert failed(one.ask_all(write(), read())) == FailedCode.REGROUP
 
 
-def test_a_copy_of_a_later_term_arrives_during_a_claim() -> None:
+def test_a_copy_of_a_later_ballot_arrives_during_a_claim() -> None:
     one = Together()
-    claim = only(ClaimAll, one.ask_all(write(expected=0)))
-    one.store.disk.rows[one.key] = elsewhere(atomic.term_of(1, 9, OTHER), b"\0theirs")
+    claim = only(PrepareAll, one.ask_all(write(expected=0)))
+    one.store.disk.rows[one.key] = elsewhere(atomic.ballot_of(1, 9, OTHER), b"\0theirs")
     assert failed(one.agree(claim.id)) == FailedCode.REGROUP
 
 
 def test_a_promise_between_the_steps() -> None:
     one = Together()
-    claim = only(ClaimAll, one.ask_all(read(), write()))
-    one.state.terms.promise(partition_of(one.key), atomic.term_of(1, 9, OTHER))
+    claim = only(PrepareAll, one.ask_all(read(), write()))
+    one.state.ballots.promise(partition_of(one.key), atomic.ballot_of(1, 9, OTHER))
     assert failed(one.agree(claim.id)) == FailedCode.REGROUP
 
 
 def test_the_keys_move_meanwhile() -> None:
     one = Together()
-    claim = only(ClaimAll, one.ask_all(write(expected=0)))
+    claim = only(PrepareAll, one.ask_all(write(expected=0)))
     effects = one.refresh(one.peers[0], claim.id, renewed(one.topology))
     assert failed(effects) == FailedCode.REGROUP
 
@@ -266,20 +266,20 @@ def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
 def test_what_an_earlier_release_has_confirmed_in_advance_is_claimed_all_the_same() -> None:
     one = Together()
     batch = AtomicBatch(7, one.state.ring.version, 1_000, [one.name_], [encode_call(read())], [1])
-    assert len(sent(ClaimAll, one.receive(one.peers[0], batch))) == 1
+    assert len(sent(PrepareAll, one.receive(one.peers[0], batch))) == 1
 
 
 # --- at the other owners --------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    "fields", [{"digests": [1]}, {"digests": []}, {"terms": [atomic.term_of(1, 0, OTHER)]}]
+    "fields", [{"digests": [1]}, {"digests": []}, {"ballots": [atomic.ballot_of(1, 0, OTHER)]}]
 )
 def test_an_owner_confirms_only_what_it_has(fields: dict[str, Any]) -> None:
     one = Together()
-    term = one.state.terms.stored[partition_of(one.key)]
+    ballot = one.state.ballots.stored[partition_of(one.key)]
     digest = records.digest(one.store.newest(one.key) or b"")
-    claim = ClaimAll(7, one.state.ring.version, 1_000, [term], [one.key], [digest])
+    claim = PrepareAll(7, one.state.ring.version, 1_000, [ballot], [one.key], [digest])
     assert only(m.DigestMatch, one.receive(one.peers[0], claim)) == m.DigestMatch(7)
     other = one.receive(one.peers[0], claim._replace(**fields))
     assert only(m.Refused, other).reason == m.RefusedReason.DIFFERS
@@ -288,12 +288,12 @@ def test_an_owner_confirms_only_what_it_has(fields: dict[str, Any]) -> None:
     assert only(m.Refused, one.receive(one.peers[0], claim)).reason == m.RefusedReason.DIFFERS
 
 
-def test_an_owner_accepts_no_lower_term_for_any_key() -> None:
+def test_an_owner_accepts_no_lower_ballot_for_any_key() -> None:
     one = Together()
-    term, version = one.state.terms.stored[partition_of(one.key)], one.state.ring.version
-    record = elsewhere(term, b"\0theirs")
-    proposal = ProposeAll(8, version, 1_000, [term], [one.key], [record])
+    ballot, version = one.state.ballots.stored[partition_of(one.key)], one.state.ring.version
+    record = elsewhere(ballot, b"\0theirs")
+    proposal = AcceptAll(8, version, 1_000, [ballot], [one.key], [record])
     one.receive(one.peers[0], proposal)
     assert only(m.Siblings, one.durable()).id == 8
-    lower = proposal._replace(terms=[atomic.term_of(0, 0, OTHER)])
+    lower = proposal._replace(ballots=[atomic.ballot_of(0, 0, OTHER)])
     assert only(m.Refused, one.receive(one.peers[0], lower)).reason == m.RefusedReason.DIFFERS

@@ -8,10 +8,16 @@ from __future__ import annotations
 
 from dynamokv.merkle.messages import CompareRoot, Differing
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.paxos.replica import DAMAGED, agrees, awaits_repair
+from dynamokv.protocol.extensions.paxos.acceptor import DAMAGED, agrees, awaits_repair
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import AtomicBatch, AtomicRequest, Claim, ClaimAll, encode_call
+from dynamokv.wire.messages.atomic import (
+    AtomicBatch,
+    AtomicRequest,
+    Prepare,
+    PrepareAll,
+    encode_call,
+)
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator
@@ -20,28 +26,28 @@ from tests.protocol.single_node import of, only
 
 
 def damaged() -> Coordinator:
-    """The key itself can be read, and is of the present term."""
+    """The key itself can be read, and is of the present ballot."""
     one = Coordinator()
     one.put()
     one.state.trees.cannot_read(partition_of(one.key))
     return one
 
 
-def test_it_refuses_claims_of_any_term_until_it_is_restored() -> None:
+def test_it_refuses_claims_of_any_ballot_until_it_is_restored() -> None:
     one = damaged()
-    term = atomic.term_of(one.state.ring.version + 1, 1, OTHER)
-    claim = Claim(7, one.state.ring.version, 1_000, term, [one.key], [0])
+    ballot = atomic.ballot_of(one.state.ring.version + 1, 1, OTHER)
+    claim = Prepare(7, one.state.ring.version, 1_000, ballot, [one.key], [0])
     assert only(m.Refused, one.receive(one.peers[0], claim)).detail == DAMAGED
     one.state.trees.unreadable.clear()
     one.receive(one.peers[0], claim)
-    assert only(atomic.Claimed, one.durable()).records == [one.store.newest(one.key)]
+    assert only(atomic.Promise, one.durable()).records == [one.store.newest(one.key)]
 
 
 def test_it_confirms_nothing_until_it_is_restored() -> None:
     one = damaged()
     state, digest = one.state, records.digest(one.store.newest(one.key))
-    term = state.terms.stored[partition_of(one.key)]
-    claim = ClaimAll(7, state.ring.version, 1_000, [term], [one.key], [digest])
+    ballot = state.ballots.stored[partition_of(one.key)]
+    claim = PrepareAll(7, state.ring.version, 1_000, [ballot], [one.key], [digest])
     assert not agrees(state, claim)
     state.trees.unreadable.clear()
     assert agrees(state, claim)

@@ -31,7 +31,7 @@ def test_a_write_takes_one_round_trip_and_half_a_one_more_for_read_leases(
     per_zone, round_trip, read_lease
 ):
     ring = DistantRing(per_zone, round_trip, read_lease=read_lease)
-    # The first long lease raises the level of the ring, which ends all terms once.
+    # The first long lease raises the level of the ring, which ends all ballots once.
     ring.members[0].state.ring.may_use(Feature.LONG_LEASES)
     ring.cluster.run(3.0)
     ring.warm_up()
@@ -88,12 +88,12 @@ def test_a_client_with_an_earlier_topology_keeps_the_short_path_for_keys_that_ha
 
 
 @pytest.mark.slow
-def test_a_near_owner_that_cannot_take_the_short_path_leaves_the_term_to_the_first_owner():
+def test_a_near_owner_that_cannot_take_the_short_path_leaves_the_ballot_to_the_first_owner():
     ring = DistantRing(fast_path=False)
     key = ring.key_of("b0")
     ring.writes(ring["b0"], [key])
     assert ring.writes(ring.client, [key]) == [2.0]
-    assert not ring.sent["a0", atomic.Claim]
+    assert not ring.sent["a0", atomic.Prepare]
 
 
 @pytest.mark.slow
@@ -104,7 +104,7 @@ def test_an_owner_coordinates_what_another_owner_sends():
     ring.cluster.network.cut("a0:1", "b0:1")
     ring.cluster.run(1)
     assert ring.call(ring.client, write(**named(key))).reply.applied
-    assert ring.sent["c0", atomic.Propose]
+    assert ring.sent["c0", atomic.Accept]
     assert not ring.sent["c0", Submit] + ring.sent["c0", m.AtomicRequest]
 
 

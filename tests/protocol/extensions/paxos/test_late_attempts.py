@@ -12,10 +12,10 @@ from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire.messages import FailedCode, atomic
 from dynamokv.wire.messages.atomic import (
     ALONE,
+    Accept,
     AtomicBatch,
-    Claimed,
-    Outbid,
-    Propose,
+    Nack,
+    Promise,
     Register,
     encode_call,
 )
@@ -31,10 +31,10 @@ def test_a_call_that_waited_at_a_frozen_member_is_not_applied_as_new():
     one = Coordinator()
     claim = claim_in(one.ask(dated(1)))
     one.durable()
-    earlier = atomic.term_of(1, 1, bytes(8))
+    earlier = atomic.ballot_of(1, 1, bytes(8))
     theirs = Register(earlier, NOW + 500, 0, START_MS, b"", atomic.integer(99))
-    effects = one.receive(one.peers[0], Claimed(claim.id, [elsewhere(earlier, b"", NOW, theirs)]))
-    assert sent(Propose, effects) == {}
+    effects = one.receive(one.peers[0], Promise(claim.id, [elsewhere(earlier, b"", NOW, theirs)]))
+    assert sent(Accept, effects) == {}
     assert reply(effects).code == FailedCode.REGROUP
 
 
@@ -85,18 +85,18 @@ def test_a_batch_leaves_a_suspect_call_to_its_sender():
 def test_an_own_proposal_that_a_rival_may_have_applied_and_forgotten_is_uncertain():
     one = Coordinator()
     one.put(dated(0))
-    proposal = sent(Propose, one.ask(dated(1)))[one.peers[0]]
+    proposal = sent(Accept, one.ask(dated(1)))[one.peers[0]]
     one.durable()
-    rival = atomic.next_term(1, proposal.term, OTHER)
-    one.receive(one.peers[0], Outbid(proposal.id, rival))
+    rival = atomic.next_ballot(1, proposal.ballot, OTHER)
+    one.receive(one.peers[0], Nack(proposal.id, rival))
     claim = claim_in(one.after(RIVAL_SECONDS))
     one.durable()
     theirs = Register(rival, NOW + 500, 0, START_MS, b"", atomic.integer(99))
-    found = Claimed(claim.id, [elsewhere(rival, b"", NOW + 500, theirs)])
+    found = Promise(claim.id, [elsewhere(rival, b"", NOW + 500, theirs)])
     assert reply(one.receive(one.peers[0], found)).code == FailedCode.INDETERMINATE
 
 
-def test_a_request_that_starts_again_in_its_term_counts_as_a_repetition():
+def test_a_request_that_starts_again_in_its_ballot_counts_as_a_repetition():
     one = Coordinator()
     one.put(dated(0))
     one.ask(dated(1))
@@ -108,7 +108,7 @@ def test_a_request_that_starts_again_in_its_term_counts_as_a_repetition():
 def test_the_oldest_question_is_forgotten(monkeypatch):
     monkeypatch.setattr(late_attempts, "ASKED_MAX", 1)
     late = LateAttempts()
-    late.ask(b"first", b"term")
-    late.ask(b"second", b"term")
-    assert [late.was_asked(token, b"term") for token in (b"first", b"second")] == [False, True]
-    assert not late.was_asked(b"second", b"next term")
+    late.ask(b"first", b"ballot")
+    late.ask(b"second", b"ballot")
+    assert [late.was_asked(token, b"ballot") for token in (b"first", b"second")] == [False, True]
+    assert not late.was_asked(b"second", b"next ballot")

@@ -5,13 +5,13 @@ import pytest
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol.extensions.paxos import lock_timers
+from dynamokv.protocol.extensions.paxos.acceptor import serve_accept
 from dynamokv.protocol.extensions.paxos.lock_timers import LockTimers
-from dynamokv.protocol.extensions.paxos.replica import serve_propose
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import NodeClock
 from dynamokv.testing.simulation.schedule import SECOND, Schedule
 from dynamokv.wire.messages import Refused, atomic
-from dynamokv.wire.messages.atomic import Propose, Register
+from dynamokv.wire.messages.atomic import Accept, Register
 from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, partition_of
 from tests.protocol.extensions.paxos.coordinating import Coordinator
 from tests.protocol.single_node import sent
@@ -185,9 +185,9 @@ def test_a_lease_is_kept_by_the_later_of_wall_clock_and_hybrid_time():
 
 def test_a_malformed_proposal_for_a_lease_is_refused_and_not_timed():
     one = Coordinator()
-    proposal = Propose(
+    proposal = Accept(
         7, one.state.ring.version, 1_000, b"", [one.state.ring.locate(NAME)[0]], [b"junk"]
     )
     assert sent(
-        Refused, serve_propose(LockTimers(one.state.clock), one.state, one.peers[0], proposal)
+        Refused, serve_accept(LockTimers(one.state.clock), one.state, one.peers[0], proposal)
     )

@@ -4,14 +4,14 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.extensions.paxos import lookahead
-from dynamokv.protocol.extensions.paxos.survey import RETRY_SECONDS
+from dynamokv.protocol.extensions.paxos.partition_prepare import RETRY_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import Claim, Outbid
+from dynamokv.wire.messages.atomic import Nack, Prepare
 from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.extensions.paxos.coordinating import OTHER
 from tests.protocol.extensions.paxos.requests import write
-from tests.protocol.extensions.paxos.test_survey import FIVE, Surveyor
+from tests.protocol.extensions.paxos.test_partition_prepare import FIVE, Surveyor
 from tests.protocol.single_node import of, only, sent
 
 ROUND_TRIP = 0.15
@@ -29,7 +29,7 @@ class FarCoordinator(Surveyor):
 
     def claims_in(self, effects):
         """By partition."""
-        claims = [it.message for it in of(e.Send, effects) if type(it.message) is Claim]
+        claims = [it.message for it in of(e.Send, effects) if type(it.message) is Prepare]
         return {partition_of(it.keys[0]): it for it in claims}
 
     def look_ahead(self):
@@ -80,15 +80,15 @@ def test_the_survey_waits_until_the_coordinators_own_promise_is_durable():
     assert sent(m.Scan, one.durable())
 
 
-def test_a_claim_that_is_outbid_is_made_again_above_that_term_in_the_next_round():
+def test_a_claim_that_is_outbid_is_made_again_above_that_ballot_in_the_next_round():
     one = FarCoordinator()
-    claim, higher = one.any_claim(), atomic.term_of(1, 9, OTHER)
+    claim, higher = one.any_claim(), atomic.ballot_of(1, 9, OTHER)
     for peer in one.peers:
-        one.receive(peer, Outbid(claim.id, higher))
+        one.receive(peer, Nack(claim.id, higher))
     assert claim.id not in one.state.calls
     assert not one.look_ahead()
     one.wait(RETRY_SECONDS)
-    assert one.any_claim().term > higher
+    assert one.any_claim().ballot > higher
 
 
 def test_claims_without_answers_are_replaced_and_do_not_pile_up():

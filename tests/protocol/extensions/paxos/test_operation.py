@@ -14,12 +14,12 @@ from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, RefusedReason, atomic
 from dynamokv.wire.messages.atomic import (
+    Accept,
     AtomicDone,
     AtomicRequest,
-    Claim,
-    Claimed,
-    Outbid,
-    Propose,
+    Nack,
+    Prepare,
+    Promise,
     Register,
 )
 from dynamokv.wire.stored import record as records
@@ -44,8 +44,8 @@ def test_the_first_write_claims_the_key_and_later_ones_do_not() -> None:
     one = Coordinator()
     assert one.put().applied
     effects = one.ask(write(b"\0next"))
-    assert sent(Claim, effects) == {}
-    assert set(sent(Propose, effects)) == set(one.peers)
+    assert sent(Prepare, effects) == {}
+    assert set(sent(Accept, effects)) == set(one.peers)
 
 
 def test_a_claim_counts_when_the_own_promise_is_durable() -> None:
@@ -53,14 +53,14 @@ def test_a_claim_counts_when_the_own_promise_is_durable() -> None:
     one = Coordinator()
     claim = claim_in(one.ask(write()))
     assert no_reply(one.agree(claim.id))
-    assert sent(Propose, one.last) == {}
-    assert sent(Propose, one.durable()) != {}
+    assert sent(Accept, one.last) == {}
+    assert sent(Accept, one.durable()) != {}
 
 
 def test_a_write_is_acknowledged_when_it_is_durable_here_and_elsewhere() -> None:
     one = Coordinator()
     one.put()
-    proposal = sent(Propose, one.ask(write()))[one.peers[0]]
+    proposal = sent(Accept, one.ask(write()))[one.peers[0]]
     assert no_reply(one.accept(proposal.id))
     assert done_in(one.durable()).applied
 
@@ -94,7 +94,7 @@ def test_the_end_of_a_value_is_decided_before_it_is_told() -> None:
     one.put(write(ttl_ms=500))
     one.wait(0.6)
     claim = claim_in(one.ask(read()))
-    proposal = sent(Propose, one.agree(claim.id))[one.peers[0]]
+    proposal = sent(Accept, one.agree(claim.id))[one.peers[0]]
     one.durable()
     assert not done_in(one.accept(proposal.id)).applied
 
@@ -113,12 +113,12 @@ def test_what_is_found_is_proposed_again_before_it_is_shown() -> None:
     one = Coordinator()
     claim = claim_in(one.ask(read()))
     one.durable()
-    older = atomic.term_of(1, 0, OTHER)
-    effects = one.receive(one.peers[0], Claimed(claim.id, [elsewhere(older, b"\0theirs")]))
-    proposal = sent(Propose, effects)[one.peers[1]]
+    older = atomic.ballot_of(1, 0, OTHER)
+    effects = one.receive(one.peers[0], Promise(claim.id, [elsewhere(older, b"\0theirs")]))
+    proposal = sent(Accept, effects)[one.peers[1]]
     register = latest(proposal.records[0])
     assert register is not None
-    assert (register.term, register.version, register.content) == (claim.term, NOW, b"\0theirs")
+    assert (register.ballot, register.version, register.content) == (claim.ballot, NOW, b"\0theirs")
     one.durable()
     assert done_in(one.accept(proposal.id)).version == NOW
 
@@ -127,14 +127,14 @@ def test_a_value_that_an_owner_lacks_is_proposed_again_as_it_is() -> None:
     one = Coordinator()
     one.put()
     claim = claim_in(one.ask(read()))
-    proposal = sent(Propose, one.receive(one.peers[1], Claimed(claim.id, [b""])))[one.peers[1]]
+    proposal = sent(Accept, one.receive(one.peers[1], Promise(claim.id, [b""])))[one.peers[1]]
     assert proposal.records == [one.store.newest(one.key)]
     one.durable()
     assert done_in(one.accept(proposal.id, 1)).content == b"\0value"
 
 
-def test_of_leftovers_the_highest_term_counts() -> None:
-    low, high = (atomic.term_of(1, number, OTHER) for number in (1, 2))
+def test_of_leftovers_the_highest_ballot_counts() -> None:
+    low, high = (atomic.ballot_of(1, number, OTHER) for number in (1, 2))
     both = records.join_records(
         elsewhere(high, b"\0high"),
         record((OTHER, NOW + 9, Register(low, 1, 0, 0, b"", b"\0low").encode())),
@@ -150,42 +150,42 @@ def test_a_damaged_answer_does_not_count() -> None:
     one = Coordinator()
     claim = claim_in(one.ask(read()))
     one.durable()
-    assert no_reply(one.receive(one.peers[0], Claimed(claim.id, [b"damaged"])))
+    assert no_reply(one.receive(one.peers[0], Promise(claim.id, [b"damaged"])))
     assert done_in(one.agree(claim.id, 1)) == AtomicDone(1, False, 0, b"", 0)
 
 
 # --- rivals ---------------------------------------------------------------------------------------
 
 
-def test_after_a_higher_term_the_first_owner_begins_again_with_one_above() -> None:
+def test_after_a_higher_ballot_the_first_owner_begins_again_with_one_above() -> None:
     one = Coordinator()
     claim = claim_in(one.ask(write()))
-    rival = atomic.next_term(1, claim.term, OTHER)
-    assert no_reply(one.receive(one.peers[0], Outbid(claim.id, rival)))
+    rival = atomic.next_ballot(1, claim.ballot, OTHER)
+    assert no_reply(one.receive(one.peers[0], Nack(claim.id, rival)))
     assert no_reply(one.agree(claim.id, 1)), "an answer to the first attempt"
     again = claim_in(one.after(RIVAL_SECONDS))
-    assert again.term > rival
+    assert again.ballot > rival
 
 
-def test_a_record_of_a_higher_term_counts_like_a_rival() -> None:
+def test_a_record_of_a_higher_ballot_counts_like_a_rival() -> None:
     one = Coordinator()
     claim = claim_in(one.ask(write()))
     one.durable()
-    rival = atomic.next_term(1, claim.term, OTHER)
-    one.receive(one.peers[0], Claimed(claim.id, [elsewhere(rival, b"\0theirs")]))
-    assert claim_in(one.after(RIVAL_SECONDS)).term > rival
+    rival = atomic.next_ballot(1, claim.ballot, OTHER)
+    one.receive(one.peers[0], Promise(claim.id, [elsewhere(rival, b"\0theirs")]))
+    assert claim_in(one.after(RIVAL_SECONDS)).ballot > rival
 
 
-def test_a_promise_to_another_ends_the_own_term() -> None:
+def test_a_promise_to_another_ends_the_own_ballot() -> None:
     """This node is an owner like the others."""
     one = Coordinator()
     claim = claim_in(one.ask(write()))
     one.durable()
-    rival = atomic.next_term(1, claim.term, OTHER)
-    theirs = Claim(77, one.state.ring.version, 1_000, rival, [one.key], [0])
+    rival = atomic.next_ballot(1, claim.ballot, OTHER)
+    theirs = Prepare(77, one.state.ring.version, 1_000, rival, [one.key], [0])
     one.receive(one.peers[1], theirs)
-    assert sent(Propose, one.agree(claim.id)) == {}
-    assert claim_in(one.after(RIVAL_SECONDS)).term > rival
+    assert sent(Accept, one.agree(claim.id)) == {}
+    assert claim_in(one.after(RIVAL_SECONDS)).ballot > rival
 
 
 def test_another_owner_leaves_the_request_to_the_first_one() -> None:
@@ -194,9 +194,9 @@ def test_another_owner_leaves_the_request_to_the_first_one() -> None:
     one.name_ = next(it for it in names if one.owners_of(it)[1] == one.me)
     one.key = one.state.ring.locate(one.name_)[0]
     request = write(names=[one.name_], id=5, version=one.state.ring.version)
-    claim = next(iter(sent(Claim, one.receive(b"client", request)).values()))
-    rival = atomic.next_term(1, claim.term, OTHER)
-    effects = one.receive(one.peers[0], Outbid(claim.id, rival))
+    claim = next(iter(sent(Prepare, one.receive(b"client", request)).values()))
+    rival = atomic.next_ballot(1, claim.ballot, OTHER)
+    effects = one.receive(one.peers[0], Nack(claim.id, rival))
     (answer,) = of(e.Send, effects)
     assert isinstance(answer.message, m.Failed)
     assert answer.message.code == FailedCode.REGROUP
@@ -214,7 +214,7 @@ def test_without_a_majority_nothing_is_begun() -> None:
 def test_a_proposal_without_a_majority_is_uncertain() -> None:
     one = Coordinator()
     one.put()
-    proposal = sent(Propose, one.ask(write()))[one.peers[0]]
+    proposal = sent(Accept, one.ask(write()))[one.peers[0]]
     refused = m.Refused(proposal.id, RefusedReason.STORAGE, "full")
     one.durable()
     assert no_reply(one.receive(one.peers[0], refused))
@@ -235,10 +235,10 @@ def test_the_third_owner_is_asked_when_an_answer_is_late_or_bad() -> None:
     for late in (True, False):
         one = Coordinator()
         one.put()
-        ((asked, claim),) = sent(Claim, one.ask(read())).items()
+        ((asked, claim),) = sent(Prepare, one.ask(read())).items()
         refused = m.Refused(claim.id, RefusedReason.STORAGE, "damaged")
         effects = one.after(0.2) if late else one.receive(asked, refused)
-        ((spare, again),) = sent(Claim, effects).items()
+        ((spare, again),) = sent(Prepare, effects).items()
         assert (spare != asked, again) == (True, claim)
         assert done_in(one.agree(claim.id, one.peers.index(spare))).applied
 
@@ -306,8 +306,8 @@ def test_a_clock_ahead_does_not_stop_it() -> None:
     one = Coordinator()
     claim = claim_in(one.ask(write()))
     one.durable()
-    ahead = elsewhere(atomic.term_of(1, 0, OTHER), b"\0theirs", NOW + time_at(3_600_000))
-    proposal = sent(Propose, one.receive(one.peers[0], Claimed(claim.id, [ahead])))
+    ahead = elsewhere(atomic.ballot_of(1, 0, OTHER), b"\0theirs", NOW + time_at(3_600_000))
+    proposal = sent(Accept, one.receive(one.peers[0], Promise(claim.id, [ahead])))
     assert records.context_of(proposal[one.peers[0]].records[0])[ELSE] == NOW + time_at(3_600_000)
 
 
@@ -327,7 +327,7 @@ def test_the_application_of_another_member_asks_the_first_owner(up: list[int]) -
         assert failed(effects) == FailedCode.UNAVAILABLE
 
 
-def test_a_busy_first_owner_keeps_its_term() -> None:
+def test_a_busy_first_owner_keeps_its_ballot() -> None:
     """Another coordinator would have to claim the key, and then the first one again."""
     lone = SingleNode(5)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
@@ -361,7 +361,7 @@ def test_a_request_that_arrives_twice_is_served_once(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(dispatch, "SEEN_MAX", 2)
     one = Coordinator()
     requests = [read(names=[one.name_], id=id, version=one.state.ring.version) for id in (5, 6, 7)]
-    assert [bool(sent(Claim, one.receive(b"client", it))) for it in requests] == [True] * 3
+    assert [bool(sent(Prepare, one.receive(b"client", it))) for it in requests] == [True] * 3
     assert [one.receive(b"client", it) for it in requests] == [[]] * 3
 
 
@@ -381,12 +381,12 @@ def test_a_proposal_that_starts_again_is_recognised() -> None:
     """The owners changed while it was under way. It is applied once."""
     one = Coordinator()
     one.put(increment(1))
-    proposal = sent(Propose, one.ask(increment(1)))[one.peers[0]]
+    proposal = sent(Accept, one.ask(increment(1)))[one.peers[0]]
     one.durable()
     effects = one.refresh(one.peers[0], proposal.id, renewed(one.topology))
     claim = claim_in(effects)
     one.durable()
-    again = sent(Propose, one.agree(claim.id))[one.peers[0]]
+    again = sent(Accept, one.agree(claim.id))[one.peers[0]]
     one.durable()
     assert done_in(one.accept(again.id)).content == atomic.integer(2)
     assert one.held().content == atomic.integer(2)
@@ -401,12 +401,12 @@ def test_while_a_key_moves_old_and_new_owners_decide() -> None:
     partition = partition_of(one.key)
     targets = {partition: (one.me, *new)}
     one.learn(one.topology.begun(targets).joint([partition]))
-    claims = sent(Claim, one.ask(write()))
+    claims = sent(Prepare, one.ask(write()))
     one.durable()
     asked_of_old, asked_of_new = ([it for it in claims if it in group] for group in (old, new))
     id = next(iter(claims.values())).id
-    assert sent(Propose, one.receive(asked_of_old[0], m.DigestMatch(id))) == {}
-    proposals = sent(Propose, one.receive(asked_of_new[0], m.DigestMatch(id)))
+    assert sent(Accept, one.receive(asked_of_old[0], m.DigestMatch(id))) == {}
+    proposals = sent(Accept, one.receive(asked_of_new[0], m.DigestMatch(id)))
     assert set(proposals) == {*old, *new}
     one.durable()
     id = proposals[old[0]].id

@@ -15,13 +15,13 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, atomic
 from dynamokv.wire.messages.atomic import (
     ALONE,
+    Accept,
     AtomicBatch,
     AtomicBatchDone,
     AtomicDone,
     AtomicRequest,
-    Claim,
-    ClaimAll,
-    Propose,
+    Prepare,
+    PrepareAll,
     decode_outcome,
     encode_call,
 )
@@ -41,13 +41,15 @@ class Reader(Coordinator):
         names = (atomic_name(b"", b"%d" % number) for number in range(99))
         self.name_ = next(it for it in names if self.owners_of(it)[0] != self.me)
         self.key = self.state.ring.locate(self.name_)[0]
-        self.term = atomic.term_of(self.state.ring.version, 1, OTHER)
-        self.promise(self.term)
-        self.hold(elsewhere(self.term, b"\0value"))
+        self.ballot = atomic.ballot_of(self.state.ring.version, 1, OTHER)
+        self.promise(self.ballot)
+        self.hold(elsewhere(self.ballot, b"\0value"))
 
-    def promise(self, term: bytes) -> None:
-        """The coordinator of this term has claimed the partition."""
-        self.receive(self.peers[0], Claim(7, self.state.ring.version, 1_000, term, [self.key], [0]))
+    def promise(self, ballot: bytes) -> None:
+        """The coordinator of this ballot has claimed the partition."""
+        self.receive(
+            self.peers[0], Prepare(7, self.state.ring.version, 1_000, ballot, [self.key], [0])
+        )
         self.durable()
 
     def hold(self, record: bytes) -> None:
@@ -72,18 +74,18 @@ def told(effects: list[Effect]) -> list[AtomicDone | None]:
 
 def test_another_owner_confirms_what_this_one_holds() -> None:
     one = Reader()
-    claim = only(ClaimAll, one.read())
-    assert (claim.terms, claim.keys) == ([one.term], [one.key])
+    claim = only(PrepareAll, one.read())
+    assert (claim.ballots, claim.keys) == ([one.ballot], [one.key])
     assert claim.digests == [records.digest(one.store.newest(one.key))]
     assert [it and it.content for it in told(one.agree(claim.id))] == [b"\0value"] * 2
 
 
 def test_a_read_alone() -> None:
     one = Reader()
-    done = reply(one.agree(only(ClaimAll, one.read_alone()).id))
+    done = reply(one.agree(only(PrepareAll, one.read_alone()).id))
     assert isinstance(done, AtomicDone)
     assert (done.id, done.content) == (1, b"\0value")
-    one.state.terms.stored.clear()
+    one.state.ballots.stored.clear()
     assert failed(one.read_alone()) == FailedCode.REPEAT
     asked = one.step(e.Request(1, read(names=[one.name_], again=True)))
     assert set(sent(AtomicRequest, asked)) == {one.owners_of(one.name_)[0]}
@@ -92,23 +94,23 @@ def test_a_read_alone() -> None:
 def test_a_key_without_a_record_is_absent() -> None:
     one = Reader()
     del one.store.disk.rows[one.key]
-    found = told(one.agree(only(ClaimAll, one.read()).id))
+    found = told(one.agree(only(PrepareAll, one.read()).id))
     assert found == [AtomicDone(0, False, 0, b"", 0)] * 2
 
 
 def test_a_write_since_then_is_not_shown() -> None:
     """It may not be decided yet, and had not ended when the read began."""
     one = Reader()
-    claim = only(ClaimAll, one.read())
-    one.hold(elsewhere(one.term, b"\0next"))
+    claim = only(PrepareAll, one.read())
+    one.hold(elsewhere(one.ballot, b"\0next"))
     assert [it and it.content for it in told(one.agree(claim.id))] == [b"\0value"] * 2
 
 
-@pytest.mark.parametrize("term", [atomic.term_of(1, 0, OTHER), atomic.term_of(1, 2, OTHER)])
-def test_a_value_of_another_term_is_left_to_the_coordinator(term: bytes) -> None:
+@pytest.mark.parametrize("ballot", [atomic.ballot_of(1, 0, OTHER), atomic.ballot_of(1, 2, OTHER)])
+def test_a_value_of_another_ballot_is_left_to_the_coordinator(ballot: bytes) -> None:
     """It has to be proposed again before it is shown."""
     one = Reader()
-    one.hold(elsewhere(term, b"\0leftover"))
+    one.hold(elsewhere(ballot, b"\0leftover"))
     assert told(one.read()) == [None, None]
 
 
@@ -120,32 +122,32 @@ def test_a_value_from_before_a_move_is_left_to_the_coordinator() -> None:
 
 def test_a_partition_that_was_never_claimed_is_left_to_the_coordinator() -> None:
     one = Reader()
-    one.state.terms.stored.clear()
+    one.state.ballots.stored.clear()
     assert told(one.read()) == [None, None]
 
 
 def test_an_expired_value_is_left_to_the_coordinator() -> None:
     one = Reader()
     wall_ms = one.state.clock.wall_ms()
-    register = atomic.Register(one.term, 1, wall_ms + 500, 0, b"", b"\0value")
-    one.hold(elsewhere(one.term, b"", register=register))
-    assert told(one.agree(only(ClaimAll, one.read()).id)) != [None, None]
+    register = atomic.Register(one.ballot, 1, wall_ms + 500, 0, b"", b"\0value")
+    one.hold(elsewhere(one.ballot, b"", register=register))
+    assert told(one.agree(only(PrepareAll, one.read()).id)) != [None, None]
     one.wait(0.6)
-    assert told(one.agree(only(ClaimAll, one.read()).id)) == [None, None]
+    assert told(one.agree(only(PrepareAll, one.read()).id)) == [None, None]
 
 
 def test_without_a_majority_the_coordinator_reads() -> None:
     one = Reader()
-    ((first, claim),) = sent(ClaimAll, one.read()).items()
+    ((first, claim),) = sent(PrepareAll, one.read()).items()
     differs = m.Refused(claim.id, m.RefusedReason.DIFFERS, "")
-    ((second, _),) = sent(ClaimAll, one.receive(first, differs)).items()
+    ((second, _),) = sent(PrepareAll, one.receive(first, differs)).items()
     assert failed(one.receive(second, differs)) == FailedCode.REPEAT
 
 
 def test_a_silent_owner_is_not_waited_for() -> None:
     """Its link may live for seconds."""
     one = Reader()
-    ((first, claim),) = sent(ClaimAll, one.read_alone()).items()
+    ((first, claim),) = sent(PrepareAll, one.read_alone()).items()
     one.receive(first, m.Refused(claim.id, m.RefusedReason.DIFFERS, ""))
     assert failed(one.after(one.state.load.hedging.delay)) == FailedCode.REPEAT
 
@@ -161,7 +163,7 @@ def test_owners_that_are_all_late_get_half_of_the_time() -> None:
 
 def test_the_keys_move_during_a_read() -> None:
     one = Reader()
-    claim = only(ClaimAll, one.read())
+    claim = only(PrepareAll, one.read())
     effects = one.refresh(one.peers[0], claim.id, renewed(one.topology))
     assert failed(effects) == FailedCode.REPEAT
 
@@ -187,17 +189,17 @@ def test_a_node_that_owns_no_copy_asks_the_coordinator() -> None:
 # --- the coordinator ------------------------------------------------------------------------------
 
 
-def test_all_owners_promise_a_new_term() -> None:
+def test_all_owners_promise_a_new_ballot() -> None:
     """Two of them would be enough for a write, but the third one could read nothing."""
     one = Coordinator()
-    assert set(sent(Claim, one.ask(write()))) == set(one.peers)
+    assert set(sent(Prepare, one.ask(write()))) == set(one.peers)
     one.put()
-    assert len(sent(Claim, one.ask(read()))) == 1
+    assert len(sent(Prepare, one.ask(read()))) == 1
 
 
 @pytest.mark.parametrize("together", [False, True])
 @pytest.mark.parametrize("how", ["waits", "is cancelled", "is late", "lost its links"])
-def test_a_proposal_that_the_own_disk_refused_ends_the_term(together: bool, how: str) -> None:
+def test_a_proposal_that_the_own_disk_refused_ends_the_ballot(together: bool, how: str) -> None:
     """The other owners may hold and show it, also if its request has ended before that. So the next
     write has to look for it."""
     one = Coordinator()
@@ -219,8 +221,8 @@ def test_a_proposal_that_the_own_disk_refused_ends_the_term(together: bool, how:
     one.state.health.on_disk(takes_writes=True)  # there is room again
     one.state.peers.full.clear()
     effects = one.ask(increment(1))
-    assert sent(Propose, effects) == {}
-    assert claim_in(effects).term > one.held().term
+    assert sent(Accept, effects) == {}
+    assert claim_in(effects).ballot > one.held().ballot
 
 
 # --- an owner that has lost something -------------------------------------------------------------
@@ -230,27 +232,27 @@ def test_an_owner_that_could_not_read_a_row_confirms_nothing() -> None:
     """Another owner, which has missed the last write, may have restored the row."""
     one = Reader()
     older = one.store.newest(one.key)
-    one.hold(elsewhere(one.term, b"\0next", time=NOW + 5))
+    one.hold(elsewhere(one.ballot, b"\0next", time=NOW + 5))
     one.store.disk.damaged.add(one.key)
     assert failed(one.read_alone()) == FailedCode.REPEAT
     one.receive(one.peers[1], m.Replicate(0, one.state.ring.version, 1_000, [one.key], [older]))
     one.durable()
     one.state.trees.unreadable.clear()
     one.state.health.on_caught_up([*one.state.health.doubt.partitions])
-    assert sent(ClaimAll, one.read_alone()) == {}
+    assert sent(PrepareAll, one.read_alone()) == {}
 
 
-def test_reads_of_a_damaged_row_refuse_no_later_term() -> None:
+def test_reads_of_a_damaged_row_refuse_no_later_ballot() -> None:
     """Otherwise each of them would hold up all atomic keys of the ring."""
     one = Reader()
     one.store.disk.damaged.add(one.key)
     partition, version, promised = partition_of(one.key), one.state.ring.version, []
     for id in (8, 9):
         one.receive(one.peers[0], m.Fetch(id, version, 1_000, [one.key], []))
-        promised.append(one.state.terms.promised_in(partition, version))
+        promised.append(one.state.ballots.promised_in(partition, version))
         one.wait(1)
         one.state.hybrid.tick(one.state.clock.wall_ms())
-    assert promised[0] == promised[1] > one.term
+    assert promised[0] == promised[1] > one.ballot
 
 
 def asked(cluster: Cluster, process: Process, request: AtomicRequest) -> int:

@@ -12,13 +12,18 @@ from collections.abc import Callable
 from itertools import combinations
 from random import Random
 
-from dynamokv.protocol.membership.agreeing.paxos import Acceptor, AcceptorState, Chosen, Proposer
+from dynamokv.protocol.membership.agreeing.paxos import (
+    AcceptorState,
+    Chosen,
+    RingAcceptor,
+    RingProposer,
+)
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.votes import (
     NO_BALLOT,
-    Accept,
     Outvoted,
-    Prepare,
+    RingAccept,
+    RingPrepare,
     Superseded,
     VoteAnswer,
     VoteRequest,
@@ -41,9 +46,9 @@ class Process:
         self.start()
 
     def start(self) -> None:
-        self.acceptor = Acceptor(self.disk)
+        self.acceptor = RingAcceptor(self.disk)
         self.unsynced: list[tuple[AcceptorState, Callable[[], None]]] = []
-        self.proposer: Proposer | None = None
+        self.proposer: RingProposer | None = None
         self.epoch = 0  # Of the proposer.
         self.refused = NO_BALLOT
 
@@ -121,7 +126,7 @@ class Network:
 
         def begin() -> None:
             voters = self.voters(prepare.epoch, value)
-            process.proposer, process.epoch = Proposer(prepare, value, voters), prepare.epoch
+            process.proposer, process.epoch = RingProposer(prepare, value, voters), prepare.epoch
             self.send(process, process.proposer.requests())
 
         process.unsynced.append((state, begin))
@@ -132,7 +137,7 @@ class Network:
         self.messages += [(sender, self.processes[name], request) for name, request in requests]
 
     def arrive(self, sender: Process, receiver: Process, message: VoteRequest | VoteAnswer) -> None:
-        if isinstance(message, (Prepare, Accept)):
+        if isinstance(message, (RingPrepare, RingAccept)):
             self.vote(sender, receiver, message)
         elif receiver.proposer is not None and receiver.proposer.outcome is None:
             self.send(receiver, receiver.proposer.receive(sender.name, message))
@@ -153,7 +158,7 @@ class Network:
             reply = voter, proposer, answer
             voter.unsynced.append((state, lambda: self.messages.append(reply)))
 
-    def conclude(self, process: Process, proposer: Proposer) -> None:
+    def conclude(self, process: Process, proposer: RingProposer) -> None:
         match proposer.outcome:
             case Chosen(value):
                 self.seen["chosen"] += 1

@@ -18,7 +18,14 @@ from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.ring import record_codec
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.votes import Accept, Accepted, Outvoted, Prepare, Promise, Superseded
+from dynamokv.wire.messages.votes import (
+    Outvoted,
+    RingAccept,
+    RingAccepted,
+    RingPrepare,
+    RingPromise,
+    Superseded,
+)
 from dynamokv.wire.stored import keys as row_keys
 from tests.protocol.membership.changing_ring import ChangingRing, phases, record_of
 from tests.protocol.single_node import SingleNode, of, sent
@@ -38,10 +45,10 @@ class Voting(SingleNode):
     def ballots(self) -> Ballots:
         return self.node.life.ballots
 
-    def propose(self, value: bytes = b"value") -> dict[bytes, Prepare]:
+    def propose(self, value: bytes = b"value") -> dict[bytes, RingPrepare]:
         """Begin an attempt. Returns what the other voters are asked."""
         effects = self._perform(self.ballots.propose(value))
-        assert not sent(Prepare, effects), "the ballot is not durable yet"
+        assert not sent(RingPrepare, effects), "the ballot is not durable yet"
         (write,) = of(e.Write, effects)
         assert write.synced
         assert write.rows[0][0] == row_keys.VOTES_ROW
@@ -51,7 +58,7 @@ class Voting(SingleNode):
             assert not isinstance(after, e.Send)
             asked += self.step(after)
         self.durable()
-        return sent(Prepare, asked)
+        return sent(RingPrepare, asked)
 
 
 def test_a_ballot_is_durable_before_anyone_is_asked() -> None:
@@ -78,12 +85,12 @@ def test_questions_are_repeated_and_an_attempt_ends() -> None:
     assert voting.ballots.tick(voting.state.clock.monotonic()) == []
     voting.wait(REPEAT_SECONDS)
     effects = voting.ballots.tick(voting.state.clock.monotonic())
-    assert set(sent(Prepare, effects)) == {answered, silent}
+    assert set(sent(RingPrepare, effects)) == {answered, silent}
     voting.wait(ATTEMPT_SECONDS)
     assert voting.ballots.tick(voting.state.clock.monotonic()) == []
     assert not voting.ballots.is_busy
     assert voting.ballots.due == math.inf
-    late = voting.receive(answered, Promise(1, ballot, b"", b""))
+    late = voting.receive(answered, RingPromise(1, ballot, b"", b""))
     assert late == [], "it is over"
 
 
@@ -108,15 +115,18 @@ def test_a_voter_that_knows_more_is_asked_for_it() -> None:
 
 def test_a_ballot_of_an_earlier_epoch_begins_nothing() -> None:
     voting = Voting()
-    assert voting.ballots.on_ballot_stored(e.BallotStored(Prepare(1, HIGH))) == []
+    assert voting.ballots.on_ballot_stored(e.BallotStored(RingPrepare(1, HIGH))) == []
     voting.ballots.propose(b"value")
-    assert voting.ballots.on_ballot_stored(e.BallotStored(Prepare(7, HIGH))) == []
+    assert voting.ballots.on_ballot_stored(e.BallotStored(RingPrepare(7, HIGH))) == []
 
 
 def test_a_vote_is_durable_before_it_is_answered() -> None:
     voting = Voting()
     peer = voting.peers[0]
-    for request, kind in ((Prepare(1, HIGH), Promise), (Accept(1, HIGH, b"value"), Accepted)):
+    for request, kind in (
+        (RingPrepare(1, HIGH), RingPromise),
+        (RingAccept(1, HIGH, b"value"), RingAccepted),
+    ):
         assert sent(kind, voting.receive(peer, request)) == {}
         assert sent(kind, voting.durable(failing="DiskFull")) == {}, "a refused vote is no vote"
         voting.receive(peer, request)
@@ -128,16 +138,16 @@ def test_a_vote_is_durable_before_it_is_answered() -> None:
 def test_refusals_need_no_disk() -> None:
     voting = Voting()
     peer = voting.peers[0]
-    voting.receive(peer, Prepare(1, HIGH))
-    assert set(sent(Outvoted, voting.receive(peer, Prepare(1, HIGH[:3])))) == {peer}
-    assert set(sent(Superseded, voting.receive(peer, Prepare(0, HIGH)))) == {peer}
+    voting.receive(peer, RingPrepare(1, HIGH))
+    assert set(sent(Outvoted, voting.receive(peer, RingPrepare(1, HIGH[:3])))) == {peer}
+    assert set(sent(Superseded, voting.receive(peer, RingPrepare(0, HIGH)))) == {peer}
 
 
 def test_an_own_attempt_that_its_own_vote_refuses_ends() -> None:
     """Another proposer had a higher ballot promised while this one was being written."""
     voting = Voting()
     voting._perform(voting.ballots.propose(b"value"))
-    voting.receive(voting.peers[0], Prepare(1, HIGH))
+    voting.receive(voting.peers[0], RingPrepare(1, HIGH))
     voting.durable()
     voting.wait(RIVAL_SECONDS)
     voting.ballots.tick(voting.state.clock.monotonic())
@@ -188,7 +198,7 @@ def test_moves_are_proposed_again_after_a_lost_ballot() -> None:
 
     record = record_of(leader)
     rival = next(voter for voter in record.voters if voter != leader.state.node_id)
-    question = Prepare(record.epoch, (99).to_bytes(8) + rival)
+    question = RingPrepare(record.epoch, (99).to_bytes(8) + rival)
     for member in ring.members:
         if member is not leader:
             member.feed(e.Received(rival, question))

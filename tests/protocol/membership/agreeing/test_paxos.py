@@ -10,15 +10,20 @@ from collections import Counter
 
 import pytest
 
-from dynamokv.protocol.membership.agreeing.paxos import Acceptor, AcceptorState, Chosen, Proposer
+from dynamokv.protocol.membership.agreeing.paxos import (
+    AcceptorState,
+    Chosen,
+    RingAcceptor,
+    RingProposer,
+)
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.votes import (
     NO_BALLOT,
-    Accept,
-    Accepted,
     Outvoted,
-    Prepare,
-    Promise,
+    RingAccept,
+    RingAccepted,
+    RingPrepare,
+    RingPromise,
     Superseded,
     VoteAnswer,
     VoteRequest,
@@ -32,33 +37,35 @@ def ballot(counter: int, node: bytes = b"n") -> bytes:
     return counter.to_bytes(8) + node
 
 
-def promise(accepted: bytes = NO_BALLOT, value: bytes = b"") -> Promise:
-    return Promise(4, ballot(5), accepted, value)
+def promise(accepted: bytes = NO_BALLOT, value: bytes = b"") -> RingPromise:
+    return RingPromise(4, ballot(5), accepted, value)
 
 
-def proposer(voters: list[bytes], value: bytes = b"mine") -> Proposer:
-    return Proposer(Prepare(4, ballot(5)), value, voters)
+def proposer(voters: list[bytes], value: bytes = b"mine") -> RingProposer:
+    return RingProposer(RingPrepare(4, ballot(5)), value, voters)
 
 
 # --- a voter --------------------------------------------------------------------------------------
 
 
 def test_a_voter_promises_and_accepts_and_returns_what_must_be_durable_first() -> None:
-    acceptor = Acceptor(AcceptorState(4))
-    assert acceptor.receive(Prepare(4, ballot(1))) == (
+    acceptor = RingAcceptor(AcceptorState(4))
+    assert acceptor.receive(RingPrepare(4, ballot(1))) == (
         AcceptorState(4, ballot(1)),
-        Promise(4, ballot(1), NO_BALLOT, b""),
+        RingPromise(4, ballot(1), NO_BALLOT, b""),
     )
     accepted = AcceptorState(4, ballot(1), ballot(1), b"value")
-    answer = Accepted(4, ballot(1))
-    assert acceptor.receive(Accept(4, ballot(1), b"value")) == (accepted, answer)
+    answer = RingAccepted(4, ballot(1))
+    assert acceptor.receive(RingAccept(4, ballot(1), b"value")) == (accepted, answer)
     assert acceptor.state == accepted
 
 
-@pytest.mark.parametrize("request_", [Prepare(4, ballot(1)), Accept(4, ballot(1), b"value")])
+@pytest.mark.parametrize(
+    "request_", [RingPrepare(4, ballot(1)), RingAccept(4, ballot(1), b"value")]
+)
 def test_a_repeated_request_waits_for_the_disk_like_the_first(request_: VoteRequest) -> None:
     """The first answer may still wait, so the second one must not overtake the state."""
-    acceptor = Acceptor(AcceptorState(4))
+    acceptor = RingAcceptor(AcceptorState(4))
     first = acceptor.receive(request_)
     assert first is not None
     assert first[0] is not None
@@ -67,66 +74,66 @@ def test_a_repeated_request_waits_for_the_disk_like_the_first(request_: VoteRequ
 
 def test_a_voter_that_comes_back_tells_what_it_accepted_and_keeps_its_promise() -> None:
     state = AcceptorState(4, ballot(3), ballot(2), b"value")
-    answer = Promise(4, ballot(4), ballot(2), b"value")
-    assert Acceptor(state).receive(Prepare(4, ballot(4))) == (
+    answer = RingPromise(4, ballot(4), ballot(2), b"value")
+    assert RingAcceptor(state).receive(RingPrepare(4, ballot(4))) == (
         state._replace(promised=ballot(4)),
         answer,
     )
     refused = Outvoted(4, ballot(2), ballot(3))
-    assert Acceptor(state).receive(Prepare(4, ballot(2))) == (None, refused)
-    assert Acceptor(state).receive(Accept(4, ballot(2), b"value")) == (None, refused)
+    assert RingAcceptor(state).receive(RingPrepare(4, ballot(2))) == (None, refused)
+    assert RingAcceptor(state).receive(RingAccept(4, ballot(2), b"value")) == (None, refused)
 
 
 def test_accepting_a_higher_ballot_promises_it() -> None:
-    acceptor = Acceptor(AcceptorState(4, ballot(1)))
-    acceptor.receive(Accept(4, ballot(3), b"value"))
-    assert acceptor.receive(Prepare(4, ballot(2))) == (None, Outvoted(4, ballot(2), ballot(3)))
+    acceptor = RingAcceptor(AcceptorState(4, ballot(1)))
+    acceptor.receive(RingAccept(4, ballot(3), b"value"))
+    assert acceptor.receive(RingPrepare(4, ballot(2))) == (None, Outvoted(4, ballot(2), ballot(3)))
 
 
 def test_node_ids_decide_between_equal_counters() -> None:
-    acceptor = Acceptor(AcceptorState(4, ballot(1, b"y")))
-    assert acceptor.receive(Prepare(4, ballot(1, b"x"))) == (
+    acceptor = RingAcceptor(AcceptorState(4, ballot(1, b"y")))
+    assert acceptor.receive(RingPrepare(4, ballot(1, b"x"))) == (
         None,
         Outvoted(4, ballot(1, b"x"), ballot(1, b"y")),
     )
-    assert acceptor.receive(Prepare(4, ballot(1, b"z"))) is not None
+    assert acceptor.receive(RingPrepare(4, ballot(1, b"z"))) is not None
     assert acceptor.state.promised == ballot(1, b"z")
 
 
 def test_a_voter_with_a_newer_record_refuses_and_names_its_epoch() -> None:
-    acceptor = Acceptor(AcceptorState(4))
+    acceptor = RingAcceptor(AcceptorState(4))
     acceptor.adopt(6)
-    assert acceptor.receive(Prepare(4, ballot(9))) == (None, Superseded(6))
-    assert acceptor.receive(Accept(5, ballot(9), b"value")) == (None, Superseded(6))
+    assert acceptor.receive(RingPrepare(4, ballot(9))) == (None, Superseded(6))
+    assert acceptor.receive(RingAccept(5, ballot(9), b"value")) == (None, Superseded(6))
     assert acceptor.state == AcceptorState(6)
 
 
 def test_a_voter_with_an_older_record_fetches_the_newer_one_first() -> None:
     voted = AcceptorState(4, ballot(3), ballot(3), b"record 5")
-    acceptor = Acceptor(voted)
-    assert acceptor.receive(Prepare(5, ballot(1))) is None
+    acceptor = RingAcceptor(voted)
+    assert acceptor.receive(RingPrepare(5, ballot(1))) is None
     assert acceptor.state == voted
     acceptor.adopt(5)
-    answer = Promise(5, ballot(1), NO_BALLOT, b"")
-    assert acceptor.receive(Prepare(5, ballot(1))) == (AcceptorState(5, ballot(1)), answer)
+    answer = RingPromise(5, ballot(1), NO_BALLOT, b"")
+    assert acceptor.receive(RingPrepare(5, ballot(1))) == (AcceptorState(5, ballot(1)), answer)
 
 
 @pytest.mark.parametrize("epoch", [3, 4])
 def test_a_record_that_is_not_newer_leaves_the_votes(epoch: int) -> None:
     voted = AcceptorState(4, ballot(3), ballot(3), b"value")
-    acceptor = Acceptor(voted)
+    acceptor = RingAcceptor(voted)
     acceptor.adopt(epoch)
     assert acceptor.state == voted
 
 
 def test_a_new_ballot_is_above_all_that_is_known_and_is_remembered_before_it_is_used() -> None:
-    acceptor = Acceptor(AcceptorState(4, ballot(3, b"other")))
+    acceptor = RingAcceptor(AcceptorState(4, ballot(3, b"other")))
     state, prepare = acceptor.new_ballot(NodeId(b"n"))
-    assert prepare == Prepare(4, ballot(4))
+    assert prepare == RingPrepare(4, ballot(4))
     assert state == AcceptorState(4, ballot(4))
     # After a crash, the same process must not use it for another value.
-    assert Acceptor(state).new_ballot(NodeId(b"n"))[1] == Prepare(4, ballot(5))
-    assert acceptor.new_ballot(NodeId(b"n"), above=ballot(8, b"z"))[1] == Prepare(4, ballot(9))
+    assert RingAcceptor(state).new_ballot(NodeId(b"n"))[1] == RingPrepare(4, ballot(5))
+    assert acceptor.new_ballot(NodeId(b"n"), above=ballot(8, b"z"))[1] == RingPrepare(4, ballot(9))
 
 
 # --- a proposer -----------------------------------------------------------------------------------
@@ -136,15 +143,15 @@ def test_a_new_ballot_is_above_all_that_is_known_and_is_remembered_before_it_is_
 def test_a_majority_promises_and_a_majority_accepts(count: int, majority: int) -> None:
     voters = [bytes([65 + at]) for at in range(count)]
     attempt = proposer(voters)
-    assert attempt.requests() == [(voter, Prepare(4, ballot(5))) for voter in voters]
+    assert attempt.requests() == [(voter, RingPrepare(4, ballot(5))) for voter in voters]
     for voter in voters[: majority - 1]:
         assert attempt.receive(voter, promise()) == []
-    accept = [(voter, Accept(4, ballot(5), b"mine")) for voter in voters]
+    accept = [(voter, RingAccept(4, ballot(5), b"mine")) for voter in voters]
     assert attempt.receive(voters[majority - 1], promise()) == accept
     for voter in voters[: majority - 1]:
-        assert attempt.receive(voter, Accepted(4, ballot(5))) == []
+        assert attempt.receive(voter, RingAccepted(4, ballot(5))) == []
         assert attempt.outcome is None
-    assert attempt.receive(voters[majority - 1], Accepted(4, ballot(5))) == []
+    assert attempt.receive(voters[majority - 1], RingAccepted(4, ballot(5))) == []
     assert attempt.outcome == Chosen(b"mine")
     assert attempt.requests() == []
 
@@ -152,7 +159,7 @@ def test_a_majority_promises_and_a_majority_accepts(count: int, majority: int) -
 def test_an_outcome_is_final() -> None:
     attempt = proposer([A])
     attempt.receive(A, promise())
-    attempt.receive(A, Accepted(4, ballot(5)))
+    attempt.receive(A, RingAccepted(4, ballot(5)))
     late: list[VoteAnswer] = [Outvoted(4, ballot(5), ballot(7)), Superseded(5)]
     for answer in late:
         assert attempt.receive(A, answer) == []
@@ -161,13 +168,13 @@ def test_an_outcome_is_final() -> None:
 
 def test_a_voter_counts_once_and_others_do_not_count() -> None:
     attempt = proposer([A, B, C, A, A])
-    assert attempt.requests() == [(voter, Prepare(4, ballot(5))) for voter in (A, B, C)]
+    assert attempt.requests() == [(voter, RingPrepare(4, ballot(5))) for voter in (A, B, C)]
     for voter in (A, A, b"no voter"):
         assert attempt.receive(voter, promise()) == []
-    assert attempt.requests() == [(voter, Prepare(4, ballot(5))) for voter in (B, C)]
+    assert attempt.requests() == [(voter, RingPrepare(4, ballot(5))) for voter in (B, C)]
     assert len(attempt.receive(B, promise())) == 3
     for voter in (A, A, b"no voter"):
-        attempt.receive(voter, Accepted(4, ballot(5)))
+        attempt.receive(voter, RingAccepted(4, ballot(5)))
     assert attempt.outcome is None
 
 
@@ -180,9 +187,9 @@ def test_a_proposer_completes_the_value_with_the_highest_ballot(order: tuple[byt
     }
     attempt = proposer([A, B, C, b"d", b"e"])
     sent = [attempt.receive(voter, found[voter]) for voter in order][-1]
-    assert {request for _, request in sent} == {Accept(4, ballot(5), b"newer")}
+    assert {request for _, request in sent} == {RingAccept(4, ballot(5), b"newer")}
     for voter in order:
-        attempt.receive(voter, Accepted(4, ballot(5)))
+        attempt.receive(voter, RingAccepted(4, ballot(5)))
     assert attempt.outcome == Chosen(b"newer")
 
 
@@ -208,18 +215,18 @@ def test_a_proposer_with_an_old_record_ends_and_hears_the_newer_epoch() -> None:
 @pytest.mark.parametrize(
     "late",
     [
-        Promise(3, ballot(5), NO_BALLOT, b""),
-        Promise(4, ballot(4), NO_BALLOT, b""),
+        RingPromise(3, ballot(5), NO_BALLOT, b""),
+        RingPromise(4, ballot(4), NO_BALLOT, b""),
         Outvoted(3, ballot(5), ballot(9)),
         Outvoted(4, ballot(4), ballot(9)),
-        Accepted(4, ballot(5)),
+        RingAccepted(4, ballot(5)),
     ],
 )
 def test_answers_to_other_requests_are_ignored(late: VoteAnswer) -> None:
     attempt = proposer([A])
     assert attempt.receive(A, late) == []
     assert attempt.outcome is None
-    assert attempt.requests() == [(A, Prepare(4, ballot(5)))]
+    assert attempt.requests() == [(A, RingPrepare(4, ballot(5)))]
 
 
 def test_a_late_promise_changes_no_value() -> None:
@@ -227,7 +234,7 @@ def test_a_late_promise_changes_no_value() -> None:
     for voter in (A, B):
         attempt.receive(voter, promise())
     assert attempt.receive(C, promise(ballot(3), b"late")) == []
-    assert attempt.requests() == [(voter, Accept(4, ballot(5), b"mine")) for voter in (A, B, C)]
+    assert attempt.requests() == [(voter, RingAccept(4, ballot(5), b"mine")) for voter in (A, B, C)]
 
 
 # --- each rule, and a history that needs it -------------------------------------------------------
@@ -240,13 +247,13 @@ def play(history: str) -> dict[int, set[bytes]]:
     B crashes, and comes back with what was durable. ``B+``: B learns of record 1.
     """
     disks = {name: AcceptorState(0) for name in "ABC"}
-    acceptors = {name: Acceptor(state) for name, state in disks.items()}
-    attempts: dict[str, Proposer] = {}
+    acceptors = {name: RingAcceptor(state) for name, state in disks.items()}
+    attempts: dict[str, RingProposer] = {}
     chosen: dict[int, set[bytes]] = {}
     for step in history.split():
         name = step[0]
         if step[1] == "!":
-            acceptors[name] = Acceptor(disks[name])
+            acceptors[name] = RingAcceptor(disks[name])
             continue
         if step[1] == "+":
             acceptors[name].adopt(1)
@@ -254,7 +261,7 @@ def play(history: str) -> dict[int, set[bytes]]:
         attempt, _, voters = step.partition(">")
         if attempt not in attempts:
             disks[name], prepare = acceptors[name].new_ballot(NodeId(name.encode()))
-            attempts[attempt] = Proposer(prepare, attempt.encode(), [b"A", b"B", b"C"])
+            attempts[attempt] = RingProposer(prepare, attempt.encode(), [b"A", b"B", b"C"])
         for voter in voters:
             request = dict(attempts[attempt].requests()).get(voter.encode())
             vote = acceptors[voter].receive(request) if request is not None else None

@@ -24,7 +24,13 @@ from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason
-from dynamokv.wire.messages.votes import Accept, Accepted, Prepare, Promise, Superseded
+from dynamokv.wire.messages.votes import (
+    RingAccept,
+    RingAccepted,
+    RingPrepare,
+    RingPromise,
+    Superseded,
+)
 from tests.protocol.cluster import plain_cluster
 from tests.protocol.joining import (
     HERE,
@@ -279,28 +285,28 @@ def test_a_seed_stands_once_while_the_votes_are_under_way():
     bench.wait(FOUND_GRACE_SECONDS)
     bench.receive(ROUTE, request(1))
     bench.after(TICK)
-    ballot = sent(Prepare, bench.durable())[LINK].ballot
+    ballot = sent(RingPrepare, bench.durable())[LINK].ballot
     bench.after(TICK)
     assert bench.durable() == []
 
-    accept = sent(Accept, bench.receive(LINK, Promise(0, ballot, b"", b"")))[LINK]
+    accept = sent(RingAccept, bench.receive(LINK, RingPromise(0, ballot, b"", b"")))[LINK]
     assert accept.value == HERE.encode()
     assert decided(bench.durable()) is None
-    assert decided(bench.receive(LINK, Accepted(0, ballot)))
+    assert decided(bench.receive(LINK, RingAccepted(0, ballot)))
 
 
 @pytest.mark.slow
 def test_a_seed_votes_about_nothing_but_the_founder():
     bench = seeking(founder=False)
-    assert bench.receive(ROUTE, Prepare(1, b"ballot")) == []
-    bench.receive(ROUTE, Prepare(0, b"ballot"))
-    assert bench.durable() == [e.Send(ROUTE, Promise(0, b"ballot", b"", b""))]
+    assert bench.receive(ROUTE, RingPrepare(1, b"ballot")) == []
+    bench.receive(ROUTE, RingPrepare(0, b"ballot"))
+    assert bench.durable() == [e.Send(ROUTE, RingPromise(0, b"ballot", b"", b""))]
 
 
 @pytest.mark.parametrize("epoch", [0, 1])
 def test_only_votes_about_the_founder_travel_without_a_ring_tag(epoch):
     """Another process at the address of a voter must not vote about a record in its place."""
-    for vote in (Prepare(epoch, b""), Accepted(epoch, b""), Superseded(epoch)):
+    for vote in (RingPrepare(epoch, b""), RingAccepted(epoch, b""), Superseded(epoch)):
         assert m.needs_no_ring(vote) == (epoch == 0)
 
 

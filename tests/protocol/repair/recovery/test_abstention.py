@@ -7,7 +7,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
 from dynamokv.protocol.replica.doubt import Cause, PartitionsInDoubt
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.atomic import Claim
+from dynamokv.wire.messages.atomic import Prepare
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import DOUBT_ROW, partition_of
 from tests.protocol.fakes import Store
@@ -50,7 +50,7 @@ def test_it_shows_and_coordinates_nothing():
     lone = in_doubt()
     for message in (
         m.Fetch(1, 1, 500, [lone.row], []),
-        Claim(2, 1, 500, b"\xff" * 24, [lone.row], []),
+        Prepare(2, 1, 500, b"\xff" * 24, [lone.row], []),
         m.Scan(3, 1, 500, True, b"\0\0\0", 8, b""),
         get_request(id=4),
         put_request(id=5),

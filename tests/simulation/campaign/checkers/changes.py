@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dynamokv.protocol.base import effects as e
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.votes import Accept, Accepted, Prepare, Promise
+from dynamokv.wire.messages.votes import RingAccept, RingAccepted, RingPrepare, RingPromise
 
 
 class ChangeChecks:
@@ -24,8 +24,10 @@ class ChangeChecks:
         self._report = report
         self._stored: set[tuple[Process, int, int]] = set()
         self._checks = {
-            **dict.fromkeys((Prepare, Accept), _asks_no_voter),
-            **dict.fromkeys((Promise, Accepted), lambda *_: "votes before its disk has the vote"),
+            **dict.fromkeys((RingPrepare, RingAccept), _asks_no_voter),
+            **dict.fromkeys(
+                (RingPromise, RingAccepted), lambda *_: "votes before its disk has the vote"
+            ),
             m.CopyReport: self._reports_early,
         }
 

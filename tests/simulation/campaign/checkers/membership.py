@@ -209,7 +209,7 @@ class MembersAgree(Checker):
             return
         if kind not in SERVING and kind not in COMPARING:
             return
-        if type(event) in (e.ClaimStored, e.Confirm):
+        if type(event) in (e.PromiseStored, e.Confirm):
             return  # it was served when the claim came, and waited for the disk
         asked: Any = event.message if type(event) is e.Received else None
         answers = getattr(message, "id", 0)

@@ -6,22 +6,22 @@ from itertools import count
 import pytest
 
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.paxos import survey
+from dynamokv.protocol.extensions.paxos import partition_prepare as survey
 from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import (
+    Accept,
+    AcceptAll,
     AtomicBatch,
-    Claim,
-    ClaimAll,
-    Claimed,
-    Outbid,
-    Propose,
-    ProposeAll,
+    Nack,
+    Prepare,
+    PrepareAll,
+    Promise,
     encode_call,
 )
-from dynamokv.wire.messages.submissions import Proposal
+from dynamokv.wire.messages.submissions import SubmittedAccept
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of, partition_range
 from tests.protocol.extensions.paxos.coordinating import (
@@ -34,7 +34,7 @@ from tests.protocol.extensions.paxos.coordinating import (
 from tests.protocol.extensions.paxos.requests import delete, increment, read, touch, write
 from tests.protocol.single_node import NOW, no_reply, of, only, sent
 
-EARLIER = atomic.term_of(1, 1, bytes(8))
+EARLIER = atomic.ballot_of(1, 1, bytes(8))
 FIVE = elsewhere(EARLIER, atomic.integer(5))
 
 
@@ -57,7 +57,7 @@ class Surveyor(Coordinator):
     def claim_new_key(self):
         """Returns the effects of the promise that completes a majority. Goes on to another key."""
         self.next_key()
-        claims = sent(Claim, self.ask(write()))
+        claims = sent(Prepare, self.ask(write()))
         self.durable()
         for peer in self.peers[: len(self.peers) // 2]:
             effects = self.receive(peer, m.DigestMatch(next(iter(claims.values())).id))
@@ -75,12 +75,12 @@ class Surveyor(Coordinator):
         return self.receive(self.peers[peer], m.Scanned(scan.id, following, list(rows), heads))
 
     def finish(self, scan, rows=None, peer=0):
-        return self.agree(only(ClaimAll, self.show(scan, rows, peer=peer)).id, peer)
+        return self.agree(only(PrepareAll, self.show(scan, rows, peer=peer)).id, peer)
 
     def proposes_at_once(self, request=None):
         effects = self.ask(request or increment(1))
-        assert bool(sent(Propose, effects)) != bool(sent(Claim, effects))
-        return bool(sent(Propose, effects))
+        assert bool(sent(Accept, effects)) != bool(sent(Prepare, effects))
+        return bool(sent(Accept, effects))
 
     def ask_all(self, *requests):
         """Each request is for the next key."""
@@ -120,8 +120,8 @@ def test_a_first_write_takes_one_round_trip(members):
         for name, call in FIRST_WRITES.items():
             questions.clear()
             assert all(call(ring[number % members], f"key {number}") for number in range(10))
-            rounds = [questions[kind] for kind in (Claim, ClaimAll, m.Scan, Propose)]
-            rounds[-1] += questions[Proposal]
+            rounds = [questions[kind] for kind in (Prepare, PrepareAll, m.Scan, Accept)]
+            rounds[-1] += questions[SubmittedAccept]
             assert rounds == [0, 0, 0, 10 if members > 1 else 0], name
 
 
@@ -131,15 +131,15 @@ def test_a_survey_lists_the_atomic_keys_of_the_owner_that_promised():
     ((peer, scan),) = sent(m.Scan, effects).items()
     assert (peer, scan.own, list(scan.partitions)) == (one.peers[0], True, [one.partition])
     assert one.row_of(b"\x7f")[2:] < scan.start[2:] < one.key[2:]
-    confirmation = only(ClaimAll, one.show(scan))
-    assert confirmation.terms == [sent(Propose, effects)[peer].term]
+    confirmation = only(PrepareAll, one.show(scan))
+    assert confirmation.ballots == [sent(Accept, effects)[peer].ballot]
 
 
 def test_a_key_is_not_new_before_the_list_is_confirmed():
     one = Surveyor()
     scan = one.begin()
     assert not one.proposes_at_once()
-    confirmation = only(ClaimAll, one.show(scan))
+    confirmation = only(PrepareAll, one.show(scan))
     assert not one.proposes_at_once()
     one.agree(confirmation.id)
     assert one.proposes_at_once()
@@ -147,7 +147,7 @@ def test_a_key_is_not_new_before_the_list_is_confirmed():
 
 def test_the_list_of_an_owner_that_lost_something_does_not_count():
     one = Surveyor()
-    confirmation = only(ClaimAll, one.show(one.begin()))
+    confirmation = only(PrepareAll, one.show(one.begin()))
     one.receive(one.peers[0], m.Refused(confirmation.id, m.RefusedReason.DIFFERS, "restarted"))
     assert not one.proposes_at_once()
 
@@ -156,25 +156,25 @@ def test_a_value_that_the_coordinator_missed_is_built_upon():
     one = Surveyor()
     scan = one.begin()
     one.finish(scan, {one.key: FIVE})
-    ((peer, claim),) = sent(Claim, one.ask(increment(1))).items()
-    one.receive(peer, Claimed(claim.id, [FIVE]))
+    ((peer, claim),) = sent(Prepare, one.ask(increment(1))).items()
+    one.receive(peer, Promise(claim.id, [FIVE]))
     assert one.held().content == atomic.integer(6)
     one.next_key()
     assert one.proposes_at_once()
 
 
-def test_a_value_of_an_earlier_term_needs_no_claim_if_no_owner_has_a_later_one():
+def test_a_value_of_an_earlier_ballot_needs_no_claim_if_no_owner_has_a_later_one():
     one = Surveyor()
     scan = one.begin()
     one.store.rows[one.key] = FIVE
     assert not one.proposes_at_once()
     one.finish(scan, {one.key: FIVE})
-    proposal = sent(Propose, one.ask(increment(1)))[one.peers[0]]
+    proposal = sent(Accept, one.ask(increment(1)))[one.peers[0]]
     one.durable()
     assert done_in(one.accept(proposal.id)).content == atomic.integer(6)
 
 
-def test_a_value_of_an_earlier_term_is_claimed_if_an_owner_has_a_later_one():
+def test_a_value_of_an_earlier_ballot_is_claimed_if_an_owner_has_a_later_one():
     one = Surveyor()
     scan = one.begin()
     one.store.rows[one.key] = FIVE
@@ -182,10 +182,10 @@ def test_a_value_of_an_earlier_term_is_claimed_if_an_owner_has_a_later_one():
     assert not one.proposes_at_once()
 
 
-def test_a_survey_does_not_cover_a_value_of_a_later_term():
-    """Repair has brought it. The short path would answer from it under a term that has ended."""
+def test_a_survey_does_not_cover_a_value_of_a_later_ballot():
+    """Repair has brought it. The short path would answer from it under a ballot that has ended."""
     one = surveyed()
-    one.store.rows[one.key] = elsewhere(atomic.term_of(1, 9, OTHER), atomic.integer(5))
+    one.store.rows[one.key] = elsewhere(atomic.ballot_of(1, 9, OTHER), atomic.integer(5))
     assert not one.proposes_at_once()
 
 
@@ -242,10 +242,10 @@ def test_while_a_partition_moves_old_and_new_owners_are_surveyed():
 
 TERM_ENDS = {
     "another coordinator": lambda one: one.receive(
-        one.peers[1], Claim(1, 1, 1_000, atomic.term_of(1, 9, OTHER), [one.key], [0])
+        one.peers[1], Prepare(1, 1, 1_000, atomic.ballot_of(1, 9, OTHER), [one.key], [0])
     ),
-    "a refused write": lambda one: one.state.terms.end_own(),
-    "a lost row": lambda one: one.state.terms.doubt(NOW),
+    "a refused write": lambda one: one.state.ballots.end_own(),
+    "a lost row": lambda one: one.state.ballots.doubt(NOW),
     "a move": lambda one: one.learn(
         one.topology.begun({one.partition: (one.me, one.peers[0])}).joint([one.partition])
     ),
@@ -253,7 +253,7 @@ TERM_ENDS = {
 
 
 @pytest.mark.parametrize("cause", TERM_ENDS)
-def test_a_survey_ends_with_its_term(cause):
+def test_a_survey_ends_with_its_ballot(cause):
     one = surveyed()
     TERM_ENDS[cause](one)
     assert not one.proposes_at_once()
@@ -261,16 +261,16 @@ def test_a_survey_ends_with_its_term(cause):
     assert one.proposes_at_once()
 
 
-def test_a_first_increment_under_an_outbid_term_counts_once_on_the_rivals_value():
+def test_a_first_increment_under_an_outbid_ballot_counts_once_on_the_rivals_value():
     one = surveyed()
-    proposal = sent(Propose, one.ask(increment(1)))[one.peers[0]]
+    proposal = sent(Accept, one.ask(increment(1)))[one.peers[0]]
     one.durable()
-    rival = atomic.next_term(1, proposal.term, OTHER)
-    assert no_reply(one.receive(one.peers[0], Outbid(proposal.id, rival)))
+    rival = atomic.next_ballot(1, proposal.ballot, OTHER)
+    assert no_reply(one.receive(one.peers[0], Nack(proposal.id, rival)))
     claim = claim_in(one.after(RIVAL_SECONDS))
     one.durable()
-    found = Claimed(claim.id, [elsewhere(rival, atomic.integer(5))])
-    proposal = sent(Propose, one.receive(one.peers[0], found))[one.peers[0]]
+    found = Promise(claim.id, [elsewhere(rival, atomic.integer(5))])
+    proposal = sent(Accept, one.receive(one.peers[0], found))[one.peers[0]]
     one.durable()
     assert done_in(one.accept(proposal.id)).content == atomic.integer(6)
 
@@ -279,7 +279,7 @@ def test_a_repeated_first_increment_counts_once():
     one, request = surveyed(), increment(1)
     assert one.proposes_at_once(request)
     one.durable()
-    ((peer, claim),) = sent(Claim, one.ask(request._replace(again=True))).items()
+    ((peer, claim),) = sent(Prepare, one.ask(request._replace(again=True))).items()
     assert done_in(one.receive(peer, m.DigestMatch(claim.id))).content == atomic.integer(1)
 
 
@@ -290,14 +290,14 @@ def test_a_request_that_changes_nothing_is_claimed(request_):
 
 def test_a_batch_of_new_keys_is_proposed_at_once():
     one = surveyed()
-    assert len(sent(ProposeAll, one.ask_all(increment(1), write(expected=0)))) == 2
+    assert len(sent(AcceptAll, one.ask_all(increment(1), write(expected=0)))) == 2
 
 
 def test_a_batch_with_a_missed_key_is_claimed():
     one = Surveyor()
     scan = one.begin()
     one.finish(scan, {one.key: FIVE})
-    assert len(only(ClaimAll, one.ask_all(increment(1), increment(1))).keys) == 2
+    assert len(only(PrepareAll, one.ask_all(increment(1), increment(1))).keys) == 2
 
 
 def test_only_a_write_begins_a_survey_also_in_a_batch():
@@ -305,7 +305,7 @@ def test_only_a_write_begins_a_survey_also_in_a_batch():
     claim = claim_in(one.ask(read()))
     one.durable()
     assert not sent(m.Scan, one.agree(claim.id))
-    ((peer, claim),) = sent(ClaimAll, one.ask_all(read(), increment(1))).items()
+    ((peer, claim),) = sent(PrepareAll, one.ask_all(read(), increment(1))).items()
     assert set(sent(m.Scan, one.receive(peer, m.DigestMatch(claim.id)))) == {peer}
 
 

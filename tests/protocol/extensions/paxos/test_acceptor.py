@@ -11,13 +11,13 @@ from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.types import Actor
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import RefusedReason, atomic
-from dynamokv.wire.messages.atomic import Claim, Claimed, Outbid, Propose, ProposeAll
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, Promise
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, only, record, sent
 from tests.ring.records import ring_record
 
-LOW, TERM, HIGH = (atomic.term_of(1, number, Actor(b"another1")) for number in (1, 2, 3))
+LOW, TERM, HIGH = (atomic.ballot_of(1, number, Actor(b"another1")) for number in (1, 2, 3))
 VALUE = record((ELSE, NOW, b"value"))
 
 
@@ -28,12 +28,12 @@ class Owner(SingleNode):
         super().__init__(**options)
         self.key = self.state.ring.locate(atomic_name(b"", b"key"))[0]
 
-    def claim(self, term: bytes = TERM, digest: int = 0) -> list[Effect]:
-        message = Claim(7, self.state.ring.version, 1_000, term, [self.key], [digest])
+    def claim(self, ballot: bytes = TERM, digest: int = 0) -> list[Effect]:
+        message = Prepare(7, self.state.ring.version, 1_000, ballot, [self.key], [digest])
         return self.receive(self.peers[0], message)
 
-    def propose(self, term: bytes = TERM) -> list[Effect]:
-        message = Propose(8, self.state.ring.version, 1_000, term, [self.key], [VALUE])
+    def propose(self, ballot: bytes = TERM) -> list[Effect]:
+        message = Accept(8, self.state.ring.version, 1_000, ballot, [self.key], [VALUE])
         return self.receive(self.peers[0], message)
 
 
@@ -44,16 +44,16 @@ def test_a_promise_is_durable_before_it_is_answered() -> None:
     assert only(m.DigestMatch, one.claim()) == m.DigestMatch(7), "it need not be written again"
 
 
-def test_lower_terms_are_refused_after_a_promise() -> None:
+def test_lower_ballots_are_refused_after_a_promise() -> None:
     one = Owner()
     one.claim()
-    assert only(Outbid, one.claim(LOW)) == Outbid(7, TERM)
-    assert only(Outbid, one.propose(LOW)) == Outbid(8, TERM)
+    assert only(Nack, one.claim(LOW)) == Nack(7, TERM)
+    assert only(Nack, one.propose(LOW)) == Nack(8, TERM)
     assert of(Write, one.last) == []
     one.propose()
     assert only(m.Replicated, one.durable()) == m.Replicated(8)
     one.claim(HIGH)
-    assert only(Outbid, one.propose()).term == HIGH
+    assert only(Nack, one.propose()).ballot == HIGH
 
 
 def test_what_a_claim_shows_is_durable() -> None:
@@ -61,8 +61,8 @@ def test_what_a_claim_shows_is_durable() -> None:
     one.claim()
     one.durable()
     one.propose()
-    assert sent(Claimed, one.claim()) == {}
-    assert only(Claimed, one.durable()) == Claimed(7, [VALUE])
+    assert sent(Promise, one.claim()) == {}
+    assert only(Promise, one.durable()) == Promise(7, [VALUE])
     assert only(m.DigestMatch, one.claim(digest=records.digest(VALUE))) == m.DigestMatch(7)
 
 
@@ -92,7 +92,7 @@ def test_an_owner_that_refuses_a_proposal_catches_up_soon(batched: bool) -> None
     one.claim(LOW)
     assert not compares_soon(one)
     if batched:
-        one.receive(one.peers[0], ProposeAll(8, 1, 1_000, [TERM], [one.key], [VALUE]))
+        one.receive(one.peers[0], AcceptAll(8, 1, 1_000, [TERM], [one.key], [VALUE]))
     else:
         one.propose()
     assert compares_soon(one)
@@ -101,9 +101,9 @@ def test_an_owner_that_refuses_a_proposal_catches_up_soon(batched: bool) -> None
 def test_a_proposal_from_before_a_move_is_caught_up_with_too() -> None:
     ring = ring_record(3, partitions=8)
     one = Owner(topology=replace(ring, epoch=2, versions=(2,) * 8))
-    assert only(m.Refresh, one.receive(one.peers[0], Claim(7, 1, 1_000, TERM, [one.key], [0])))
+    assert only(m.Refresh, one.receive(one.peers[0], Prepare(7, 1, 1_000, TERM, [one.key], [0])))
     assert not compares_soon(one)
-    assert only(m.Refresh, one.receive(one.peers[0], Propose(8, 1, 9, TERM, [one.key], [VALUE])))
+    assert only(m.Refresh, one.receive(one.peers[0], Accept(8, 1, 9, TERM, [one.key], [VALUE])))
     assert compares_soon(one)
 
 

@@ -1,33 +1,35 @@
-"""Surveys: how a coordinator learns that it has missed nothing, so that writes need no claim.
+"""PartitionPrepares: how a coordinator learns that it has missed nothing, so that writes need no
+claim.
 
 A coordinator's record of a key, or the lack of one, proves nothing: it may have missed a write of
-an earlier term. A claim finds that out for one key. A *survey* finds it out once for all keys of a
-partition, as the first phase of Multi-Paxos does. It runs in the background, after the first claim
-of a term for a key without a record, or for any key if the claim had to wait for a far owner. It
-asks the owners that promised the term for that claim, a majority::
+an earlier ballot. A claim finds that out for one key. A *survey* finds it out once for all keys of
+a partition, as the first phase of Multi-Paxos does. It runs in the background, after the first
+claim of a ballot for a key without a record, or for any key if the claim had to wait for a far
+owner. It asks the owners that promised the ballot for that claim, a majority::
 
     coordinator              each of these owners
     Scan             ->      list the atomic keys of the partition, page by page, without values
-    ClaimAll, term T ->      is T still the promise, and has nothing been lost?
+    PrepareAll, ballot T ->      is T still the promise, and has nothing been lost?
 
 The coordinator notes the keys of which an owner has a version that it lacks itself. Its copy of any
 other key is *complete*, and a write of that key is proposed at once.
 
 Why that is safe: a claim of such a key, answered by this majority, would have added nothing to the
 coordinator's own record.
-    - *Earlier terms.* An owner lists its keys after its promise is durable, and so after all that
-      it has accepted under lower terms. A decided value is on a majority, and so in one of the
+    - *Earlier ballots.* An owner lists its keys after its promise is durable, and so after all that
+      it has accepted under lower ballots. A decided value is on a majority, and so in one of the
       lists. A value in none of them was not decided, and never will be. It loses against the new
-      value, which has a higher term, unless the coordinator holds it and builds on it.
-    - *This term.* Only the coordinator writes under it, and stores what it proposes. If its disk
-      refuses or loses that, or it restarts, the term ends. A survey counts for its own term only.
-    - *Later terms.* The coordinator may not know of them. Then a majority refuses its proposal, as
-      for any key, and the request begins again with a claim. What it has stored has a lower term
-      than their values. No request is answered without a claim or a proposal, and a record of a
-      later term is never built upon.
-    - *Lost data.* An owner that has lost something refuses the term, or awaits repair. So it is
+      value, which has a higher ballot, unless the coordinator holds it and builds on it.
+    - *This ballot.* Only the coordinator writes under it, and stores what it proposes. If its disk
+      refuses or loses that, or it restarts, the ballot ends. A survey counts for its own ballot
+      only.
+    - *Later ballots.* The coordinator may not know of them. Then a majority refuses its proposal,
+      as for any key, and the request begins again with a claim. What it has stored has a lower
+      ballot than their values. No request is answered without a claim or a proposal, and a record
+      of a later ballot is never built upon.
+    - *Lost data.* An owner that has lost something refuses the ballot, or awaits repair. So it is
       asked again after its last page. What it loses afterwards is in its list already.
-    - *Moves.* A term belongs to one version of the partition. While that has two sets of owners,
+    - *Moves.* A ballot belongs to one version of the partition. While that has two sets of owners,
       the claim had a majority of each, and so has the survey.
     - *Collection.* A record that was there during the survey may be collected later. So versions
       are compared, not only keys: the coordinator's tombstone may be older than another owner's
@@ -57,7 +59,7 @@ from dynamokv.protocol.coordinator.scan import PAGE_BYTES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import DigestMatch, Scan, Scanned
-from dynamokv.wire.messages.atomic import ClaimAll, Register
+from dynamokv.wire.messages.atomic import PrepareAll, Register
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of, partition_range, row_key
 
@@ -80,12 +82,12 @@ _UNUSED_NAME: Final = atomic_name(b"dynamokv.survey", b"-")
 
 
 def unused_key(partition: int) -> bytes:
-    """A key that is never written, for a claim that concerns only the term of its partition."""
+    """A key that is never written, for a claim that concerns only the ballot of its partition."""
     return row_key(partition, _UNUSED_NAME)
 
 
 class _Survey:
-    """Of one partition, under one term.
+    """Of one partition, under one ballot.
 
     Attributes:
         owners: those that have yet to confirm their lists; the first one is being asked.
@@ -95,11 +97,11 @@ class _Survey:
         retry_at: when another survey may replace it, in monotonic seconds.
     """
 
-    __slots__ = ("id", "missed", "owners", "partition", "retry_at", "start", "term")
+    __slots__ = ("ballot", "id", "missed", "owners", "partition", "retry_at", "start")
 
-    def __init__(self, partition: int, term: bytes, owners: list[NodeId]) -> None:
+    def __init__(self, partition: int, ballot: bytes, owners: list[NodeId]) -> None:
         self.partition = partition
-        self.term = term
+        self.ballot = ballot
         self.owners = owners
         self.start = row_key(partition, _FIRST_NAME)
         self.missed: set[bytes] = set()
@@ -107,7 +109,7 @@ class _Survey:
         self.retry_at = inf
 
 
-class Surveys:
+class PartitionPrepares:
     """The latest survey of each partition that this node has coordinated."""
 
     def __init__(self, state: NodeState) -> None:
@@ -116,34 +118,38 @@ class Surveys:
         # Those whose next page waits for the background rate, by partition, oldest first.
         self._queued: dict[int, _Survey] = {}
 
-    def knows(self, key: bytes, term: bytes, record: bytes, register: Register | None) -> bool:
-        """Whether a key with this record here can be written under this term without a claim."""
+    def knows(self, key: bytes, ballot: bytes, record: bytes, register: Register | None) -> bool:
+        """Whether a key with this record here can be written under this ballot without a claim."""
         if register is None:
-            return not record and self.is_complete(key, term)
-        return register.term == term or (register.term < term and self.is_complete(key, term))
+            return not record and self.is_complete(key, ballot)
+        return register.ballot == ballot or (
+            register.ballot < ballot and self.is_complete(key, ballot)
+        )
 
-    def is_complete(self, key: bytes, term: bytes) -> bool:
-        """Whether this node has missed nothing of a key that earlier terms have decided."""
+    def is_complete(self, key: bytes, ballot: bytes) -> bool:
+        """Whether this node has missed nothing of a key that earlier ballots have decided."""
         survey = self._latest.get(partition_of(key))
-        if survey is None or survey.term != term or survey.owners:
+        if survey is None or survey.ballot != ballot or survey.owners:
             return False
         return key not in survey.missed
 
-    def is_due(self, partition: int, term: bytes) -> bool:
-        """Whether no survey of a partition under this term is done or in progress."""
+    def is_due(self, partition: int, ballot: bytes) -> bool:
+        """Whether no survey of a partition under this ballot is done or in progress."""
         last = self._latest.get(partition)
-        return last is None or last.term < term or last.retry_at <= self._state.clock.monotonic()
+        return (
+            last is None or last.ballot < ballot or last.retry_at <= self._state.clock.monotonic()
+        )
 
-    def begin(self, key: bytes, term: bytes, majority: Iterable[NodeId]) -> list[Effect]:
+    def begin(self, key: bytes, ballot: bytes, majority: Iterable[NodeId]) -> list[Effect]:
         """Survey the partition of a key, unless that is done or in progress. ``majority``: owners
-        that have durably promised the term, this node among them."""
+        that have durably promised the ballot, this node among them."""
         state, partition = self._state, partition_of(key)
-        if self.is_due(partition, term):
+        if self.is_due(partition, ballot):
             if (last := self._latest.get(partition)) is not None:
                 state.calls.pop(last.id, None)
                 self._queued.pop(partition, None)
             others = [owner for owner in majority if owner != state.node_id]
-            survey = self._latest[partition] = _Survey(partition, term, others)
+            survey = self._latest[partition] = _Survey(partition, ballot, others)
             if others:
                 self._queued[partition] = survey
         return self._ask_for_pages()
@@ -198,7 +204,7 @@ class Surveys:
             return []
         head = self._expect(survey, self._on_confirmation)
         unused = unused_key(survey.partition)
-        return [Send(survey.owners[0], ClaimAll(*head, [survey.term], [unused], [0]))]
+        return [Send(survey.owners[0], PrepareAll(*head, [survey.ballot], [unused], [0]))]
 
     def _on_confirmation(self, survey: _Survey, message: Any) -> list[Effect]:
         if type(message) is DigestMatch:

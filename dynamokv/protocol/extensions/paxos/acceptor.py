@@ -9,31 +9,31 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
-from dynamokv.protocol.base.effects import ClaimStored, Effect, Send, Write, refuse
+from dynamokv.protocol.base.effects import Effect, PromiseStored, Send, Write, refuse
 from dynamokv.protocol.extensions.paxos.lock_timers import LockTimers, ttl_ms_of
 from dynamokv.protocol.membership.request_gate import catch_up_soon
 from dynamokv.protocol.node_state import Answered, NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import DISK_REFUSED, serve_replicate, supersede
 from dynamokv.wire.messages import CALL, DigestMatch, Message, Refused, RefusedReason, Replicate
-from dynamokv.wire.messages.atomic import Claim, ClaimAll, Claimed, Outbid, Propose, ProposeAll
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, PrepareAll, Promise
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
 from dynamokv.wire.stored.registers import latest
 
 _new: Final = tuple.__new__
 
-DIFFERS: Final = "this owner has promised another Paxos term, or holds another record"
+DIFFERS: Final = "this owner has promised another Paxos ballot, or holds another record"
 DAMAGED: Final = (
     "this owner's copy of the partition is damaged, and waits for repair from the other owners"
 )
 
 
 def promised_for(state: NodeState, key: bytes) -> bytes:
-    """The term below which this node refuses requests for a key."""
+    """The ballot below which this node refuses requests for a key."""
     assert state.ring.topology is not None
     partition = key[0] << 8 | key[1]  # ``partition_of``, inlined: each owner does it for each write
-    return state.terms.promised_in(partition, state.ring.topology.versions[partition])
+    return state.ballots.promised_in(partition, state.ring.topology.versions[partition])
 
 
 def awaits_repair(state: NodeState, key: bytes, use: eligibility.Use = eligibility.PROMISE) -> bool:
@@ -48,12 +48,12 @@ def awaits_repair(state: NodeState, key: bytes, use: eligibility.Use = eligibili
     return True
 
 
-def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
-    """Promise the term, and show the record, when both are durable."""
+def serve_prepare(state: NodeState, peer: bytes, message: Prepare) -> list[Effect]:
+    """Promise the ballot, and show the record, when both are durable."""
     key = message.keys[0]
     promised = promised_for(state, key)
-    if message.term < promised:
-        return [Send(peer, Outbid(message.id, promised))]
+    if message.ballot < promised:
+        return [Send(peer, Nack(message.id, promised))]
     if awaits_repair(state, key):
         return refuse(peer, message.id, RefusedReason.STORAGE, DAMAGED)
     try:
@@ -61,43 +61,43 @@ def serve_claim(state: NodeState, peer: bytes, message: Claim) -> list[Effect]:
     except StorageError as error:
         state.health.on_failed_read([partition_of(key)])
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
-    rows: list[Row] = list(state.terms.promise(partition_of(key), message.term))
+    rows: list[Row] = list(state.ballots.promise(partition_of(key), message.ballot))
     if record is not None and record != durable:
         rows.append((key, record))
-    answer: Message = Claimed(message.id, [record or records.ABSENT])
+    answer: Message = Promise(message.id, [record or records.ABSENT])
     if message.digests == [records.digest(record)]:
         answer = DigestMatch(message.id)
     if not rows:
         return [Send(peer, answer)]
-    stored = ClaimStored(peer, partition_of(key), message.term, answer)
+    stored = PromiseStored(peer, partition_of(key), message.ballot, answer)
     failed = Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True)
-    return [Write(state.reader.stage(rows), stored, stored._replace(term=b"", answer=failed))]
+    return [Write(state.reader.stage(rows), stored, stored._replace(ballot=b"", answer=failed))]
 
 
-def serve_propose(
-    timers: LockTimers, state: NodeState, peer: bytes, message: Propose
+def serve_accept(
+    timers: LockTimers, state: NodeState, peer: bytes, message: Accept
 ) -> list[Effect]:
-    """Store the record, unless a higher term is promised."""
-    id, _, _, term, keys, found = message
+    """Store the record, unless a higher ballot is promised."""
+    id, _, _, ballot, keys, found = message
     promised = promised_for(state, keys[0])
-    if term < promised:
+    if ballot < promised:
         catch_up_soon(state, message)
-        return [Send(peer, Outbid(id, promised))]
+        return [Send(peer, Nack(id, promised))]
     if state.health.memory_full or is_lock_row(keys[0]):
         return _accept(timers, state, peer, message)
     return supersede(state, peer, id, keys, found, CALL) or _accept(timers, state, peer, message)
 
 
-def agrees(state: NodeState, message: ClaimAll) -> bool:
-    """Whether these terms are promised, and these are the records, all of it durable."""
+def agrees(state: NodeState, message: PrepareAll) -> bool:
+    """Whether these ballots are promised, and these are the records, all of it durable."""
     assert state.ring.topology is not None
-    versions, promised_in = state.ring.topology.versions, state.terms.promised_in
-    stored, visible, digest = state.terms.stored, state.reader.visible, records.digest
+    versions, promised_in = state.ring.topology.versions, state.ballots.promised_in
+    stored, visible, digest = state.ballots.stored, state.reader.visible, records.digest
     if len(message.digests) != len(message.keys):
         return False
-    for term, key, expected in zip(message.terms, message.keys, message.digests, strict=True):
+    for ballot, key, expected in zip(message.ballots, message.keys, message.digests, strict=True):
         partition = partition_of(key)
-        if stored.get(partition) != term or promised_in(partition, versions[partition]) != term:
+        if stored.get(partition) != ballot or promised_in(partition, versions[partition]) != ballot:
             return False
         try:
             if awaits_repair(state, key) or digest(visible(key) or records.ABSENT) != expected:
@@ -107,25 +107,25 @@ def agrees(state: NodeState, message: ClaimAll) -> bool:
     return True
 
 
-def serve_claim_all(state: NodeState, peer: bytes, message: ClaimAll) -> list[Effect]:
+def serve_prepare_all(state: NodeState, peer: bytes, message: PrepareAll) -> list[Effect]:
     """Confirm what the coordinator believes, or refuse it as a whole."""
     if agrees(state, message):
         return [Send(peer, DigestMatch(message.id))]
     return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
 
 
-def serve_propose_all(
-    timers: LockTimers, state: NodeState, peer: bytes, message: ProposeAll
+def serve_accept_all(
+    timers: LockTimers, state: NodeState, peer: bytes, message: AcceptAll
 ) -> list[Effect]:
-    """Store the records, unless a higher term is promised for any of them."""
-    if any(map(lt, message.terms, map(partial(promised_for, state), message.keys))):
+    """Store the records, unless a higher ballot is promised for any of them."""
+    if any(map(lt, message.ballots, map(partial(promised_for, state), message.keys))):
         catch_up_soon(state, message)
         return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
     return _accept(timers, state, peer, message)
 
 
 def _accept(
-    timers: LockTimers, state: NodeState, peer: bytes, message: Propose | ProposeAll
+    timers: LockTimers, state: NodeState, peer: bytes, message: Accept | AcceptAll
 ) -> list[Effect]:
     """Store the records. Time the leases among them, because this node may coordinate them next."""
     id, epoch, budget_ms, _, keys, found = message
@@ -142,10 +142,10 @@ def _accept(
     return effects
 
 
-def on_claim_stored(state: NodeState, event: ClaimStored, on_own: Answered) -> list[Effect]:
+def on_promise_stored(state: NodeState, event: PromiseStored, on_own: Answered) -> list[Effect]:
     """Answer a claim whose promise is durable; ``on_own`` handles the answer to this node."""
-    if event.term:
-        state.terms.stored[event.partition] = event.term
+    if event.ballot:
+        state.ballots.stored[event.partition] = event.ballot
     if event.peer == state.node_id:
         return on_own(event.peer, event.answer)
     return [Send(event.peer, event.answer)]

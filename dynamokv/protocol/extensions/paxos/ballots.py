@@ -1,15 +1,16 @@
-"""Terms, the Paxos ballots of atomic keys: those that this node has promised, and those under which
-it coordinates.
+"""Ballots, the Paxos ballots of atomic keys: those that this node has promised, and those under
+which it coordinates.
 
 ::
 
-    term row = the promised term, 24 bytes           one row for each partition
+    ballot row = the promised ballot, 24 bytes           one row for each partition
 
 Rules:
-    - A node that may have lost a promise, or a record that it has accepted, refuses all terms that
-      may have been used so far. A later term begins with claims, which find what was decided.
-    - A node whose disk refuses a write ends its own terms. Other owners may hold a proposal that it
-      lacks.
+    - A node that may have lost a promise, or a record that it has accepted, refuses all ballots
+      that may have been used so far. A later ballot begins with claims, which find what was
+      decided.
+    - A node whose disk refuses a write ends its own ballots. Other owners may hold a proposal that
+      it lacks.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ from dynamokv.wire.messages import atomic
 from dynamokv.wire.stored import keys as row_keys
 
 
-class NodeTerms:
-    """The terms of one node.
+class NodeBallots:
+    """The ballots of one node.
 
     Attributes:
-        promised: by partition, the highest promised term.
+        promised: by partition, the highest promised ballot.
         stored: by partition, the highest one that is durable.
     """
 
@@ -43,19 +44,20 @@ class NodeTerms:
         reached. ``sure``: the store has lost nothing since the last run."""
         if not sure:
             self._unknown = bound
-        rows = self._reader.scan(row_keys.TERMS, row_keys.END_OF_TERMS)
+        rows = self._reader.scan(row_keys.BALLOTS, row_keys.END_OF_BALLOTS)
         try:
-            for key, term in rows:
-                self.promised[row_keys.partition_of(key[len(row_keys.TERMS) :])] = term
+            for key, ballot in rows:
+                self.promised[row_keys.partition_of(key[len(row_keys.BALLOTS) :])] = ballot
         except StorageError:
             self._unknown = bound
         self.stored = dict(self.promised)
 
     def promised_in(self, partition: int, version: int) -> bytes:
-        """The term below which this node refuses requests of a partition, in this version of it."""
+        """The ballot below which this node refuses requests of a partition, in this version of
+        it."""
         promised = self.promised.get(partition, b"")
         if self._unknown:
-            return max(promised, atomic.highest_term(version, self._unknown))
+            return max(promised, atomic.highest_ballot(version, self._unknown))
         return promised
 
     def doubt(self, bound: int) -> None:
@@ -64,40 +66,40 @@ class NodeTerms:
 
     @property
     def has_lost_promises(self) -> bool:
-        """Whether only ``rows`` keeps a later run from accepting a term that this one refuses."""
+        """Whether only ``rows`` keeps a later run from accepting a ballot that this one refuses."""
         return bool(self._unknown)
 
-    def promise(self, partition: int, term: bytes) -> list[Row]:
-        """Promise a term that is not below the last one. Returns the row to write before that is
+    def promise(self, partition: int, ballot: bytes) -> list[Row]:
+        """Promise a ballot that is not below the last one. Returns the row to write before that is
         answered; none if it is durable already."""
-        self.promised[partition] = term
-        if self.stored.get(partition) == term:
+        self.promised[partition] = ballot
+        if self.stored.get(partition) == ballot:
             return []
-        return [(row_keys.term_row(partition), term)]
+        return [(row_keys.ballot_row(partition), ballot)]
 
     def rows(self, versions: Sequence[int]) -> list[Row]:
         """The rows of all partitions, which have these versions. They also cover lost promises."""
         return [
-            (row_keys.term_row(partition), self.promised_in(partition, version) or None)
+            (row_keys.ballot_row(partition), self.promised_in(partition, version) or None)
             for partition, version in enumerate(versions)
         ]
 
     def own(self, partition: int, version: int, actor: Actor) -> bytes:
-        """The term under which this node coordinates requests of a partition. A new one begins if
+        """The ballot under which this node coordinates requests of a partition. A new one begins if
         this node has promised a higher one."""
         own, promised = self._own.get(partition, b""), self.promised_in(partition, version)
         if own < promised or own[:8] != version.to_bytes(8):
-            own = self._own[partition] = atomic.next_term(version, promised, actor)
+            own = self._own[partition] = atomic.next_ballot(version, promised, actor)
         return own
 
-    def is_own(self, partition: int, term: bytes) -> bool:
-        """Whether this node still coordinates under a term."""
-        return self._own.get(partition) == term
+    def is_own(self, partition: int, ballot: bytes) -> bool:
+        """Whether this node still coordinates under a ballot."""
+        return self._own.get(partition) == ballot
 
     def end_own(self) -> None:
-        """End all own terms. The next ones are above them."""
+        """End all own ballots. The next ones are above them."""
         self._own.clear()
 
     def give_up(self, partition: int, above: bytes) -> None:
-        """Another coordinator has this higher term. The next own one is above it."""
+        """Another coordinator has this higher ballot. The next own one is above it."""
         self.promised[partition] = max(self.promised.get(partition, b""), above)
