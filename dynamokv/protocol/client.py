@@ -1,18 +1,11 @@
 """The protocol core of a client: it owns no data, so it forwards every request to an owner.
 
-Rules:
-    - The seeds are kept for the client's whole life. If no member can be reached, the client asks
-      the seeds for the topology. If only some can be reached, it asks one of them. So it finds its
-      ring even after every member has moved.
-    - A seed may say that it is a member whose new address the topology lacks. The client then
-      calls that member there, for as long as it answers.
-    - The client adopts a newer topology from any answer that carries one.
-    - A ring of the same name may be founded again, as after a restart in memory. The client follows
-      it only while no member of the old one is reachable: at once if the new ring has all their
-      addresses, and otherwise after a while. So it doubts its ring from the moment that all its
-      links have broken, or it meets another ring, until a process of its own ring answers.
-    - A blocking call may send its request itself, if the case is plain (``Attempt``). Unless the
-      answer is a success and comes soon, the core takes over, as if it had sent the request.
+This is Dynamo's partition-aware client (section 6.4). It keeps a copy of the topology, which lists
+the members and the owners of each partition, and adopts any newer one that a member sends. The
+first topology comes from the seeds: the addresses that the application has configured. The client
+returns to them whenever no member answers, so it finds its ring even after every member has moved.
+
+Like a member's core, it takes events and returns effects, and does no I/O.
 """
 
 from __future__ import annotations
@@ -75,8 +68,12 @@ _ATTEMPT_IDS: Final = 1 << 60
 class Attempt:
     """The first attempt of a request, which its caller sends to the first of ``owners``.
 
+    A blocking call does that on its own thread, to save the hand-over to the core's. Unless the
+    answer is a success and comes soon, the core takes over, as if it had sent the request.
+
     Attributes:
         message: the request as it is sent.
+        turn: when the next owner is asked as well.
         patience: seconds after which the answer is late, and the core has to know of the attempt.
     """
 
@@ -104,18 +101,26 @@ class Attempt:
 
     def full(self, state: ProcessState, origin: Origin) -> ForwardOp:
         """Convert it into the full operation, which has asked the first owner."""
-        operation = ForwardOp(self.id, origin, self.request, self.deadline)
-        operation.epoch, operation.version = self.epoch, self.message.version
-        operation.starts, operation.turn = 1, self.turn
-        operation.asked, operation.untried = self.owners[:1], self.owners[1:]
+        sent = self.id, origin, self.request, self.owners, self.owners[0]
+        operation = ForwardOp.take_over(
+            *sent, epoch=self.epoch, version=self.message.version, began=self.began
+        )
+        operation.turn = self.turn
         down = [owner for owner in operation.untried if owner not in state.peers.up]
         operation.failures = [f"{owner.hex()[:8]} (down)" for owner in down]
         return operation
 
 
 class ClientNode:
-    """The core of one client. Pass it events, and carry out the effects that it returns. With a
-    table, it borrows copies, which its callers read from there."""
+    """The core of one client. Pass it events, and carry out the effects that it returns.
+
+    Attributes:
+        pending: the requests that wait for their answers.
+        borrower: fills ``table`` with copies of keys that are read often. A member lends each under
+            a lease, and recalls it before a write. Callers read them without a message.
+        feeds: watches of keys, and publish/subscribe channels.
+        ready: it has a topology.
+    """
 
     def __init__(self, state: ProcessState, table: CopyTable | None = None) -> None:
         self.state = state
@@ -127,13 +132,14 @@ class ClientNode:
         self.ready = False
         self._seeds = seeds.addresses(state)
         self._refusals: dict[bytes, str] = {}
-        self._next_topology_request = 0.0
+        self._next_upkeep = 0.0
         self._asked_epoch = 0
         self.topologies_heard = 0
         self._adopted: list[Any] = []
         self._pings, self._attempts = Pings(state), 0
         self._former = FormerMembers(state)
-        self._doubts_since = inf
+        # Since when the ring may be gone. Any topology of this ring ends the suspicion.
+        self._suspects_since = inf
         self._has_met_other_ring = False
         # The members whose links have broken since a process of this ring has answered.
         self._broken: set[bytes] = set()
@@ -153,6 +159,18 @@ class ClientNode:
             e.SeedResolved: self._on_seed_resolved,
             e.Tick: self._on_tick,
             e.Stop: lambda _: self.borrower.close() if self.borrower else [],
+        }
+        self._messages: dict[type[Any], Callable[[Any, Any], list[Effect]]] = {
+            m.Refused: self._on_refused,
+            m.Refresh: self._on_refresh,
+            m.Features: self._on_features,
+            m.TopologyReply: self._on_topology_reply,
+            m.Announce: lambda peer, it: self._on_topology(peer, it.topology) + self.feeds.flush(),
+            m.JoinAnswer: self._on_join_answer,
+            m.WrongCluster: lambda peer, _: self._on_other_ring(peer),
+            m.Identified: lambda peer, it: self._on_moved(it.node_id, self._seeds.get(peer)),
+            SampleReads: lambda peer, it: [e.Observe(Origin(peer, 0), it)],
+            **(self.borrower.handlers if self.borrower else {}),
         }
 
     def start(self) -> list[Effect]:
@@ -179,15 +197,16 @@ class ClientNode:
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
         renewal = self.borrower.due if self.borrower else inf
-        return min(
-            self._next_topology_request, self.pending.next_deadline(), self.feeds.due, renewal
-        )
+        return min(self._next_upkeep, self.pending.next_deadline(), self.feeds.due, renewal)
+
+    # --- requests and their answers ---------------------------------------------------------------
 
     def request(self, ticket: int, message: Any) -> list[Effect]:
         """``step`` for a ``Request``, without the event object."""
         if type(message) in _SPECIAL:
             return self._special_request(ticket, message)
         if self.borrower and type(message) in READS and may_be_local(self.state, message):
+            # Keys that are read often get borrowed.
             self.borrower.demand.note(message.names)
         return self.pending.forward(_new(Origin, (e.LOCAL, ticket)), message)
 
@@ -203,11 +222,11 @@ class ClientNode:
         return self.pending.start(kind(self.state.new_id(), origin, message, deadline), now)
 
     def attempt(self, request: Any) -> Attempt | None:
-        """The first attempt of a request for one key, or None if the case is not plain.
+        """The first attempt of a request for one key, or None if the core has to send it.
 
-        Any thread may call, once the client is ready. The case is plain if the chosen owner is up,
-        and has answered all that the core has sent to it. So an attempt never overtakes a request
-        of the core, and never goes to an owner that the core would avoid.
+        Any thread may call, once the client is ready. The chosen owner has to be up,
+        and to have answered all that the core has sent to it. So an attempt never overtakes a
+        request of the core, and never goes to an owner that the core would avoid.
         """
         if type(request) not in _ATTEMPTED or len(request.names) != 1:
             return None
@@ -240,43 +259,45 @@ class ClientNode:
             return effects
         if type(message) in CALL_ANSWERS:
             return self.pending.reply(message.id, peer, message)
-        if self.borrower and type(message) in self.borrower.handlers:
-            return self.borrower.handlers[type(message)](peer, message)
-        if type(message) is m.Refused:
-            return self.pending.fail(message.id, peer, message.detail, untouched=True)
-        if type(message) is m.Refresh:
-            effects = self.pending.refresh(message.id, peer, message.epoch)
-            if message.epoch > max(self.state.ring.epoch, self._asked_epoch):
-                self._asked_epoch = message.epoch
-                effects.append(Send(peer, self.state.features.topology_request))
-            return effects
-        if type(message) is m.Features:
-            return self._on_features(NodeId(peer), message)
-        if type(message) is m.TopologyReply and message.id == ASKS_FEATURES:
-            effects = self._on_topology(peer, message.topology)
-            return effects + self._on_features(NodeId(peer), message)
-        if isinstance(message, (m.TopologyReply, m.Announce)):
-            return self._on_topology(peer, message.topology) + self.feeds.flush()
-        if type(message) is m.JoinAnswer:
-            if message.reason != m.JoinReason.MISMATCH:
-                return self.pending.fail(message.id, peer, message.detail, untouched=True)
-            if self.ready:
-                return self._on_stranger(peer)
-            # The address of one seed may have gone to another site.
-            self._refusals[peer] = message.detail
-            is_final = self._refusals.keys() >= self._seeds.keys()
-            return [e.JoinFailed(message.reason, message.detail)] if is_final else []
-        if type(message) is m.WrongCluster:
-            return self._on_stranger(peer)
-        if type(message) is m.Identified:
-            return self._on_moved(NodeId(message.node_id), self._seeds.get(peer))
-        if type(message) is SampleReads:
-            return [e.Observe(Origin(peer, 0), message)]
+        if type(message) in self._messages:
+            return self._messages[type(message)](peer, message)
         self.state.counters["unexpected_messages"] += 1
         return []
 
+    def _on_refused(self, peer: bytes, message: m.Refused | m.JoinAnswer) -> list[Effect]:
+        return self.pending.fail(message.id, peer, message.detail, untouched=True)
+
+    def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
+        """A member has refused a request, because it knows a newer topology. Ask for that once."""
+        effects = self.pending.refresh(message.id, peer, message.epoch)
+        if message.epoch > max(self.state.ring.epoch, self._asked_epoch):
+            self._asked_epoch = message.epoch
+            effects.append(Send(peer, self.state.features.topology_request))
+        return effects
+
+    def _on_join_answer(self, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
+        """A process turns this client away. ``MISMATCH`` means that it is of another ring."""
+        if message.reason != m.JoinReason.MISMATCH:
+            return self._on_refused(peer, message)
+        if self.ready:
+            return self._on_other_ring(peer)
+        # The address of one seed may have gone to another site, so give up only if all refuse.
+        self._refusals[peer] = message.detail
+        is_final = self._refusals.keys() >= self._seeds.keys()
+        return [e.JoinFailed(message.reason, message.detail)] if is_final else []
+
+    # --- the topology -----------------------------------------------------------------------------
+
+    def _on_topology_reply(self, peer: bytes, message: m.TopologyReply) -> list[Effect]:
+        effects = self._on_topology(peer, message.topology)
+        if message.id == ASKS_FEATURES:
+            # The earliest releases answer the question for their feature level like this.
+            return effects + self._on_features(NodeId(peer), message)
+        return effects + self.feeds.flush()
+
     def _on_moved(self, member: NodeId, address: str | None) -> list[Effect]:
-        """Connect to a member at a seed's address, unless the topology has that address already."""
+        """A seed says which member it is. If the topology lacks the seed's address, the member has
+        moved: call it there, for as long as it answers."""
         known = addresses_of(self.state.ring.topology)
         if address is None or address in known.values() or member not in known:
             return []
@@ -286,61 +307,56 @@ class ClientNode:
 
     def _forget_moves(self) -> list[Effect]:
         """A member that is no longer at the seed may be back at its address in the topology."""
-        state = self.state
-        gone = self._moved.difference(state.peers.up, state.peers.connecting)
+        peers, ring = self.state.peers, self.state.ring
+        gone = self._moved.difference(peers.up, peers.connecting)
         self._moved -= gone
-        return [
-            e.Connect(it, state.ring.address_of(it)) for it in state.ring.member_ids if it in gone
-        ]
+        return [e.Connect(it, ring.address_of(it)) for it in ring.member_ids if it in gone]
 
     def _on_topology(self, peer: bytes, fields: list[Any]) -> list[Effect]:
-        state = self.state
+        state, known, epoch = self.state, self.state.ring.topology, self.state.ring.epoch
         self.topologies_heard += 1
         if fields == self._adopted:
             # Each member that a starting client asks sends the topology, and to decode it takes
             # longer than the rest of the start.
-            self._end_doubt()
+            self._trust_ring()
             return []
         try:
             topology = decode(fields)
         except ValueError as error:
             return [e.Report("ring", "ERROR", state.damaged_topology("a member", error))]
-        if (
-            state.ring.topology is not None
-            and topology.cluster_id != state.ring.topology.cluster_id
-        ):
-            return self._on_stranger(peer) + self._follow(topology, fields)
-        self._end_doubt()
+        if known is not None and topology.cluster_id != known.cluster_id:
+            return self._on_other_ring(peer) + self._follow(topology, fields)
+        self._trust_ring()
         # A member may confirm an address without a new epoch.
-        is_better = topology.epoch > state.ring.epoch or (
-            topology.epoch == state.ring.epoch
-            and _callable(topology).keys() > _callable(state.ring.topology).keys()
-        )
+        has_more = _real_addresses(topology).keys() > _real_addresses(known).keys()
+        is_better = topology.epoch > epoch or (topology.epoch == epoch and has_more)
         return self._adopt(topology, fields) if is_better else []
 
-    def _on_stranger(self, peer: bytes) -> list[Effect]:
+    def _on_other_ring(self, peer: bytes) -> list[Effect]:
         """A process of another ring answers at the address of a member or a seed."""
         self._has_met_other_ring = True
-        self._doubt()
+        self._suspect_ring()
         return self._on_peer_down(e.PeerDown(peer))
 
-    def _doubt(self) -> None:
-        self._doubts_since = min(self._doubts_since, self.state.clock.monotonic())
+    def _suspect_ring(self) -> None:
+        self._suspects_since = min(self._suspects_since, self.state.clock.monotonic())
 
-    def _end_doubt(self) -> None:
-        self._doubts_since, self._has_met_other_ring = inf, False
+    def _trust_ring(self) -> None:
+        self._suspects_since, self._has_met_other_ring = inf, False
         self._broken.clear()
 
     def _follow(self, other: RingRecord, fields: list[Any]) -> list[Effect]:
-        """Change to another ring, if the old one is gone."""
-        state = self.state
-        is_displaced = {*addresses_of(state.ring.topology).values()} <= {
-            *addresses_of(other).values()
-        }
-        has_waited = state.clock.monotonic() >= self._doubts_since + FOLLOW_SECONDS
+        """Change to a ring of the same name that was founded again, as after a restart in memory.
+
+        The old ring has to be gone: none of its members is up, and either the new ring has all
+        their addresses, or they have been silent for a while.
+        """
+        state, taken = self.state, set(addresses_of(other).values())
+        is_displaced = taken.issuperset(addresses_of(state.ring.topology).values())
+        has_waited = state.clock.monotonic() >= self._suspects_since + FOLLOW_SECONDS
         if state.peers.up or not (is_displaced or has_waited):
             return []
-        self._end_doubt()
+        self._trust_ring()
         text = (
             f"the ring {other.cluster!r} was founded again, and this client follows it: the keys "
             "and the locks of the old ring are gone"
@@ -356,7 +372,9 @@ class ClientNode:
         if self.borrower:
             self.borrower.on_topology_changed()
         self._former.add(peer for peer in old if peer not in new)
-        changed = {peer: at for peer, at in _callable(topology).items() if old.get(peer) != at}
+        changed = {
+            peer: at for peer, at in _real_addresses(topology).items() if old.get(peer) != at
+        }
         until = state.clock.monotonic() + LINK_SECONDS
         state.peers.connecting.update(dict.fromkeys(changed, until))
         effects: list[Effect] = [e.Connect(peer, address) for peer, address in changed.items()]
@@ -364,6 +382,8 @@ class ClientNode:
             self.ready = True
             effects.append(e.Ready())
         return effects + self._follow_level() + self.pending.restart_outdated()
+
+    # --- connections and time ---------------------------------------------------------------------
 
     def _on_peer_up(self, event: e.PeerUp) -> list[Effect]:
         if self.state.ring.topology is None:
@@ -377,17 +397,18 @@ class ClientNode:
         if not state.features.receive(peer, message):
             return ping
         if why_too_old(state.ring.topology, state.features.levels[peer]):
-            return self._pass_over(peer)
+            return self._exclude(peer)
         state.peers.linked.add(peer)
         state.peers.up.add(peer)
         state.peers.changed_at[peer] = state.clock.monotonic()
         if state.peers.connecting.pop(peer, None):
+            # Restart the requests that have waited for a first connection.
             for id, request in self.pending.operations.items():
                 if isinstance(request, ForwardOp) and request.waits_for_link:
                     self.pending.outdated[id] = 0
         return self.pending.restart_outdated() + self.feeds.flush() + ping
 
-    def _pass_over(self, member: bytes) -> list[Effect]:
+    def _exclude(self, member: bytes) -> list[Effect]:
         """Treat a member as down, because the ring refuses its release."""
         state = self.state
         text = why_too_old(state.ring.topology, state.features.levels[member])
@@ -397,7 +418,7 @@ class ClientNode:
         return effects
 
     def _follow_level(self) -> list[Effect]:
-        """A new record may need another feature level."""
+        """A new topology may demand another minimum release: admit and exclude members by it."""
         features, record, effects = self.state.features, self.state.ring.topology, list[Effect]()
         for member in sorted(features.refused):
             if not why_too_old(record, features.last_levels[member]):
@@ -405,21 +426,23 @@ class ClientNode:
                 effects += self._on_peer_up(e.PeerUp(member))
         for member, level in sorted(features.levels.items()):
             if why_too_old(record, level):
-                effects += self._pass_over(member)
+                effects += self._exclude(member)
         return effects
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
-        if event.peer in self.state.peers.up:
-            self.state.peers.changed_at[NodeId(event.peer)] = self.state.clock.monotonic()
-        self.state.features.on_peer_down(event.peer)
-        self._pings.on_peer_down(event.peer)
-        self.state.peers.linked.discard(NodeId(event.peer))
-        self.state.peers.up.discard(NodeId(event.peer))
-        if self.state.ring.is_member(event.peer):
-            self._broken.add(event.peer)
-        if self.state.peers.up <= self._broken:
-            self._doubt()
-        return self.pending.on_peer_down(event.peer) + self.feeds.on_peer_down(event.peer)
+        peers, peer = self.state.peers, NodeId(event.peer)
+        if peer in peers.up:
+            peers.changed_at[peer] = self.state.clock.monotonic()
+        self.state.features.on_peer_down(peer)
+        self._pings.on_peer_down(peer)
+        peers.linked.discard(peer)
+        peers.up.discard(peer)
+        if self.state.ring.is_member(peer):
+            self._broken.add(peer)
+        if peers.up <= self._broken:
+            # Every link has broken once, so other processes may be at all the addresses.
+            self._suspect_ring()
+        return self.pending.on_peer_down(peer) + self.feeds.on_peer_down(peer)
 
     def _members_for(self, name: bytes) -> list[NodeId]:
         """The members that can serve polls: the nearest first, and among them this name's
@@ -451,37 +474,32 @@ class ClientNode:
         effects = self.pending.tick(now) + self.feeds.flush()
         if self.borrower:
             effects += self.borrower.tick(now)
-        if now < self._next_topology_request:
-            return effects
-        effects += self._former.tick(now)
-        state = self.state
-        up = [member for member in state.ring.member_ids if member in state.peers.up]
-        self._asked_epoch = 0
-        state.peers.connecting = {
-            peer: end for peer, end in state.peers.connecting.items() if end > now
-        }
-        effects += self._forget_moves() + self._pings.time(
-            state.features.repeat(state.ring.member_ids)
-        )
-        is_seeking = not up or self._doubts_since < inf
+        return effects if now < self._next_upkeep else effects + self._upkeep(now)
+
+    def _upkeep(self, now: float) -> list[Effect]:
+        """The periodic work: drop what has expired, and ask for the topology if it may be stale."""
+        state, peers, members = self.state, self.state.peers, self.state.ring.member_ids
+        effects, self._asked_epoch = self._former.tick(now), 0
+        up = [member for member in members if member in peers.up]
+        peers.connecting = {peer: end for peer, end in peers.connecting.items() if end > now}
+        effects += self._forget_moves() + self._pings.time(state.features.repeat(members))
+        is_seeking = not up or self._suspects_since < inf
         pause = limits.SEEK_SECONDS if is_seeking else limits.UPKEEP_SECONDS
-        self._next_topology_request = now + pause
+        self._next_upkeep = now + pause
         if not is_seeking:
             effects += self._pings.upkeep(state.requests.last_id + self._attempts)
         request = state.features.topology_request
         if self._has_met_other_ring:
-            effects += [
-                e.AskAnyRing(peer, request) for peer in (*self._seeds, *state.ring.member_ids)
-            ]
+            effects += [e.AskAnyRing(peer, request) for peer in (*self._seeds, *members)]
         elif is_seeking:
             effects += [Send(peer, request) for peer in (*self._seeds, *up)]
-        elif len(up) < len(state.ring.member_ids):
+        elif len(up) < len(members):
             # A member that cannot be reached may have moved. One that can be reached knows the new
             # address.
             effects.append(Send(up[int(state.rng.random() * len(up))], request))
         return effects
 
 
-def _callable(record: RingRecord | None) -> dict[NodeId, str]:
+def _real_addresses(record: RingRecord | None) -> dict[NodeId, str]:
     """The addresses of the members, without placeholders."""
     return {peer: at for peer, at in addresses_of(record).items() if not is_withheld(at)}

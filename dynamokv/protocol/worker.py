@@ -3,19 +3,11 @@
 The member coordinates the worker's requests as if they were its own. So a worker has the member's
 guarantees, and needs neither keys nor connections to the other members.
 
-Rules:
-    - While no member runs, requests wait for the next one, until their time is over. Once the
-      outage has lasted (``coordinator/retries.py``), new calls for keys fail at once.
-    - A request that was under way when the member was lost is sent again. Reads, and requests for
-      atomic keys, can be repeated as they are.
-    - A put may have been applied. The worker looks it up (``lost_write.py``), and repeats only the
-      names that it has not written. If that cannot be known, the put ends as ``INDETERMINATE``.
-    - A write whose member was lost never fails as "not applied", whatever the next member says.
-    - A member that closes answers what it has begun, and refuses the rest, which waits.
-    - The runtime may send a request past this core, and passes it in as ``LostRequest`` if no
-      answer comes. Such a request must not overtake one that was sent from here and is not waited
-      for: a change of a rate limit, or a call that was given up. The answer to any later request
-      shows that the member has read those.
+Most of this file deals with failover. If the member's process ends, another process of the host
+becomes the member. Requests wait for it until their time is over, and those that were under way
+are sent again, in such a way that no write is applied twice (``_send``).
+
+Like a member's core, it takes events and returns effects, and does no I/O.
 """
 
 from __future__ import annotations
@@ -67,15 +59,18 @@ class LostRequest(NamedTuple):
 
 
 _ALWAYS_WAIT: Final = (LostRequest, m.ManageRequest, m.StatusRequest, m.Poll)
+"""Requests that wait for a member however long none has run."""
+
 _OF_LATER_RELEASES: Final = {
     m.ReadPage: Feature.PAGES,
     ClearRequest: Feature.CLEARS,
     Inspect: Feature.INSPECTION,
 }
+"""Requests that a member of an earlier release does not know, with the feature that each needs."""
 
 
 class _Call:
-    """An unanswered request.
+    """An unanswered request. Its names are its keys, and a context is a key's version vector.
 
     Attributes:
         sent: the member has it.
@@ -83,13 +78,13 @@ class _Call:
         lost: a member was lost while it had it, so it may have been applied.
         is_uncertain: it is a write that was lost at least once.
         lookup: finds out whether a lost put was applied.
-        shown: by position, the contexts of the names whose write was found.
+        written: by position, the contexts of the names whose write was found.
         regroup: the answer that its names have other owners. It waits for the new topology.
     """
 
     __slots__ = (
         *("began", "began_ms", "deadline", "is_uncertain", "lookup", "lost", "regroup"),
-        *("request", "sent", "shown", "ticket"),
+        *("request", "sent", "written", "ticket"),
     )
 
     def __init__(
@@ -102,7 +97,7 @@ class _Call:
         self.request = request
         self.deadline = deadline
         self.sent = self.lost = self.is_uncertain = False
-        self.shown: dict[int, bytes] = {}
+        self.written: dict[int, bytes] = {}
 
 
 class WorkerNode:
@@ -115,6 +110,7 @@ class WorkerNode:
 
     Attributes:
         member: the id of the member, once it is known.
+        linked: a member is connected, and has sent its feature level and its topology.
     """
 
     def __init__(
@@ -137,6 +133,7 @@ class WorkerNode:
         self._calls: dict[int, _Call] = {}
         self._next_deadline = inf
         self._receipts: deque[tuple[float, bytes]] = deque(maxlen=RECEIPTS_MAX)
+        # Watches of keys, and publish/subscribe channels.
         self._feeds = FeedClient(
             state,
             PollRelay(state, lambda _: [MEMBER] * self.linked, why_absent),
@@ -145,7 +142,12 @@ class WorkerNode:
 
     @property
     def may_be_bypassed(self) -> bool:
-        """Whether a request may be sent to the member past this core now."""
+        """Whether a request may be sent to the member past this core now.
+
+        The runtime does that to save time, and passes the request in as a ``LostRequest`` if no
+        answer comes. It must not overtake one that was sent from here and is not waited for: a
+        change of a rate limit, or a call that was given up.
+        """
         return self.linked and not (self._unread_id or self.state.features.earlier)
 
     def note_receipt(self, done: m.PutDone) -> None:
@@ -187,6 +189,7 @@ class WorkerNode:
         """``step`` for a ``Request``, without the event object."""
         is_expected = self.linked or is_recent(self.state, self._unlinked_at)
         if not is_expected and type(message) not in _ALWAYS_WAIT:
+            # The outage has lasted, so fail at once and do not block the application.
             failed = m.Failed(ticket, m.FailedCode.UNAVAILABLE, 1, 0, [], self._why_absent())
             return [e.Reply(ticket, failed)]
         if type(message) in FEED_REQUESTS:
@@ -218,6 +221,7 @@ class WorkerNode:
         elif type(message) is SampleReads:
             return [e.Observe(e.Origin(peer, 0), message)]
         elif type(message) is m.Refused and message.detail == m.CLOSING:
+            # The member answers what it has begun. What it refuses waits for the next member.
             self._unlink()
             if message.id in self._calls:
                 self._calls[message.id].sent = False
@@ -228,14 +232,16 @@ class WorkerNode:
     def _send(self, id: int, call: _Call) -> list[Effect]:
         """Send a request, or find out first whether it was applied."""
         left_ms = max(1, round((call.deadline - self._now()) * 1000))
-        request: Any = _rest_of(call) if call.shown else call.request
+        request: Any = _unwritten_part(call) if call.written else call.request
         call.sent = True
         if call.lost and type(request) is m.AtomicBatch:
-            # Each of its calls is repeated by itself, under its own token.
+            # Each of its calls is repeated by itself, under its own idempotency token.
             return self._reply(id, call, m.Failed.because(0, m.FailedCode.REPEAT, _LOST))
         if call.lost and type(request) is m.AtomicRequest:
+            # Its idempotency token lets the owners recognise a write that they have applied.
             request = request._replace(again=request.again or is_write(request))
         elif call.lost and type(request) is m.PutRequest:
+            # A put has no such token. Look at its keys first, to see which of them it has written.
             call.lookup = call.lookup or self._look_up(call, request)
             request = call.lookup.question(left_ms)
             left_ms = request.budget_ms
@@ -256,6 +262,7 @@ class WorkerNode:
 
     def _on_answer(self, message: Any) -> list[Effect]:
         if message.id > self._unread_id:
+            # The member reads in order, so it has read all earlier requests.
             self._unread_id = 0
         call = self._calls.get(message.id)
         if call is None:
@@ -268,8 +275,9 @@ class WorkerNode:
             return self._pause(call)
         if type(message) is m.PutDone:
             self.note_receipt(message)
-            message = _with(message, call.shown) if call.shown else message
+            message = _with_written(message, call.written) if call.written else message
         elif type(message) is m.Failed and is_lost_put(call.request, message):
+            # The member has forwarded the put, and lost the owner that coordinated it.
             call.lost = call.is_uncertain = True
             return self._pause(call)
         elif type(message) is m.Failed and message.code == m.FailedCode.REGROUP:
@@ -289,30 +297,28 @@ class WorkerNode:
             failed = m.Failed.because(0, m.FailedCode.INDETERMINATE, _UNKNOWN)
             return self._reply(answer.id, call, failed)
         if step is Next.FINISH:
-            rest = _rest(call)
-            call.shown |= {rest[at]: context for at, context in lookup.found.items()}
+            rest = _unwritten(call)
+            call.written |= {rest[at]: context for at, context in lookup.found.items()}
             call.lost, call.lookup = False, None
-            if not _rest(call):
+            if not _unwritten(call):
                 done = answer._replace(contexts=[], hinted=[])
-                return self._reply(answer.id, call, _with(done, call.shown))
+                return self._reply(answer.id, call, _with_written(done, call.written))
         call.sent = False
         return self._send(answer.id, call) if self.linked else []
 
     def _pause(self, call: _Call) -> list[Effect]:
+        """Send a request again at the next tick."""
         call.sent = False
         self._next_deadline = min(self._next_deadline, self._now() + PAUSE_SECONDS)
         return []
 
     def _on_topology(self, message: m.TopologyReply) -> list[Effect]:
-        state = self.state
-        topology = decode(message.topology)
-        is_new = (
-            state.ring.topology is not None
-            and topology.cluster_id != state.ring.topology.cluster_id
-        )
-        # A member that has given way may join a history of the same ring with a lower epoch.
+        """Adopt the member's topology. It ends the handshake, so waiting requests are sent."""
+        state, known, topology = self.state, self.state.ring.topology, decode(message.topology)
+        is_new = known is not None and topology.cluster_id != known.cluster_id
+        # After a split brain, a new member may be on the side whose topology has a lower epoch.
         if self._topology_from != self.member and topology.epoch <= state.ring.epoch:
-            is_new = topology != state.ring.topology
+            is_new = topology != known
         self._topology_from = self.member
         if is_new or topology.epoch > state.ring.epoch:
             state.set_topology(topology)
@@ -329,12 +335,8 @@ class WorkerNode:
         return effects + self._send_waiting() + self._feeds.flush()
 
     def _send_waiting(self) -> list[Effect]:
-        effects: list[Effect] = []
-        if self.linked:
-            for id, call in [*self._calls.items()]:
-                if not call.sent:
-                    effects += self._send(id, call)
-        return effects
+        waiting = [(id, call) for id, call in self._calls.items() if self.linked and not call.sent]
+        return [effect for id, call in waiting for effect in self._send(id, call)]
 
     def _unlink(self) -> None:
         if self.linked:
@@ -367,7 +369,8 @@ class WorkerNode:
                 code = code_without_answer(call.request)
                 if call.sent:
                     self._unread_id = self.state.requests.last_id
-                if not call.sent and not call.lost:
+                elif not call.lost:
+                    # No member has seen it, so it was certainly not applied.
                     code = m.FailedCode.UNAVAILABLE
                 text = _LATE if self.linked else self._why_absent()
                 text = text if call.lookup is None else _UNKNOWN
@@ -382,6 +385,7 @@ class WorkerNode:
     def _reply(self, id: int, call: _Call, message: Any) -> list[Effect]:
         del self._calls[id]
         if call.is_uncertain and type(message) is m.Failed:
+            # Whatever this member says, the lost one may have applied the write.
             message = message._replace(code=code_if_applied(call.request, message.code))
         return [e.Reply(call.ticket, message._replace(id=call.ticket))]
 
@@ -390,14 +394,14 @@ class WorkerNode:
         return Send(MEMBER, self.state.features.topology_request)
 
 
-def _rest(call: _Call) -> list[int]:
+def _unwritten(call: _Call) -> list[int]:
     """The positions of the names of a put that were not found to be written."""
-    return [at for at in range(len(call.request.names)) if at not in call.shown]
+    return [at for at in range(len(call.request.names)) if at not in call.written]
 
 
-def _rest_of(call: _Call) -> m.PutRequest:
+def _unwritten_part(call: _Call) -> m.PutRequest:
     put: m.PutRequest = call.request
-    rest = _rest(call)
+    rest = _unwritten(call)
     return put._replace(
         names=[put.names[at] for at in rest],
         values=[put.values[at] for at in rest],
@@ -405,11 +409,11 @@ def _rest_of(call: _Call) -> m.PutRequest:
     )
 
 
-def _with(done: m.PutDone, shown: dict[int, bytes]) -> m.PutDone:
+def _with_written(done: m.PutDone, written: dict[int, bytes]) -> m.PutDone:
     """The reply of a write some of whose names were found to be written already."""
     contexts, errors = [*done.contexts], [*done.errors]
-    for at in sorted(shown):
-        contexts.insert(at, shown[at])
+    for at in sorted(written):
+        contexts.insert(at, written[at])
         if errors:
             errors.insert(at, 0)
     return done._replace(contexts=contexts, errors=errors)
