@@ -20,7 +20,7 @@ from operator import attrgetter
 from typing import Any, Final, get_args
 
 from dynamokv import limits
-from dynamokv.merkle.messages import SameRoots
+from dynamokv.merkle.messages import Answer, SameRoots
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.base.mechanism import Mechanism, MessageHandler
@@ -98,9 +98,9 @@ _new: Final = tuple.__new__
 
 _DUE: Final = attrgetter("due")
 
-_COPY_ANSWERS: Final = frozenset(
+_REPAIR_ANSWERS: Final = frozenset(
     {SameRoots, blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched}
-)
+).union(get_args(Answer))
 
 _OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
 
@@ -193,7 +193,7 @@ class MemberNode:
         """Who is up, and which partitions move, is settled before repair builds on it. A doubt
         that has ended is announced to the witnesses in the same tick."""
         ring = self.gate, self.reach, self.reach.vitals, self.builder, self.life, self.health_log
-        repair = self.anti_entropy, self.hint_delivery, self.collector
+        repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
         moves = self.stream_source, self.streams, self.streams.catch_up
         doubt = self.catching_up, self.witnesses
         calls = self.scans, self.feeds, self.retransmission, self.read_leases
@@ -226,7 +226,7 @@ class MemberNode:
             m.Fetch: serve(serve_fetch),
             **dict.fromkeys((*_OPERATIONS, *REQUESTS), serve(self._coordinate_for)),
             **{kind: serve(handler) for kind, handler in self.atomic.questions.items()},
-            **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _COPY_ANSWERS, self._on_reply),
+            **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _REPAIR_ANSWERS, self._on_reply),
             Submit: lambda peer, submit: self._on_received(peer, request_of(submit)),
             m.Refused: self._on_reply,
             m.Refresh: self._on_refresh,
@@ -569,9 +569,8 @@ class MemberNode:
         return handler(peer, message)
 
     def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
-        answered = self.state.calls.get(message.id)
-        if answered is not None:
-            return answered(peer, message)
+        if (effects := self.state.calls.on_answer(peer, message)) is not None:
+            return effects
         if message.id in self.feeds.publisher.calls:
             return self.feeds.publisher.receive(peer, message)
         effects = self.read_leases.on_reply(peer, message)
@@ -584,9 +583,8 @@ class MemberNode:
     def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
         if message.id in self.feeds.publisher.calls:
             return self.feeds.publisher.receive(peer, message)
-        self.hint_delivery.on_refresh(message.id, peer)
-        self.scans.on_refresh(message.id, peer)
-        effects = self.pending.refresh(message.id, peer, message.epoch)
+        effects = self.state.calls.on_answer(peer, message) or []
+        effects += self.pending.refresh(message.id, peer, message.epoch)
         return effects + self.gate.fetch(peer, message.epoch)
 
     # --- peers ------------------------------------------------------------------------------------
@@ -609,6 +607,8 @@ class MemberNode:
         self._pings.on_peer_down(peer)
         for part in self.mechanisms:
             part.on_peer_down(peer)
+        # A member that closes must begin no other work in place of these calls.
+        effects += [] if self.state.health.closing else self.state.calls.fail_calls_to(peer)
         # Last, because a request that begins again must find the peer gone everywhere.
         return effects + self.pending.on_peer_down(peer)
 

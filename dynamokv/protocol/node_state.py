@@ -15,6 +15,7 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.process_state import ProcessState, Settings
+from dynamokv.protocol.base.rpc import RpcTable
 from dynamokv.protocol.extensions.leases.state.leases import Leases
 from dynamokv.protocol.extensions.paxos.ballots import NodeBallots
 from dynamokv.protocol.replica.dots import DotSource
@@ -47,7 +48,7 @@ class NodeState(ProcessState):
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
         ballots: the Paxos ballots of atomic keys.
         leases: the read leases that it holds and has granted, and the copies that it has lent.
-        calls: handlers of answers, by message id; requests have their own table.
+        calls: the background requests that await an answer.
         is_arriving: this member owns nothing, or has yet to get a partition that lacks copies.
         topology_listeners: called after each change of the topology.
     """
@@ -79,7 +80,7 @@ class NodeState(ProcessState):
         self.store = ReplicaStore(reader, ring, dots, self.horizons, health, counters, bounded)
         self.ballots = NodeBallots(reader)
         self.leases = Leases(self, reader, table)
-        self.calls: dict[int, Answered] = {}
+        self.calls = RpcTable(clock, self.deadlines)
         self.topology_listeners: list[TopologyListener] = [health.on_topology_changed]
         self.hints = HintStore(
             reader,

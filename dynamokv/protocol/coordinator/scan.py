@@ -23,16 +23,16 @@ Rules:
 from __future__ import annotations
 
 import math
-from functools import partial
-from typing import Any, Final
+from typing import Final, TypeGuard
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.messages import SameRoots
-from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, answer
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.base.ring_map import NO_OWNERS
+from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.coordinator import agreed_pages
 from dynamokv.protocol.coordinator.agreed_pages import Comparison
 from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
@@ -42,7 +42,7 @@ from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.requests import SKIPPED_PER_ROW, read_rows, serve_scan
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire.messages import FailedCode, Page, ReadPage, Scan, Scanned, scan_of
+from dynamokv.wire.messages import FailedCode, Message, Page, ReadPage, Scan, Scanned, scan_of
 from dynamokv.wire.messages.pages import UNKNOWN, Content
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of, partition_range
@@ -103,6 +103,7 @@ class Scans(Mechanism):
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._pages: list[_Page] = []
+        self._calls = RpcCaller(state.calls, self._on_outcome, ignores=())
         self.gated = {
             Scan: self.serve,
             ReadPage: lambda _, peer, it: self.begin(Origin(peer, it.id), it),
@@ -141,13 +142,8 @@ class Scans(Mechanism):
         return self._ask(page, now)
 
     def tick(self, now: float) -> list[Effect]:
-        effects: list[Effect] = []
-        for page in [page for page in self._pages if page.due <= now]:
-            for owner in page.waiting:
-                page.quorum.fail(owner, "no answer in time")
-            page.failed.update(page.waiting)
-            effects += self._ask(page, now)
-        return effects
+        due = [page for page in self._pages if page.due <= now]
+        return [effect for page in due for effect in self._ask(page, now)]
 
     def forget(self, ticket: int) -> list[Effect]:
         """Drop the page that the application no longer waits for."""
@@ -176,10 +172,12 @@ class Scans(Mechanism):
             return self._pause(page)
         asked = reachable[: quorum.missing((), reachable)]
         page.waiting, page.answers = asked, {}
-        page.due = min(now + state.patience(page.timeout, asked), page.deadline)
-        page.timeout *= 2
-        state.calls[page.id] = partial(self._on_answer, page)
-        return self._questions(page, now) or self._finish(page)
+        seconds = min(state.patience(page.timeout, asked), page.deadline - now)
+        page.due, page.timeout = math.inf, page.timeout * 2
+        effects: list[Effect] = []
+        for peer, question in self._questions(page, now).items():
+            effects += self._calls.send((page, peer), peer, question, seconds)
+        return effects or self._finish(page)
 
     def _pause(self, page: _Page) -> list[Effect]:
         """Too few owners can be asked: wait for them (``retries.py``), or fail."""
@@ -202,7 +200,7 @@ class Scans(Mechanism):
         rate.spend(now, PAGE_BYTES)
         return True
 
-    def _questions(self, page: _Page, now: float) -> list[Effect]:
+    def _questions(self, page: _Page, now: float) -> dict[NodeId, Message]:
         """What an attempt sends to the other owners that it waits for."""
         state, scan = self._state, page.scan
         peers = [peer for peer in page.waiting if peer != state.node_id]
@@ -211,12 +209,12 @@ class Scans(Mechanism):
         roots = agreed_pages.roots_of(state, scan.partitions) if compares else {}
         if len(roots) == len(scan.partitions):
             page.comparison = comparison = Comparison(state, roots)
-            return [Send(peer, comparison.question(peer, page.id)) for peer in peers]
+            return {peer: comparison.question(peer, page.id) for peer in peers}
         if page.content == Content.FINGERPRINTS:
-            return []
+            return {}
         budget_ms = max(1, round((page.deadline - now) * 1000))
         message = scan._replace(id=page.id, version=page.version, budget_ms=budget_ms)
-        return [Send(peer, message) for peer in peers]
+        return dict.fromkeys(peers, message)
 
     def _reachable(self, page: _Page) -> list[NodeId]:
         """The owners that can be asked, the preferred ones first."""
@@ -235,16 +233,13 @@ class Scans(Mechanism):
         found.sort(key=lambda it: (it in page.failed, it != state.node_id, it in state.peers.slow))
         return found
 
-    def on_refresh(self, id: int, peer: bytes) -> None:
-        """A peer has refused a question, because it knows later owners."""
-        for page in self._pages:
-            if page.id == id and peer in page.waiting:
-                self._retry(page, NodeId(peer))
-
-    def _on_answer(self, page: _Page, peer: bytes, message: Any) -> list[Effect]:
-        owner = NodeId(peer)
-        if owner not in page.waiting:
-            return []
+    def _on_outcome(self, call: Rpc[tuple[_Page, NodeId]], message: RpcResult) -> list[Effect]:
+        page, owner = call.subject
+        if message is NoAnswer.TIMEOUT:
+            for late in page.waiting:
+                page.quorum.fail(late, "no answer in time")
+            page.failed.update(page.waiting)
+            return self._ask(page, self._state.clock.monotonic())
         if page.comparison and type(message) is SameRoots:
             page.comparison.on_answer(owner, message)
         elif not page.comparison and _goes_on(page.scan, message):
@@ -344,7 +339,7 @@ class Scans(Mechanism):
 
     def _void(self, page: _Page) -> None:
         """Ignore answers to the present attempt from now on."""
-        self._state.calls.pop(page.id, None)
+        self._calls.cancel(*[(page, owner) for owner in page.waiting])
         page.waiting = []
 
     def _end(self, page: _Page) -> None:
@@ -357,7 +352,7 @@ class Scans(Mechanism):
         return [answer(page.origin, with_advice(self._state, page.scan, failure))]
 
 
-def _goes_on(scan: Scan, message: Any) -> bool:
+def _goes_on(scan: Scan, message: RpcResult) -> TypeGuard[Scanned]:
     """Whether this is an answer to the scan that brings the listing further."""
     return type(message) is Scanned and message.following > scan.start
 

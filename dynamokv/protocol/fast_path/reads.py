@@ -194,7 +194,7 @@ class FastPath:
             self.pending.end(id, now)
         elif operation is not None:
             return self.pending.reply(id, peer, message) if operation.is_light else None
-        elif id in state.calls:
+        elif (id, peer) in state.calls.open:
             return None
         else:
             state.counters["late_replies"] += 1

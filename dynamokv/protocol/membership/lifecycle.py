@@ -565,9 +565,8 @@ class Lifecycle(Mechanism):
 
     def on_join_answer(self, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
         """Handle the refusal of a place, or of another change that this node asked for."""
-        answered = self.state.calls.get(message.id)
-        if answered is not None:
-            return answered(peer, message)
+        if (effects := self.state.calls.on_answer(peer, message)) is not None:
+            return effects
         if self.seeker is not None:
             return self.seeker.on_answer(self.state, peer, message)
         if message.id == ASKS_FEATURES:

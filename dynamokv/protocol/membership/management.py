@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Report, Send
+from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.leaving.hand_over import HandOver
@@ -81,15 +82,15 @@ class Manager:
         self._restarted_at = -math.inf
         self._join_server = join_server
         self._recovery = recovery
-        self._waiting: dict[Origin, ChangeRequest] = {}
+        self._waiting: RpcCaller[Origin] = RpcCaller(state.calls, self._on_answer)
         # Requests that no caller waits for, by the member that they are about.
-        self._background: dict[bytes, ChangeRequest] = {}
+        self._background: RpcCaller[bytes] = RpcCaller(state.calls, self._on_answer)
 
     @property
     def stays(self) -> bool:
         """Whether this member is asking to stay after all."""
-        request = self._background.get(self.state.node_id)
-        return request is not None and request.state == MemberState.UP
+        call = self._background.open.get(self.state.node_id)
+        return call is not None and call.request.state == MemberState.UP
 
     def stay_after_exit(self) -> None:
         """This member restarts: take back a departure that its last exit has not finished."""
@@ -139,11 +140,10 @@ class Manager:
                 "that its data is copied first"
             )
             return refused(origin, text)
-        self._end_background(member.node_id)
+        self._background.cancel(member.node_id)
         self._restarted_at = -math.inf
-        if origin in self._waiting:
-            self._end(origin)
-        self._waiting[origin] = self._new_request(member.node_id, _STATES[request.action])
+        change = ChangeRequest(self.state.new_id(), member.node_id, _STATES[request.action])
+        self._waiting.send(origin, ANY_LEADER, change)
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
     def _hand_over(self, origin: Origin, request: ManageRequest) -> list[Effect]:
@@ -152,12 +152,12 @@ class Manager:
             return refused(origin, "only a member's own host can say that it stops: see leave()")
         if for_good:
             self._restarted_at = -math.inf
-            self._end_background(me)
+            self._background.cancel(me)
         is_guess = request.action == Management.HAND_OVER_ON_GUESS
         return self.hand_over.begin(origin, for_good=for_good, is_guess=is_guess)
 
     def forget(self, ticket: int) -> list[Effect]:
-        if (origin := Origin(LOCAL, ticket)) in self._waiting:
+        if (origin := Origin(LOCAL, ticket)) in self._waiting.open:
             self._detach(origin)
         self.drops.forget(origin)
         return []
@@ -167,11 +167,11 @@ class Manager:
         if now < self.due and not anyway:
             return []
         effects: list[Effect] = []
-        for origin, request in list(self._waiting.items()):
-            effects += self._pursue(origin, request)
-        for request in list(self._background.values()):
-            effects += self._pursue_in_background(request)
-        is_busy = self._waiting or self._background
+        for origin, waiting in list(self._waiting.open.items()):
+            effects += self._pursue(origin, waiting.request)
+        for call in list(self._background.open.values()):
+            effects += self._pursue_in_background(call.request)
+        is_busy = self._waiting.open or self._background.open
         self.due = now + limits.UPKEEP_SECONDS if is_busy else math.inf
         return effects
 
@@ -184,19 +184,15 @@ class Manager:
         )
         is_leaving = mine is not None and mine.state is MemberState.LEAVING
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
-            self._background[state.node_id] = self._new_request(state.node_id, MemberState.UP)
-        if self._waiting or self._background:
+            stay = ChangeRequest(state.new_id(), state.node_id, MemberState.UP)
+            self._background.send(state.node_id, ANY_LEADER, stay)
+        if self._waiting.open or self._background.open:
             self.due = now
-
-    def _new_request(self, node_id: NodeId, state: int) -> ChangeRequest:
-        request = ChangeRequest(self.state.new_id(), node_id, state)
-        self.state.calls[request.id] = self._on_answer
-        return request
 
     def _pursue(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
         member = self._member(request)
         if member is None:
-            self._end(origin)
+            self._waiting.cancel(origin)
             return [done(origin, {})]
         if self._cannot_serve(origin):
             self._detach(origin)
@@ -208,7 +204,7 @@ class Manager:
         is_back = request.state == MemberState.LOST and request.node_id in state.peers.up
         is_over = member is None or _is_granted(request, member) or is_back
         if is_over or not state.ring.is_member(state.node_id):
-            self._end_background(request.node_id)
+            self._background.cancel(request.node_id)
             return []
         return self._ask_leader(request)
 
@@ -230,30 +226,20 @@ class Manager:
             return True
         return origin.peer != LOCAL and not GroupService(topology, state.peers.up).can_decide()
 
-    def _on_answer(self, _: bytes, message: Any) -> list[Effect]:
+    def _on_answer(self, call: Rpc[Any], message: RpcResult) -> list[Effect]:
         if type(message) is not JoinAnswer or message.reason != JoinReason.REFUSED:
             return []
-        for origin, request in self._waiting.items():
-            if request.id == message.id:
-                self._end(origin)
-                return refused(origin, message.detail)
-        (request,) = (it for it in self._background.values() if it.id == message.id)
-        self._end_background(request.node_id)
+        call.caller.cancel(call.subject)
+        if call.caller is self._waiting:
+            return refused(call.subject, message.detail)
         text = f"a membership change that continued in the background is refused: {message.detail}"
         return [Report("ring", "WARNING", text)]
 
-    def _end(self, origin: Origin) -> None:
-        del self.state.calls[self._waiting.pop(origin).id]
-
     def _detach(self, origin: Origin) -> None:
         """Go on without the caller."""
-        request = self._waiting.pop(origin)
-        self._end_background(request.node_id)
-        self._background[request.node_id] = request
-
-    def _end_background(self, node_id: bytes) -> None:
-        if (request := self._background.pop(node_id, None)) is not None:
-            del self.state.calls[request.id]
+        request = self._waiting.open[origin].request
+        self._waiting.cancel(origin)
+        self._background.send(request.node_id, ANY_LEADER, request)
 
     def _plan(
         self, topology: RingRecord, leaving: Sequence[RingMember], newcomers: int, region: str

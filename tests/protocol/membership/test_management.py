@@ -20,6 +20,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import JoinReason, Management
 from tests.protocol.joining import seeking
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, record_of
+from tests.protocol.open_calls import awaited
 from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 from tests.protocol.single_node import Bench, SingleNode, failed, no_reply, only, reply, sent
 from tests.ring import rings
@@ -100,7 +101,7 @@ def test_a_refusal_reaches_the_caller() -> None:
     effects = lone.receive(RING.voters[0], refusal)
     assert failed(effects) == m.FailedCode.USAGE
     assert reply(effects).detail == "the last member cannot leave"
-    assert asked.id not in lone.state.calls
+    assert asked.id not in awaited(lone.state)
     assert lone.receive(RING.voters[0], refusal) == [], "once"
 
 
@@ -112,7 +113,7 @@ def test_the_change_of_a_call_that_was_cancelled_continues() -> None:
     assert only(m.ChangeRequest, lone.after(UPKEEP_SECONDS)) == asked
     lone.learn(RING.marked(lone.me, MemberState.LEAVING))
     assert sent(m.ChangeRequest, lone.after(UPKEEP_SECONDS)) == {}
-    assert asked.id not in lone.state.calls
+    assert asked.id not in awaited(lone.state)
 
 
 def test_a_refusal_in_the_background_is_logged() -> None:
@@ -124,14 +125,14 @@ def test_a_refusal_in_the_background_is_logged() -> None:
     assert [it.text for it in effects if type(it) is e.Report] == [
         "a membership change that continued in the background is refused: no"
     ]
-    assert asked.id not in lone.state.calls
+    assert asked.id not in awaited(lone.state)
 
 
 def test_a_request_that_arrives_twice_is_one_call() -> None:
     lone = follower()
     request = m.ManageRequest(7, 1, 9000, Management.LEAVE, [lone.me.hex()])
     first, second = (only(m.ChangeRequest, lone.receive(b"client", request)) for _ in range(2))
-    assert (first.id in lone.state.calls, second.id in lone.state.calls) == (False, True)
+    assert (first.id in awaited(lone.state), second.id in awaited(lone.state)) == (False, True)
 
 
 @pytest.mark.slow

@@ -173,7 +173,7 @@ def remembered(process: Process) -> int:
     assert isinstance(core, (MemberNode, ClientNode))
     left = len(core.pending.operations) + len(core.pending.by_ticket)
     if isinstance(core, MemberNode):
-        left += len(core.gate.parked) + len(core.hint_delivery.under_way) + len(core.scans)
+        left += len(core.gate.parked) + len(core.hint_delivery.calls.open) + len(core.scans)
     return left
 
 

@@ -10,16 +10,17 @@ Rules:
 
 from __future__ import annotations
 
-from functools import partial
+from dataclasses import dataclass
 from math import inf
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
-from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.rpc import DEADLINE, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.extensions.feeds.poller import Poller
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.messages.polls import Feed, News, Poll
+from dynamokv.wire.messages.polls import Feed, News
 
 RETRY_SECONDS: Final = 0.1
 """Pause before an owner is polled again that has failed, or that cannot be polled yet."""
@@ -38,18 +39,14 @@ class PollListener(Protocol):
         ...
 
 
+@dataclass(slots=True)
 class _Link:
-    """The session at one owner.
+    """The session at one owner. ``calls`` has its unanswered polls, by their ids."""
 
-    Attributes:
-        deadlines: of the unanswered polls, by their ids.
-    """
-
-    def __init__(self, poller: Poller) -> None:
-        self.poller = poller
-        self.deadlines: dict[int, float] = {}
-        self.retry_at = -inf
-        self.was_answered = False
+    poller: Poller
+    calls: RpcCaller[int]
+    retry_at: float = -inf
+    was_answered: bool = False
 
 
 class OwnerPolls:
@@ -71,7 +68,8 @@ class OwnerPolls:
     def add(self, owner: NodeId, handle: int, name: bytes) -> None:
         """Subscribe at an owner, or have it report again."""
         if owner not in self._links:
-            self._links[owner] = _Link(Poller(self._feed, self._state.rng))
+            calls = RpcCaller(self._state.calls, self._on_outcome)
+            self._links[owner] = _Link(Poller(self._feed, self._state.rng), calls)
         self._links[owner].poller.add(handle, name)
         self._all_wait = False
 
@@ -86,51 +84,37 @@ class OwnerPolls:
     def clear(self) -> None:
         """Forget all sessions and subscriptions."""
         for link in self._links.values():
-            self._abandon(link)
+            link.calls.cancel_all()
         self._links.clear()
         self._all_wait = False
 
-    def on_peer_down(self, peer: bytes) -> None:
-        """The connection to a member broke."""
-        if peer in self._links:
-            self._fail(NodeId(peer))
-
     def flush(self, now: float, hold: float) -> list[Effect]:
-        """Fail the polls that are late, and send the next ones."""
-        if self._all_wait and now < self.due:
+        """Send the next polls, which an owner may keep waiting for ``hold`` seconds."""
+        if self._all_wait:
             return []
         effects: list[Effect] = []
         state, self.due = self._state, inf
         for owner, link in list(self._links.items()):
-            if min(link.deadlines.values(), default=inf) <= now:
-                self._fail(owner)
             is_able = owner in state.peers.up and state.features.supports(owner, Feature.POLLS)
             may_begin = is_able or owner == state.node_id
             may_poll = (may_begin or link.was_answered) and now >= link.retry_at
             if may_poll and (poll := link.poller.next_poll(now, hold)):
-                effects.append(self._send(owner, link, poll, now))
-            if link.deadlines:
-                self.due = min(self.due, *link.deadlines.values())
+                poll = poll._replace(id=state.new_id(), version=state.ring.version)
+                effects += link.calls.send(poll.id, owner, poll, poll.budget_ms / 1000)
+            if link.calls.open:
+                # Only a feed with a deadline is flushed, and one must follow the poll's outcome.
+                self.due = min(self.due, *map(DEADLINE, link.calls.open.values()))
             elif link.poller.names:
                 self.due = min(self.due, now + RETRY_SECONDS)
             else:
                 del self._links[owner]
-        self._all_wait = all(link.deadlines for link in self._links.values())
+        self._all_wait = all(link.calls.open for link in self._links.values())
         return effects
 
-    def _send(self, owner: NodeId, link: _Link, poll: Poll, now: float) -> Send:
-        poll = poll._replace(id=self._state.new_id(), version=self._state.ring.version)
-        link.deadlines[poll.id] = now + poll.budget_ms / 1000
-        self._state.calls[poll.id] = partial(self._on_answer, owner, poll)
-        return Send(owner, poll)
-
-    def _on_answer(self, owner: NodeId, poll: Poll, peer: bytes, message: Any) -> list[Effect]:
-        if peer != owner:
-            return []
+    def _on_outcome(self, call: Rpc[int], message: RpcResult) -> list[Effect]:
+        owner, poll = call.peer, call.request
         link, self._all_wait = self._links[owner], False
-        del link.deadlines[poll.id], self._state.calls[poll.id]
-        confirmed = link.poller.answered(poll, message) if type(message) is News else None
-        if confirmed is None:
+        if type(message) is not News or (confirmed := link.poller.answered(poll, message)) is None:
             self._fail(owner)
             return []
         link.was_answered = True
@@ -143,14 +127,9 @@ class OwnerPolls:
 
     def _fail(self, owner: NodeId) -> None:
         link, self._all_wait = self._links[owner], False
-        self._abandon(link)
+        link.calls.cancel_all()
         link.poller.restart()
         link.retry_at = self._state.clock.monotonic() + RETRY_SECONDS
         if link.was_answered:
             link.was_answered = False
             self._listener.on_session_lost(owner)
-
-    def _abandon(self, link: _Link) -> None:
-        for id in link.deadlines:
-            del self._state.calls[id]
-        link.deadlines.clear()

@@ -98,8 +98,6 @@ class FeedServer(Mechanism):
     def on_peer_down(self, peer: bytes) -> None:
         """The connection to a member broke."""
         self.publisher.on_peer_down(peer)
-        for sessions in self._feeds.values():
-            sessions.on_peer_down(peer)
 
     def forget(self, ticket: int) -> list[Effect]:
         return self.publisher.forget(ticket)
@@ -156,5 +154,4 @@ class FeedServer(Mechanism):
         state = self._state
         if type(message) is Poll:
             return self.on_poll(Origin(state.node_id, message.id), message)
-        answered = state.calls.get(message.id)
-        return [] if answered is None else answered(state.node_id, message)
+        return state.calls.on_answer(state.node_id, message) or []

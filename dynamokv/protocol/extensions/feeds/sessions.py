@@ -113,9 +113,6 @@ class FeedSessions(abc.ABC, Generic[T]):
         """When ``flush`` has something to do, in the clock's monotonic seconds."""
         return self.due
 
-    def on_peer_down(self, peer: bytes) -> None:
-        """The connection to a member broke. Its sessions here lapse by themselves."""
-
     def objection(self, session: FeedSession[T]) -> Failed | None:
         """Why this session cannot continue; None if it can."""
         return None

@@ -17,11 +17,15 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from math import inf
-from typing import Any, Final
+from typing import Final
 
 from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.rpc import (
+    Rpc,
+    RpcCaller,
+    RpcResult,
+)
 from dynamokv.protocol.coordinator.quorum import Quorum, QuorumResult, quorum_of
 from dynamokv.protocol.extensions.paxos.acceptor import serve_prepare
 from dynamokv.protocol.extensions.paxos.partition_prepare import (
@@ -46,7 +50,9 @@ class Lookahead:
 
     def __init__(self, state: NodeState, surveys: PartitionPrepares) -> None:
         self._state, self._surveys = state, surveys
-        self._open: set[int] = set()
+        # The undecided requests, by id. Each has a call to every owner that has yet to answer.
+        self._open: dict[int, Quorum] = {}
+        self._calls = RpcCaller(state.calls, self._on_outcome)
         self._left: Iterator[int] = iter(())
         # Of the last round: the version of the topology, and when another round may replace it.
         self._version, self._retry_at = 0, -inf
@@ -57,8 +63,8 @@ class Lookahead:
         if self._version == state.ring.version and now < self._retry_at:
             return []
         self._version, self._retry_at = state.ring.version, now + RETRY_SECONDS
-        while self._open:
-            del state.calls[self._open.pop()]
+        self._open.clear()
+        self._calls.cancel_all()
         self._left = iter(range(len(state.ring.owners)))
         return self._go_on()
 
@@ -80,24 +86,25 @@ class Lookahead:
         state = self._state
         quorum = quorum_of(state, Consistency.QUORUM, *state.ring.owner_sets([key]))
         claim = Prepare(state.new_id(), state.ring.version, BUDGET_MS, ballot, [key], [0])
-        self._open.add(claim.id)
-        state.calls[claim.id] = partial(self._on_answer, claim, quorum)
+        self._open[claim.id] = quorum
         effects: list[Effect] = []
         for owner in quorum.owners:
             if why_not := state.why_not(owner):
                 quorum.leave_out(owner, why_not)
             elif owner != state.node_id:
-                effects.append(Send(owner, claim))
+                effects += self._calls.send((claim.id, owner), owner, claim)
+        # The own acceptor is called directly. It answers at once, or when its promise is durable.
+        self._calls.send((claim.id, state.node_id), state.node_id, claim)
         for effect in serve_prepare(state, state.node_id, claim):
-            effects += self._count(claim, quorum, *effect) if type(effect) is Send else [effect]
+            effects += self._count(claim, *effect) if type(effect) is Send else [effect]
         return effects
 
-    def _on_answer(self, claim: Prepare, quorum: Quorum, peer: bytes, answer: Any) -> list[Effect]:
-        return self._count(claim, quorum, peer, answer) + self._go_on()
+    def _on_outcome(self, call: Rpc[tuple[int, NodeId]], answer: RpcResult) -> list[Effect]:
+        return self._count(call.request, call.peer, answer) + self._go_on()
 
-    def _count(self, claim: Prepare, quorum: Quorum, peer: bytes, answer: Any) -> list[Effect]:
+    def _count(self, claim: Prepare, peer: bytes, answer: RpcResult) -> list[Effect]:
         """Count an owner's answer, this node's own among them."""
-        state, [key] = self._state, claim.keys
+        state, quorum, [key] = self._state, self._open[claim.id], claim.keys
         if type(answer) is DigestMatch:
             quorum.add(NodeId(peer))
         else:
@@ -106,6 +113,6 @@ class Lookahead:
             state.ballots.give_up(partition_of(key), answer.ballot)
         is_won = quorum.result is QuorumResult.WON and state.node_id in quorum.yes
         if is_won or quorum.result is QuorumResult.LOST or state.node_id in quorum.failed:
-            self._open.remove(claim.id)
-            del state.calls[claim.id]
+            del self._open[claim.id]
+            self._calls.cancel(*[(claim.id, owner) for owner in quorum.owners])
         return self._surveys.begin(key, claim.ballot, quorum.yes) if is_won else []

@@ -41,20 +41,24 @@ coordinator's own record.
     - *Earlier releases* know all these messages, and get an ordinary proposal.
 
 A survey that fails, or gets no answer, changes nothing. Writes go on with claims, and one of them
-begins another survey. So there are no timers here.
+begins another survey.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Iterable
 from math import inf
-from typing import Any, Final
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.causality.vector_clock import dominates
 from dynamokv.errors import StorageError
-from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.rpc import (
+    Rpc,
+    RpcCaller,
+    RpcResult,
+)
 from dynamokv.protocol.coordinator.scan import PAGE_BYTES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
@@ -64,7 +68,7 @@ from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of, partition_range, row_key
 
 RETRY_SECONDS: Final = 2.0
-"""How long after its last question an unfinished survey may be replaced by another one."""
+"""How long after its last question a failed survey may be replaced by another one."""
 
 MISSED_MAX: Final = 256
 """Keys of a partition that the coordinator may have missed. With more, the survey fails, and a
@@ -93,11 +97,10 @@ class _Survey:
         owners: those that have yet to confirm their lists; the first one is being asked.
         start: where its next page begins.
         missed: keys of which an owner has a version that this node lacks.
-        id: of the last question.
         retry_at: when another survey may replace it, in monotonic seconds.
     """
 
-    __slots__ = ("ballot", "id", "missed", "owners", "partition", "retry_at", "start")
+    __slots__ = ("ballot", "missed", "owners", "partition", "retry_at", "start")
 
     def __init__(self, partition: int, ballot: bytes, owners: list[NodeId]) -> None:
         self.partition = partition
@@ -105,7 +108,6 @@ class _Survey:
         self.owners = owners
         self.start = row_key(partition, _FIRST_NAME)
         self.missed: set[bytes] = set()
-        self.id = 0
         self.retry_at = inf
 
 
@@ -117,6 +119,7 @@ class PartitionPrepares:
         self._latest: dict[int, _Survey] = {}
         # Those whose next page waits for the background rate, by partition, oldest first.
         self._queued: dict[int, _Survey] = {}
+        self._calls = RpcCaller(state.calls, self._on_outcome)
 
     def knows(self, key: bytes, ballot: bytes, record: bytes, register: Register | None) -> bool:
         """Whether a key with this record here can be written under this ballot without a claim."""
@@ -145,9 +148,8 @@ class PartitionPrepares:
         that have durably promised the ballot, this node among them."""
         state, partition = self._state, partition_of(key)
         if self.is_due(partition, ballot):
-            if (last := self._latest.get(partition)) is not None:
-                state.calls.pop(last.id, None)
-                self._queued.pop(partition, None)
+            self._calls.cancel(partition)
+            self._queued.pop(partition, None)
             others = [owner for owner in majority if owner != state.node_id]
             survey = self._latest[partition] = _Survey(partition, ballot, others)
             if others:
@@ -160,33 +162,23 @@ class PartitionPrepares:
         state, effects = self._state, list[Effect]()
         while self._queued and state.load.background_rate.take(state.clock.monotonic(), PAGE_BYTES):
             survey = self._queued.pop(next(iter(self._queued)))
-            head = self._expect(survey, self._on_page)
+            head = state.new_id(), state.ring.version, BUDGET_MS
             scan = Scan(*head, True, survey.start, survey.partition + 1, b"")
-            effects.append(Send(survey.owners[0], scan))
+            effects += self._ask(survey, scan)
         return effects
 
-    def _expect(
-        self, survey: _Survey, handler: Callable[[_Survey, Any], list[Effect]]
-    ) -> tuple[int, int, int]:
-        """Register the handler of the next answer. Returns the first fields of the question."""
-        state = self._state
-        survey.id, survey.retry_at = state.new_id(), state.clock.monotonic() + RETRY_SECONDS
-        state.calls[survey.id] = partial(self._on_answer, survey, handler)
-        return survey.id, state.ring.version, BUDGET_MS
+    def _ask(self, survey: _Survey, request: Scan | PrepareAll) -> list[Effect]:
+        survey.retry_at = inf
+        return self._calls.send(survey.partition, survey.owners[0], request, RETRY_SECONDS)
 
-    def _on_answer(
-        self,
-        survey: _Survey,
-        handler: Callable[[_Survey, Any], list[Effect]],
-        peer: bytes,
-        message: Any,
-    ) -> list[Effect]:
-        if peer != survey.owners[0]:
-            return []
-        del self._state.calls[survey.id]
-        return [*handler(survey, message), *self._ask_for_pages()]
+    def _on_outcome(self, call: Rpc[int], answer: RpcResult) -> list[Effect]:
+        survey = self._latest[call.subject]
+        # It has failed, unless the handler goes on with it.
+        survey.retry_at = call.deadline
+        handler = self._on_page if type(call.request) is Scan else self._on_confirmation
+        return handler(survey, answer) + self._ask_for_pages()
 
-    def _on_page(self, survey: _Survey, page: Any) -> list[Effect]:
+    def _on_page(self, survey: _Survey, page: RpcResult) -> list[Effect]:
         """Compare a page with this node's records. After the last one, have the list confirmed."""
         state = self._state
         if type(page) is not Scanned or page.following <= survey.start:
@@ -202,11 +194,11 @@ class PartitionPrepares:
         if page.following < partition_range(survey.partition)[1]:
             self._queue(survey, page.following)
             return []
-        head = self._expect(survey, self._on_confirmation)
+        head = state.new_id(), state.ring.version, BUDGET_MS
         unused = unused_key(survey.partition)
-        return [Send(survey.owners[0], PrepareAll(*head, [survey.ballot], [unused], [0]))]
+        return self._ask(survey, PrepareAll(*head, [survey.ballot], [unused], [0]))
 
-    def _on_confirmation(self, survey: _Survey, message: Any) -> list[Effect]:
+    def _on_confirmation(self, survey: _Survey, message: RpcResult) -> list[Effect]:
         if type(message) is DigestMatch:
             del survey.owners[0]
             survey.retry_at = inf

@@ -201,8 +201,7 @@ class Changes:
         """Answer a request, which this node may have made itself."""
         if origin.peer != self.state.node_id:
             return [answer(origin, message)]
-        answered = self.state.calls.get(origin.id)
-        return answered(origin.peer, message) if answered is not None else []
+        return self.state.calls.on_answer(origin.peer, message) or []
 
     def tick(self, now: float) -> list[Effect]:
         """Propose the next record, if this node leads and something has to change."""

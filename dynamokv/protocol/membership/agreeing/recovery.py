@@ -33,6 +33,7 @@ from typing import Any, Final
 from dynamokv import limits
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.base.effects import Effect, Origin, Report, Send
+from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
 from dynamokv.protocol.membership.leaving.lost_owners import (
     lost_members,
@@ -89,6 +90,7 @@ class VotedRecovery:
         self.state = state
         self._changes = changes
         self._calls: dict[Origin, _WaitingCall] = {}
+        self._requests = RpcCaller(state.calls, self._on_answer)
 
     def begin(self, origin: Origin, lost: frozenset[NodeId], *, accept_loss: bool) -> list[Effect]:
         """Give these members up, unless the record shows that already."""
@@ -97,7 +99,7 @@ class VotedRecovery:
         request = ManageRequest(state.new_id(), 0, 0, Management.RECOVER, names, 0, accept_loss)
         is_forwarded = state.ring.is_member(origin.peer)
         self._calls[origin] = _WaitingCall(request, lost, now + CHOICE_SECONDS, is_forwarded)
-        state.calls[request.id] = lambda _, message: self._on_answer(origin, message)
+        self._requests.send(origin, ANY_LEADER, request)
         return self._pursue(origin, now)
 
     def has(self, origin: Origin) -> bool:
@@ -150,8 +152,8 @@ class VotedRecovery:
             raise ValueError(_no_answer(state, silent, call.lost))
         return after
 
-    def _on_answer(self, origin: Origin, message: Any) -> list[Effect]:
-        state = self.state
+    def _on_answer(self, asked: Rpc[Origin], message: Any) -> list[Effect]:
+        state, origin = self.state, asked.subject
         if state.ring.topology is not None and _is_done(
             state.ring.topology, self._calls[origin].lost
         ):
@@ -166,7 +168,7 @@ class VotedRecovery:
 
     def _end(self, origin: Origin, effects: list[Effect]) -> list[Effect]:
         call = self._calls.pop(origin)
-        del self.state.calls[call.request.id]
+        self._requests.cancel(origin)
         self._changes.wanted.pop(_key(call), None)
         return effects
 

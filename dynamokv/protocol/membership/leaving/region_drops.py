@@ -16,10 +16,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, Send
+from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.protocol.membership.replies import done, not_here, refused, undecided
@@ -51,7 +52,7 @@ class RegionDrops:
     ) -> None:
         self.due = math.inf
         self._state, self._changes, self._recover = state, changes, recover
-        self._waiting: dict[Origin, DropRegion] = {}
+        self._waiting = RpcCaller(state.calls, self._on_answer)
         # The waiting calls that accept a loss, and when each looks at its region again.
         self._rechecks: dict[Origin, float] = {}
 
@@ -76,8 +77,7 @@ class RegionDrops:
         if is_cut_off(record, name, up):
             return refused(origin, _mostly_down(name, down))
         self.forget(origin)
-        self._waiting[origin] = asked = DropRegion(state.new_id(), name)
-        state.calls[asked.id] = lambda _, answer: self._on_answer(origin, answer)
+        self._waiting.send(origin, ANY_LEADER, DropRegion(state.new_id(), name))
         self.due = now = state.clock.monotonic()
         if request.accept_loss:
             self._rechecks[origin] = now + NOTICE_SECONDS
@@ -89,7 +89,8 @@ class RegionDrops:
         if now < self.due or record is None:
             return []
         effects: list[Effect] = []
-        for origin, request in [*self._waiting.items()]:
+        for origin, call in [*self._waiting.open.items()]:
+            request = call.request
             if request.region not in record.region_of.values():
                 self.forget(origin)
                 effects.append(done(origin, {}))
@@ -98,7 +99,7 @@ class RegionDrops:
             elif not _is_leaving(record, request.region) and (leader := state.leader()):
                 is_here = leader == state.node_id
                 effects += self.on_request(leader, request) if is_here else [Send(leader, request)]
-        self.due = now + limits.UPKEEP_SECONDS if self._waiting else math.inf
+        self.due = now + limits.UPKEEP_SECONDS if self._waiting.open else math.inf
         return effects
 
     def _recheck(self, origin: Origin, record: RingRecord, region: str) -> list[Effect]:
@@ -122,14 +123,13 @@ class RegionDrops:
     def forget(self, origin: Origin) -> None:
         """Drop a call. If its members are leaving already, they go on."""
         self._rechecks.pop(origin, None)
-        if request := self._waiting.pop(origin, None):
-            del self._state.calls[request.id]
+        self._waiting.cancel(origin)
 
-    def _on_answer(self, origin: Origin, answer: Any) -> list[Effect]:
+    def _on_answer(self, call: Rpc[Origin], answer: RpcResult) -> list[Effect]:
         if type(answer) is not JoinAnswer:
             return []
-        self.forget(origin)
-        return refused(origin, answer.detail)
+        self.forget(call.subject)
+        return refused(call.subject, answer.detail)
 
 
 def _is_leaving(record: RingRecord, region: str) -> bool:

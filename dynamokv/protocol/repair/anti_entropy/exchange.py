@@ -23,7 +23,6 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
@@ -31,8 +30,9 @@ from dynamokv.merkle.exchange import Ask, Exchange, Read, Repair, Settle
 from dynamokv.merkle.messages import EDGE, Branches, Compared, CompareRoot, Differing, Question
 from dynamokv.merkle.tree import Sums
 from dynamokv.ports import Reader
-from dynamokv.protocol.base.effects import Effect, ExchangeStored, Send, Write
-from dynamokv.protocol.node_state import Answered, NodeState
+from dynamokv.protocol.base.effects import Effect, ExchangeStored, Write
+from dynamokv.protocol.base.rpc import RpcCaller, RpcResult
+from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.nearby import pass_on
 from dynamokv.protocol.replica.damage import PartitionDamage
 from dynamokv.protocol.replica.horizons import KeptOut
@@ -43,6 +43,7 @@ from dynamokv.wire.messages import (
     REPAIR,
     Fetch,
     Fetched,
+    Message,
     Refused,
     RefusedReason,
     Replicate,
@@ -102,9 +103,7 @@ class ExchangeSession:
     """The comparison of one partition with one peer.
 
     Args:
-        asked: the sessions that await an answer, by message id; this session keeps its entry
-            current.
-        on_answer: called with these answers.
+        calls: sends the requests of all sessions. Their outcomes come back to ``on_outcome``.
         damage: set if this node cannot read some rows, and the exchange has to restore them. Then
             ``tree`` is an empty tree, so that both sides list all rows that they can read.
 
@@ -126,8 +125,7 @@ class ExchangeSession:
         peer: NodeId,
         partition: int,
         tree: Sums,
-        asked: dict[int, ExchangeSession],
-        on_answer: Answered,
+        calls: RpcCaller[ExchangeSession],
         *,
         damage: PartitionDamage | None = None,
     ) -> None:
@@ -142,16 +140,13 @@ class ExchangeSession:
         self.skipped = self.unpushed = 0
         self.damage = damage
         self._state = state
-        self._asked = asked
-        self._on_answer = on_answer
+        self._calls = calls
         self._exchange = Exchange(
             *(tree, partition, self.version, state.new_id, records.digest),
             settles=damage is not None
             or (state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)),
         )
         self._reader = PartitionReader(state.reader, partition, damaged=damage is not None)
-        self._sent: Question | Fetch | Replicate | None = None
-        self._tries = 0
         self._fetch: list[bytes] = []
         self._push: list[bytes] = []
         self._chunk = limits.EXCHANGE_KEYS
@@ -168,25 +163,15 @@ class ExchangeSession:
     def at_the_root(self) -> bool:
         """Whether the question about the root is outstanding, so that no difference is known
         yet."""
-        return type(self._sent) is CompareRoot
-
-    @property
-    def is_stalled(self) -> bool:
-        """Whether it was given up, or an answer is overdue."""
-        return self.failed or (self._sent is not None and self._tries > 0)
+        return self in self._calls.open and type(self._calls.open[self].request) is CompareRoot
 
     @property
     def reads(self) -> bool:
         """Whether the next step reads rows from the store."""
-        return self._sent is None and type(self._exchange.next) is Read
+        return type(self._exchange.next) is Read
 
     def step(self, now: float) -> list[Effect]:
-        """Perform the next step, or repeat a question whose answer is overdue."""
-        if self._sent is not None:
-            self._tries += 1
-            if self._tries >= limits.EXCHANGE_TRIES:
-                return self.give_up()
-            return self._repeat(now)
+        """Perform the next step. None is due while an answer or the disk is awaited."""
         waits = self._exchange.next
         background_rate = self._state.load.background_rate
         if type(waits) in (Read, Repair) and not background_rate.turn(now, "exchanges"):
@@ -202,16 +187,14 @@ class ExchangeSession:
 
     def give_up(self) -> list[Effect]:
         """End the session without a result."""
-        self._forget_question()
+        self._calls.cancel(self)
         self.over = self.failed = True
         return []
 
     # --- what comes back --------------------------------------------------------------------------
 
-    def on_reply(self, message: Any, now: float) -> list[Effect]:
-        """Handle the peer's answer to the outstanding message."""
-        sent = self._sent
-        self._forget_question()
+    def on_outcome(self, sent: Message, message: RpcResult, now: float) -> list[Effect]:
+        """Handle the peer's answer to the request ``sent``, or the lack of one."""
         match sent, message:
             case Fetch(), Fetched():
                 return self._on_fetched(sent, message, now)
@@ -245,7 +228,7 @@ class ExchangeSession:
         self.repaired += self._new
         return self._grow_batch(now)
 
-    def _on_refused(self, sent: Any, message: Refused, now: float) -> list[Effect]:
+    def _on_refused(self, sent: Message, message: Refused, now: float) -> list[Effect]:
         """If one key is the reason, halve the batch until that key is alone, then skip it."""
         about_keys = message.reason in (RefusedReason.STORAGE, RefusedReason.CLOCK_DRIFT)
         if not about_keys or not isinstance(sent, (Fetch, Replicate)):
@@ -297,7 +280,6 @@ class ExchangeSession:
         size_bytes = sum(map(len, found))
         state.counters["copied_bytes"] += size_bytes
         self._hurried_keys = max(1, len(found) * HURRIED_PAGE_BYTES // max(1, size_bytes))
-        self.due = math.inf
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
         passed = pass_on(state, sent.keys, found, rows) if self.peer in state.ring.abroad else []
         return [*passed, Write(state.reader.stage(rows), stored, stored._replace(stored=False))]
@@ -309,7 +291,7 @@ class ExchangeSession:
         own."""
         match self._exchange.next:
             case Ask(question):
-                return self._send(question, now)
+                return self._send(question)
             case Settle():
                 self.due = now + limits.EXCHANGE_SETTLE_SECONDS
             case Repair(fetch, push):
@@ -340,14 +322,12 @@ class ExchangeSession:
             keys = keys[: self._hurried_keys] if background_rate.has_deadline else keys
             self._taken = len(keys)
             background_rate.spend(now, 0, len(keys))
-            return self._send(
-                Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], REPAIR), now
-            )
+            return self._send(Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], REPAIR))
         keys, shown = self._to_push()
         if keys:
             message = Replicate(self._state.new_id(), version, BUDGET_MS, keys, shown, REPAIR)
             background_rate.spend(now, message_bytes(message), len(message.keys))
-            return self._send(message, now)
+            return self._send(message)
         self._exchange.on_repaired()
         return self._prepare_next(now)
 
@@ -380,26 +360,11 @@ class ExchangeSession:
         self.due = now
         return []
 
-    # --- messages ---------------------------------------------------------------------------------
-
-    def _send(self, message: Question | Fetch | Replicate, now: float) -> list[Effect]:
-        self._sent = message
-        self._tries = 0
-        self._asked[message.id] = self
-        self._state.calls[message.id] = self._on_answer
-        return self._repeat(now)
-
-    def _repeat(self, now: float) -> list[Effect]:
-        sent = self._sent
-        assert sent is not None
-        crossing = message_bytes(sent) / limits.LINK_BYTES_PER_SECOND
-        if type(sent) is Fetch:
+    def _send(self, request: Question | Fetch | Replicate) -> list[Effect]:
+        # Flow control: the session does nothing else until this request has an outcome.
+        self.due = math.inf
+        crossing = message_bytes(request) / limits.LINK_BYTES_PER_SECOND
+        if type(request) is Fetch:
             crossing += ANSWER_SECONDS
-        self.due = now + limits.EXCHANGE_RETRY_SECONDS + crossing
-        return [Send(self.peer, sent)]
-
-    def _forget_question(self) -> None:
-        if self._sent is not None:
-            self._asked.pop(self._sent.id, None)
-            self._state.calls.pop(self._sent.id, None)
-            self._sent = None
+        seconds = limits.EXCHANGE_RETRY_SECONDS + crossing
+        return self._calls.send(self, self.peer, request, seconds, limits.EXCHANGE_TRIES)

@@ -38,13 +38,14 @@ import math
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Any, Final, get_args
+from typing import Final, get_args
 
 from dynamokv import limits
-from dynamokv.merkle.messages import Answer, CompareRoot, CompareRoots, Question
+from dynamokv.merkle.messages import CompareRoot, CompareRoots, Question
 from dynamokv.merkle.tree import Sums
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, LiftQuarantine, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.abroad import ComparisonsAbroad, is_proving
 from dynamokv.protocol.repair.anti_entropy.exchange import ExchangeSession
@@ -133,7 +134,7 @@ class AntiEntropyScheduler(Mechanism):
         is_held_back: whether a partition is not to be exchanged yet; see ``wake``.
 
     Attributes:
-        asked: sessions that await an answer, by message id.
+        calls: the requests of the sessions that await an answer.
         sessions: exchanges in progress, by peer and partition.
         rounds: the comparisons that no difference has asked for.
     """
@@ -149,7 +150,7 @@ class AntiEntropyScheduler(Mechanism):
         self.on_equal, self.on_step, self.is_held_back = on_equal, on_step, is_held_back
         self.responder = ExchangeResponder(state)
         self._abroad = ComparisonsAbroad(state)
-        self.asked: dict[int, ExchangeSession] = {}
+        self.calls = RpcCaller(state.calls, self._on_outcome, on_repeat=self._on_overdue)
         self.sessions: dict[tuple[NodeId, int], ExchangeSession] = {}
         self._scheduled: dict[NodeId, dict[int, None]] = {}
         self._startable = False
@@ -163,7 +164,6 @@ class AntiEntropyScheduler(Mechanism):
         self._step_at = 0.0
         self._start_at = 0.0
         self._roots = RootComparison(state, self._on_equal_root, self.wake)
-        self.handlers = dict.fromkeys(get_args(Answer), self.on_reply)
         self.gated = dict.fromkeys(get_args(Question), self.on_question) | {
             CompareRoots: lambda _, *received: self.responder.on_roots(*received)
         }
@@ -273,7 +273,7 @@ class AntiEntropyScheduler(Mechanism):
         state = self.state
         if state.trees.fresh:
             return self._step_at
-        due = min(self._rounds_at, self._later_at, self.responder.due, self._roots.due)
+        due = min(self._rounds_at, self._later_at, self.responder.due)
         if self._startable:
             due = min(due, self._start_at)
         if self.sessions:
@@ -380,7 +380,7 @@ class AntiEntropyScheduler(Mechanism):
         for peer, scheduled in self._scheduled.items():
             if peer not in state.peers.up or peer in state.peers.unheard:
                 continue
-            effects += self._roots.ask(peer, scheduled, now)
+            effects += self._roots.ask(peer, scheduled)
             waits = self._waiting_with(peer, now)
             for partition in list(scheduled):
                 full = self._under_way[peer] >= window
@@ -402,8 +402,7 @@ class AntiEntropyScheduler(Mechanism):
                 if tree is None:
                     # ``trees.fresh`` schedules the partition again once its tree is built.
                     continue
-                fields = (state, peer, partition, tree, self.asked, self.on_reply)
-                session = ExchangeSession(*fields, damage=damage)
+                session = ExchangeSession(state, peer, partition, tree, self.calls, damage=damage)
                 self.sessions[peer, partition] = session
                 busy.add(partition)
                 self._under_way[peer] += 1
@@ -460,16 +459,16 @@ class AntiEntropyScheduler(Mechanism):
                 return refuse(peer, question.id, RefusedReason.NOT_READY, text)
         return self.responder.on_question(peer, question)
 
-    def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
-        """Pass an answer or a refusal to the session that awaits it."""
-        session = self.asked.get(message.id)
-        if session is None or session.peer != peer:
-            self.state.counters["late_replies"] += 1
-            return []
-        now = self.state.clock.monotonic()
-        if session.at_the_root and type(message) is not Refused:
+    def _on_outcome(self, call: Rpc[ExchangeSession], answer: RpcResult) -> list[Effect]:
+        session, now = call.subject, self.state.clock.monotonic()
+        if type(call.request) is CompareRoot and type(answer) not in (Refused, NoAnswer):
             self.state.counters["trees_compared"] += 1
-        return self._after(session, session.on_reply(message, now)) + self._start(now)
+        effects = session.on_outcome(call.request, answer, now)
+        return self._after(session, effects) + self._start(now)
+
+    def _on_overdue(self, session: ExchangeSession) -> None:
+        """Report the session as stalled, but not over."""
+        self.on_step(session.peer, session.partition, True, False)
 
     def on_stored(self, event: ExchangeStored) -> list[Effect]:
         """The records that a session fetched are durable, or the disk refused them."""
@@ -494,7 +493,7 @@ class AntiEntropyScheduler(Mechanism):
         """If the session has ended, count it, and schedule the next one where a difference may
         remain."""
         peer, partition = session.peer, session.partition
-        self.on_step(peer, partition, session.is_stalled, session.over)
+        self.on_step(peer, partition, session.failed, session.over)
         if not session.over or self.sessions.get((peer, partition)) is not session:
             return effects
         failed = session.failed

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container, Iterable
+from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
@@ -29,6 +30,7 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, HintsRefused, Send, Write, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.hint_store import HintKind, HintPage, StoredHint
 from dynamokv.protocol.replica.requests import serve_replicate
@@ -36,7 +38,7 @@ from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages import Hint, Message
+from dynamokv.wire.messages import Hint
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 
@@ -129,6 +131,7 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
     return [Write(state.reader.stage(rows), done, HintsRefused(peer, message.id))]
 
 
+@dataclass(slots=True)
 class DeliveryProgress:
     """Progress of the delivery to one target.
 
@@ -137,21 +140,14 @@ class DeliveryProgress:
         failures: failed attempts since the last acknowledgement.
         items: the most hints in the next page.
         wait_until: no page is sent before this time.
-        id: message id of the outstanding page; 0 for none.
         page: the last page that was sent.
-        deadline: the outstanding page counts as lost after this time.
     """
 
-    __slots__ = ("cursor", "deadline", "failures", "id", "items", "page", "wait_until")
-
-    def __init__(self) -> None:
-        self.cursor = row_keys.HINTS
-        self.failures = 0
-        self.items = limits.HINT_PAGE_ITEMS
-        self.wait_until = 0.0
-        self.id = 0
-        self.page = NO_PAGE
-        self.deadline = 0.0
+    cursor: bytes = row_keys.HINTS
+    failures: int = 0
+    items: int = limits.HINT_PAGE_ITEMS
+    wait_until: float = 0.0
+    page: HintPage = NO_PAGE
 
     def back_off(self, now: float) -> None:
         """Retry after a pause that doubles with each failure."""
@@ -165,14 +161,14 @@ class HintDelivery(Mechanism):
 
     Attributes:
         progress: by target.
-        under_way: targets of the outstanding pages, by message id.
+        calls: the pages that await an acknowledgement, by target.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.progress: dict[NodeId, DeliveryProgress] = {}
-        self.under_way: dict[int, NodeId] = {}
+        self.calls = RpcCaller(state.calls, self._on_outcome, ignores=())
         self.due = 0.0
         self._look_again_at = math.inf
         self.gated = {Hint: serve_hint}
@@ -186,10 +182,7 @@ class HintDelivery(Mechanism):
         self.due = state.deadlines.next_upkeep(now)
         if state.ring.topology is None:
             return []
-        for id, target in list(self.under_way.items()):
-            if now >= self.progress[target].deadline:
-                self._failed(id)
-        busy = set(self.under_way.values()) | hints.by_target.keys()
+        busy = self.calls.open.keys() | hints.by_target.keys()
         self.progress = {target: it for target, it in self.progress.items() if target in busy}
         effects: list[Effect] = []
         if now >= self._look_again_at:
@@ -219,7 +212,7 @@ class HintDelivery(Mechanism):
             return []
         now = state.clock.monotonic()
         progress = self.progress.setdefault(target, DeliveryProgress())
-        if progress.id or now < progress.wait_until or target not in state.peers.up:
+        if target in self.calls.open or now < progress.wait_until or target not in state.peers.up:
             return []
         background_rate = state.load.background_rate
         if not background_rate.turn(now, ("hints", target)):
@@ -235,78 +228,51 @@ class HintDelivery(Mechanism):
         if not page.rows:
             self.recount()
             return effects
-        progress.id, progress.page = state.new_id(), page
-        self.under_way[progress.id] = target
-        state.calls[progress.id] = self.on_reply
-        head = progress.id, state.ring.version, 0
+        progress.page = page
+        head = state.new_id(), state.ring.version, 0
         message: m.Replicate | Hint = m.Replicate(*head, page.keys, page.records)
         if target in state.ring.abroad:
             message = Hint(*head, target, page.keys, page.records)
         size = message_bytes(message)
         seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
-        progress.deadline = now + seconds
         message = message._replace(budget_ms=round(seconds * 1000))
         background_rate.spend(now, size, len(message.keys))
-        return [*effects, Send(target, message)]
+        return effects + self.calls.send(target, target, message, seconds)
 
     # --- the outcome of a page --------------------------------------------------------------------
 
-    def on_reply(self, peer: bytes, message: Message) -> list[Effect]:
-        """The target has acknowledged or refused a page."""
-        id: int = getattr(message, "id", 0)
-        if peer != self.under_way[id]:
-            return []
-        match message:
+    def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
+        """Only an acknowledgement deletes hints. Any other page is sent again later."""
+        progress = self.progress[call.peer]
+        match answer:
             case m.Replicated() | m.Siblings() | m.Refused(reason=m.RefusedReason.OUTDATED):
-                return self._on_taken(id)
+                return self._on_taken(call.peer, progress)
+            case m.Refresh():
+                # The target has a newer topology. The hints are checked again when that arrives.
+                return []
             case m.Refused():
                 # One bad record may be the reason: shrink the page until it is alone, then skip it.
-                progress = self.progress[self.under_way[id]]
                 progress.cursor = progress.page.next if progress.items == 1 else progress.cursor
                 progress.items = max(1, progress.items // 4)
-                self._failed(id)
+        self.state.counters["hint_pages_failed"] += 1
+        progress.back_off(self.state.clock.monotonic())
         return []
 
-    def _on_taken(self, id: int) -> list[Effect]:
+    def _on_taken(self, target: NodeId, progress: DeliveryProgress) -> list[Effect]:
         """The target stores the records durably, or knows that they were deleted. Delete the hints,
         and send the next page."""
-        target = self.under_way[id]
-        state, progress = self.state, self._end(id)
-        page = progress.page
+        state, page = self.state, progress.page
         progress.cursor, progress.failures = page.next, 0
         progress.items = min(progress.items * 2, limits.HINT_PAGE_ITEMS)
         state.counters["hints_delivered"] += len(page.rows)
         return self._store(state.hints.forget(page.rows)) + self.deliver(target)
 
-    def on_refresh(self, id: int, peer: bytes) -> None:
-        """The target knows a newer topology. Its hints are checked again when this node has that
-        topology."""
-        if self.under_way.get(id) == peer:
-            self._end(id)
-
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """If owners have changed, count all hints again, and ignore the acknowledgements of
         outstanding pages: their targets may not be owners any more when they store the records."""
-        if not changed:
-            return
-        for id in list(self.under_way):
-            self._end(id)
-        self.recount()
-
-    def on_peer_down(self, peer: bytes) -> None:
-        """The connection to a peer broke, so its outstanding page counts as failed."""
-        for id in [id for id, target in self.under_way.items() if target == peer]:
-            self._failed(id)
-
-    def _failed(self, id: int) -> None:
-        self.state.counters["hint_pages_failed"] += 1
-        self._end(id).back_off(self.state.clock.monotonic())
-
-    def _end(self, id: int) -> DeliveryProgress:
-        del self.state.calls[id]
-        progress = self.progress[self.under_way.pop(id)]
-        progress.id = 0
-        return progress
+        if changed:
+            self.calls.cancel_all()
+            self.recount()
 
     # --- counting and reassigning -----------------------------------------------------------------
 

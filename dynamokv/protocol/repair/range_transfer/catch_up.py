@@ -15,26 +15,17 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
 from dynamokv import limits
-from dynamokv.protocol.base.effects import ChangesStored, Effect, Send, Write
+from dynamokv.protocol.base.effects import ChangesStored, Effect, Write
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.types import NodeId
-from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.blocks import ChangesFetched, FetchChanges
 from dynamokv.wire.stored.keys import partition_of
-
-
-class _AskedPage(NamedTuple):
-    """The page under way. It counts as lost at ``until``."""
-
-    source: NodeId
-    request: FetchChanges
-    until: float
 
 
 class CatchUp(Mechanism):
@@ -55,10 +46,12 @@ class CatchUp(Mechanism):
         self.due = math.inf
         self._on_ended = on_ended
         self._copies = copies
-        self._page: _AskedPage | None = None
+        self._calls = RpcCaller(state.calls, self._on_outcome)
+        # The page that is being fetched or stored. The next one waits until it is durable.
+        self._page: FetchChanges | None = None
         # Where the last page has ended, for the partition that it has ended in.
         self._start = b""
-        self.events = {ChangesStored: self.on_stored}
+        self.events = {ChangesStored: lambda stored: self._end_page(stored.following)}
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         for partition in sorted(changed):
@@ -69,16 +62,12 @@ class CatchUp(Mechanism):
                 self.due = min(self.due, self.state.clock.monotonic())
 
     def tick(self, now: float) -> list[Effect]:
-        if now < self.due:
-            return []
-        if self._page is not None and now >= self._page.until:
-            self._end_page(b"")
-        return self._ask(now)
+        return self._ask(now) if now >= self.due else []
 
     def _ask(self, now: float) -> list[Effect]:
         state, rate = self.state, self.state.load.background_rate
+        self.due = math.inf
         if self._page is not None or not self.behind:
-            self.due = self._page.until if self._page is not None else math.inf
             return []
         if not rate.turn(now, "catch up"):
             self.due = now + rate.pause(now)
@@ -86,19 +75,15 @@ class CatchUp(Mechanism):
         source = next(iter(self.behind.values()))
         partitions = sorted(p for p, its in self.behind.items() if its == source)
         start = self._start if self._start[:2] == partitions[0].to_bytes(2) else b""
-        request = FetchChanges(state.new_id(), state.ring.version, partitions, start)
-        self.due = now + limits.EXCHANGE_RETRY_SECONDS
-        self._page = _AskedPage(source, request, self.due)
-        state.calls[request.id] = self._on_reply
-        return [Send(source, request)]
+        self._page = FetchChanges(state.new_id(), state.ring.version, partitions, start)
+        return self._calls.send(source, source, self._page, limits.EXCHANGE_RETRY_SECONDS)
 
-    def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
+    def _on_outcome(self, _: Rpc[NodeId], message: RpcResult) -> list[Effect]:
+        """Merge the fetched records, like any others from a peer."""
         state, now = self.state, self.state.clock.monotonic()
-        assert self._page is not None
-        if type(message) is not ChangesFetched or peer != self._page.source:
-            self._end_page(b"")
-            return self._ask(now)
-        del state.calls[message.id]
+        if type(message) is not ChangesFetched:
+            # No retry is needed: anti-entropy finds the same rows.
+            return self._end_page(b"")
         state.load.background_rate.spend(now, message_bytes(message), len(message.keys))
         rows = []
         for key, record in zip(message.keys, message.records, strict=True):
@@ -109,17 +94,12 @@ class CatchUp(Mechanism):
         stored = ChangesStored(message.id, message.following)
         return [Write(state.reader.stage(rows), stored, stored._replace(following=b""))]
 
-    def on_stored(self, event: ChangesStored) -> list[Effect]:
-        if self._page is not None and self._page.request.id == event.id:
-            self._end_page(event.following)
-        return self._ask(self.state.clock.monotonic())
-
-    def _end_page(self, following: bytes) -> None:
+    def _end_page(self, following: bytes) -> list[Effect]:
         """The partitions of the page have caught up as far as this key; with ``b""``, all have."""
         assert self._page is not None
-        request, self._page, self._start = self._page.request, None, following
-        self.state.calls.pop(request.id, None)
+        request, self._page, self._start = self._page, None, following
         for partition in request.partitions:
             if following <= request.start or partition.to_bytes(2) < following[:2]:
                 self.behind.pop(partition, None)
         self._on_ended()
+        return self._ask(self.state.clock.monotonic())

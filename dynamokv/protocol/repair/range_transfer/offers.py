@@ -11,12 +11,14 @@ no two members wait for each other. Waiting for it delays no move, which needs i
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
-from typing import Any, Final
+from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
+from dynamokv.wire.messages import Refresh, Refused
 from dynamokv.wire.messages.blocks import AskStreams, StreamsOffered
 from dynamokv.wire.messages.features import Feature
 
@@ -25,6 +27,8 @@ ASK_AGAIN_SECONDS: Final = 0.5
 
 PATIENCE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS * limits.EXCHANGE_TRIES
 """Time for which copies wait for an owner's offer."""
+
+TRIES: Final = round(PATIENCE_SECONDS / ASK_AGAIN_SECONDS)
 
 
 def importer_of(state: NodeState, partition: int) -> NodeId | None:
@@ -42,10 +46,11 @@ class Offers:
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._offered: dict[bytes, Container[int]] = {}
-        self._since: dict[bytes, float] = {}
-        # The open question to each owner: its id, and when it was sent.
-        self._open: dict[bytes, tuple[int, float]] = {}
+        self._offered: dict[NodeId, Container[int]] = {}
+        # When each owner's offer was first needed, which may be before it can be asked.
+        self._since: dict[NodeId, float] = {}
+        # An owner that refuses may be ready at the next try.
+        self._calls = RpcCaller(state.calls, self._on_outcome, ignores=(Refresh, Refused))
 
     def sources(self, owners: Sequence[NodeId], partition: int) -> list[NodeId]:
         """Those of these owners that have offered the partition."""
@@ -58,43 +63,31 @@ class Offers:
 
     def ask(self, owners: Sequence[NodeId], now: float) -> list[Effect]:
         """Ask those of these owners whose offer is unknown."""
-        features = self._state.features
+        state, features = self._state, self._state.features
         unknown = [owner for owner in owners if owner not in self._offered]
         effects: list[Effect] = []
         for owner in unknown:
             self._since.setdefault(owner, now)
-            question = self._open.get(owner)
-            is_due = question is None or now >= question[1] + ASK_AGAIN_SECONDS
             if features.lacks(owner, Feature.STREAMS):
                 self._offered[owner] = ()
-            elif is_due and features.supports(owner, Feature.STREAMS):
-                # With the same id, a slow answer to the first question still counts.
-                id = question[0] if question is not None else self._state.new_id()
-                self._open[owner] = id, now
-                self._state.calls[id] = self._on_reply
-                # An importer has to know of the move, and the beginning of a move is no version.
-                version = (
-                    self._state.ring.epoch if self._state.ring.abroad else self._state.ring.version
-                )
-                effects.append(Send(owner, AskStreams(id, version)))
+            elif owner not in self._calls.open and features.supports(owner, Feature.STREAMS):
+                # An importer has to know of the move, whose beginning raises only the epoch.
+                version = state.ring.epoch if state.ring.abroad else state.ring.version
+                request = AskStreams(state.new_id(), version)
+                effects += self._calls.send(owner, owner, request, ASK_AGAIN_SECONDS, TRIES)
         return effects
 
-    def forget(self, owner: bytes) -> None:
+    def forget(self, owner: NodeId) -> None:
         """Its connection broke: it may come back with another release, or another store."""
         self._offered.pop(owner, None)
         self._since.pop(owner, None)
-        self._end(owner)
+        self._calls.cancel(owner)
 
     def clear(self) -> None:
         for owner in list(self._since):
             self.forget(owner)
 
-    def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
-        if type(message) is StreamsOffered and self._open.get(peer, (0,))[0] == message.id:
-            self._offered[peer] = frozenset(message.partitions)
-            self._end(peer)
+    def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
+        if type(answer) is StreamsOffered:
+            self._offered[call.peer] = frozenset(answer.partitions)
         return []
-
-    def _end(self, owner: bytes) -> None:
-        if owner in self._open:
-            del self._state.calls[self._open.pop(owner)[0]]

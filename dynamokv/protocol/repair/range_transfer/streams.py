@@ -32,7 +32,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
@@ -40,6 +40,7 @@ from dynamokv.ports import Range, Row
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, TableBuilt, TableInstalled
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.nearby import nearest
 from dynamokv.protocol.repair.range_transfer.catch_up import CatchUp
@@ -97,14 +98,6 @@ class PartitionStream:
         return partition_range(self.partition)[1]
 
 
-class _Request(NamedTuple):
-    stream: PartitionStream
-    source: NodeId
-    message: FetchBlock
-    at: float
-    until: float
-
-
 class _Piece(NamedTuple):
     """A block that has arrived."""
 
@@ -155,7 +148,7 @@ class StreamReceiver(Mechanism):
         self._copies = copies
         self._offers = Offers(state)
         self._window = StreamWindow(state)
-        self._requests: dict[int, _Request] = {}
+        self._calls = RpcCaller(state.calls, self._on_block)
         self._fetch_at = 0.0
         # The importers that had nothing to send, and when they are asked again.
         self._paused: dict[NodeId, float] = {}
@@ -184,9 +177,6 @@ class StreamReceiver(Mechanism):
 
     def on_peer_down(self, peer: NodeId) -> None:
         self._offers.forget(peer)
-        for id in [id for id, request in self._requests.items() if request.source == peer]:
-            self._take_request(id)
-            self.due = self.state.clock.monotonic()
 
     def close(self) -> list[Effect]:
         """A clean shutdown begins. It must not keep the trees that a table may still change."""
@@ -203,8 +193,8 @@ class StreamReceiver(Mechanism):
     def _forget(self, stream: PartitionStream) -> None:
         """Drop the blocks of a stream that no table has yet, and the request for the next one."""
         self._pieces = [piece for piece in self._pieces if piece.stream is not stream]
-        for id in [id for id, request in self._requests.items() if request.stream is stream]:
-            self._take_request(id)
+        self._calls.cancel(stream)
+        self._window.leave(stream.partition)
 
     def _failed(self, stream: PartitionStream, now: float) -> None:
         self._fetch_at = now + RETRY_SECONDS
@@ -228,9 +218,6 @@ class StreamReceiver(Mechanism):
     def _fetch_and_build(self, now: float) -> list[Effect]:
         """Fetch the next blocks, and build or install the next table."""
         effects: list[Effect] = []
-        for late in [request for request in self._requests.values() if now >= request.until]:
-            self._window.adapt(late.source, now - late.at, now)
-            self._failed(self._take_request(late.message.id).stream, now)
         if self._table is not None and now >= self._table.due:
             effects += self._install(self._table, now)
         effects += self._build(now)
@@ -239,7 +226,6 @@ class StreamReceiver(Mechanism):
         dues = [self._table.due] if self._table is not None else []
         if self._table is None and self._pieces:
             dues.append(self._pieces[0].at + TABLE_WAIT_SECONDS)
-        dues += [request.until for request in self._requests.values()]
         if self._window.is_open and self.by_partition and not self._is_full():
             dues.append(max(self._fetch_at, now + limits.TREE_STEP_SECONDS))
         self.due = min(dues, default=math.inf)
@@ -251,11 +237,10 @@ class StreamReceiver(Mechanism):
         """Ask for a block of each of the first streams that can go on, as far as the window allows.
         Those before them that no owner offers are left to the exchange."""
         state, effects = self.state, list[Effect]()
-        asked = {request.stream for request in self._requests.values()}
         self._paused = {source: until for source, until in self._paused.items() if until > now}
         busy = set(self._paused)
         for stream in list(self.by_partition.values()) if self._may_write() else ():
-            if stream.source in busy or stream in asked or stream.start == stream.end:
+            if stream.source in busy or stream in self._calls.open or stream.start == stream.end:
                 continue
             if not self._window.is_open or now < self._fetch_at:
                 break
@@ -316,33 +301,27 @@ class StreamReceiver(Mechanism):
         message = FetchBlock(
             state.new_id(), state.ring.version, stream.partition, stream.start, size
         )
-        until = now + limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
-        self._requests[message.id] = _Request(stream, source, message, now, until)
-        self._window.enter(message.id, source, is_importer=source != stream.owner)
-        state.calls[message.id] = self._on_reply
-        return [e.Send(source, message)]
+        seconds = limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
+        self._window.enter(stream.partition, source, is_importer=source != stream.owner)
+        return self._calls.send(stream, source, message, seconds)
 
-    def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
-        if peer != self._requests[message.id].source:
-            return []
-        stream, source, asked, at, _ = self._take_request(message.id)
+    def _on_block(self, call: Rpc[PartitionStream], message: RpcResult) -> list[Effect]:
+        stream, source, asked = call.subject, call.peer, call.request
         now = self.state.clock.monotonic()
+        if message is NoAnswer.TIMEOUT:
+            self._window.adapt(source, now - call.began, now)
+        self._window.leave(stream.partition)
         if type(message) is BlockFetched and asked.start < message.following <= stream.end:
             self.state.load.background_rate.spend(now, len(message.data))
             block = Block(asked.start, message.following, message.data)
             self._pieces.append(_Piece(stream, source, block, now))
             stream.start = block.following
-            self._window.adapt(source, now - at, now)
+            self._window.adapt(source, now - call.began, now)
         elif source != stream.owner and message == BlockFetched(asked.id, asked.start, b""):
             self._paused[source] = now + IMPORTER_SECONDS
-        else:
+        elif message is not NoAnswer.PEER_DOWN:  # then another owner takes over at once
             self._failed(stream, now)
         return self._fetch_and_build(now)
-
-    def _take_request(self, id: int) -> _Request:
-        del self.state.calls[id]
-        self._window.leave(id)
-        return self._requests.pop(id)
 
     # --- tables -----------------------------------------------------------------------------------
 

@@ -36,9 +36,11 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from math import inf
 from typing import Final
 
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.rpc import RpcCaller
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.tombstone_gc.notes import ChangeNotes
 from dynamokv.protocol.repair.tombstone_gc.round import RoundDriver, Serve
@@ -62,27 +64,28 @@ class BusyRoundDriver(RoundDriver):
         self,
         state: NodeState,
         notes: ChangeNotes,
+        calls: RpcCaller[NodeId],
         serve: Serve,
         time: int,
         partitions: Iterable[int],
     ) -> None:
-        super().__init__(state, serve, time, partitions)
+        super().__init__(state, calls, serve, time, partitions)
         self._notes = notes
         self._keys: list[bytes] = []
-        self._after_pause: Callable[[], list[Effect]] | None = None
+        self._after_pause: Callable[[], list[Effect]] = self._ask_to_settle
 
     def start(self) -> list[Effect]:
         """Begin the notes. The other members are asked to settle after a pause."""
         self._notes.begin(self.left)
         return self._pause(self._ask_to_settle)
 
-    def on_deadline(self) -> list[Effect]:
-        """A pause has ended, or the present step has timed out."""
-        then, self._after_pause = self._after_pause or self.give_up, None
-        return then()
+    def resume(self) -> list[Effect]:
+        """Go on after a pause."""
+        self.due = inf
+        return self._after_pause()
 
     def _pause(self, then: Callable[[], list[Effect]]) -> list[Effect]:
-        self.deadline, self._after_pause = self.state.clock.monotonic() + PAUSE_SECONDS, then
+        self.due, self._after_pause = self.state.clock.monotonic() + PAUSE_SECONDS, then
         return []
 
     def _settled(self) -> list[Effect]:

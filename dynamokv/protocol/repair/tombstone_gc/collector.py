@@ -33,6 +33,7 @@ from dynamokv.protocol.base.effects import (
     WriteBarrier,
 )
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.tombstone_gc.busy_round import BusyRoundDriver
 from dynamokv.protocol.repair.tombstone_gc.horizon_gossip import HorizonGossip
@@ -67,6 +68,7 @@ class TombstoneCollector(Mechanism):
         # The partitions that have left a plain round, with their roots at its end.
         self._dropped: dict[int, bytes | None] = {}
         self._barrier = ReadBarrier(reads, state.new_id)
+        self._calls = RpcCaller(state.calls, self._on_outcome)
         self._driver: RoundDriver | None = None
         self._moving: set[int] = set()
         self._round_at = self._show_at = 0.0
@@ -83,15 +85,15 @@ class TombstoneCollector(Mechanism):
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
         due = min(self._round_at, self._show_at, self.sweeper.due, self.resync.due)
         due = min(due, self._barrier.due)
-        return due if self._driver is None else min(due, self._driver.deadline)
+        return due if self._driver is None else min(due, self._driver.due)
 
     def tick(self, now: float) -> list[Effect]:
-        """Do what is due: time out, start a round, send horizons, release answers, sweep,
+        """Do what is due: resume or start a round, send horizons, release answers, sweep,
         resynchronize."""
         effects: list[Effect] = []
         driver = self._driver
-        if driver is not None and now >= driver.deadline:
-            effects += self._after(driver.on_deadline())
+        if isinstance(driver, BusyRoundDriver) and now >= driver.due:
+            effects += self._after(driver.resume())
         grace = self.state.settings.tombstone_grace
         if now >= self._round_at:
             self._round_at = now + min(limits.COLLECT_SECONDS, grace)
@@ -114,6 +116,7 @@ class TombstoneCollector(Mechanism):
             driver.left & changed or driver.epoch < self.state.ring.members_epoch
         ):
             self._driver = None
+            self._calls.cancel_all()
             self.state.counters["rounds_given_up"] += 1
         if changed:
             self.sweeper.forget(changed)
@@ -141,11 +144,12 @@ class TombstoneCollector(Mechanism):
         if not partitions or not all_up:
             return []
         others = [member for member in state.ring.member_ids if member != state.node_id]
+        arguments = self._calls, self.serve_round, time, partitions
         is_busy, features = self._is_busy(partitions), state.features
         if is_busy and all(features.supports(member, Feature.BUSY_ROUNDS) for member in others):
-            self._driver = BusyRoundDriver(state, self._notes, self.serve_round, time, partitions)
+            self._driver = BusyRoundDriver(state, self._notes, *arguments)
         else:
-            self._driver = RoundDriver(state, self.serve_round, time, partitions)
+            self._driver = RoundDriver(state, *arguments)
         return self._after(self._driver.start())
 
     def _is_busy(self, partitions: list[int]) -> bool:
@@ -186,13 +190,16 @@ class TombstoneCollector(Mechanism):
             if type(self._driver) is RoundDriver:
                 self._dropped |= {p: self.state.trees.root(p) for p in self._driver.dropped}
             self._driver = None
+            self._calls.cancel_all()
         return effects
 
     def on_agreed(self, peer: bytes, message: Agreed) -> list[Effect]:
         """A member has answered a step of the round, or has confirmed its horizon to the resync."""
-        if self.resync.awaits(message.id):
-            return self.resync.on_reply(peer, message)
-        return self._after(self._driver.on_agreed(peer, message)) if self._driver else []
+        return self.state.calls.on_answer(peer, message) or []
+
+    def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
+        assert self._driver is not None
+        return self._after(self._driver.on_agreed(call, answer))
 
     # --- answering rounds -------------------------------------------------------------------------
 

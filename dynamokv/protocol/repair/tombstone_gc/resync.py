@@ -23,14 +23,15 @@ from __future__ import annotations
 
 import math
 from itertools import islice
-from typing import Any
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
-from dynamokv.protocol.base.effects import Effect, Send, Write
+from dynamokv.protocol.base.effects import Effect, Write
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.types import NodeId
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import DigestMatch, Fetch, Fetched
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
@@ -47,13 +48,12 @@ class Resync:
 
     Attributes:
         due: when ``step`` has something to do, in the clock's monotonic seconds.
-        asked: id of the outstanding message; 0 for none.
     """
 
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.due = math.inf
-        self.asked = 0
+        self._calls = RpcCaller(state.calls, self._on_outcome)
         # The queue: by partition, the peer to ask and its horizon.
         self._waiting: dict[int, tuple[bytes, int]] = {}
         self._peer = b""
@@ -63,11 +63,16 @@ class Resync:
         self._keys: list[bytes] = []
         self._found: list[bytes] = []
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a partition is in progress."""
+        return self.due < math.inf or bool(self._calls.open)
+
     def begin(self, peer: bytes, partition: int, horizon: int) -> None:
         """Queue a partition for which this peer has a newer horizon and other records; start if
         idle."""
         self._waiting[partition] = peer, horizon
-        if self.due == math.inf:
+        if not self.is_busy:
             self._next()
 
     def _next(self) -> None:
@@ -79,11 +84,9 @@ class Resync:
         self.state.counters["rebuilds"] += 1
 
     def step(self, now: float) -> list[Effect]:
-        """Send the next page. If the last answer is overdue, end this partition."""
+        """Send the next page."""
         if now < self.due:
             return []
-        if self.asked:
-            return self._end()
         background_rate = self.state.load.background_rate
         if not background_rate.turn(now, "catching up"):
             self.due = now + background_rate.pause(now)
@@ -113,15 +116,12 @@ class Resync:
         return [row for row in rows if horizon_rules.unknown_below(row[1], {}, self._horizon)]
 
     def _ask(self, message: Fetch | Round) -> list[Effect]:
-        self._forget_question()
-        self.asked = message.id
-        self.state.calls[message.id] = self.on_reply
-        self.due = self.state.clock.monotonic() + ANSWER_SECONDS
-        return [Send(self._peer, message)]
+        self.due = math.inf
+        return self._calls.send(self._partition, NodeId(self._peer), message, ANSWER_SECONDS)
 
     def _end(self) -> list[Effect]:
         """End this partition, and start the next one in the queue."""
-        self._forget_question()
+        self._calls.cancel_all()
         self.due = math.inf
         if self._waiting:
             self._next()
@@ -129,15 +129,7 @@ class Resync:
 
     def is_open(self, partition: int) -> bool:
         """Whether a partition is queued or in progress."""
-        return partition in self._waiting or (self.due < math.inf and partition == self._partition)
-
-    def awaits(self, id: int) -> bool:
-        """Whether the message with this id is outstanding."""
-        return id != 0 and id == self.asked
-
-    def _forget_question(self) -> None:
-        self.state.calls.pop(self.asked, None)
-        self.asked = 0
+        return partition in self._waiting or (self.is_busy and partition == self._partition)
 
     def on_topology_changed(self) -> None:
         """Drop all partitions, because their owners may have changed."""
@@ -145,19 +137,13 @@ class Resync:
         self._end()
 
     def on_peer_down(self, peer: bytes) -> None:
-        """Drop the partitions that this peer was to answer for."""
+        """Drop the queued partitions that this peer was to answer for."""
         self._waiting = {p: it for p, it in self._waiting.items() if it[0] != peer}
-        if self.asked and peer == self._peer:
-            self._end()
 
-    def on_reply(self, peer: bytes, message: Any) -> list[Effect]:
-        """Handle an answer. Answers from other peers are ignored."""
-        if peer != self._peer:
-            return []
+    def _on_outcome(self, _: Rpc[int], message: RpcResult) -> list[Effect]:
         now = self.state.clock.monotonic()
         match message:
             case DigestMatch():
-                self._forget_question()
                 self.due = now
             case Fetched(records=found) if 0 < len(found) <= len(self._keys):
                 self._found = found
@@ -170,7 +156,6 @@ class Resync:
                     Round(self.state.new_id(), self.state.ring.epoch, step, time, partitions, [])
                 )
             case Agreed(partitions=[_]):
-                self._forget_question()
                 self.due = now
                 return self._rebuild()
             case _:
@@ -194,7 +179,7 @@ class Resync:
 
     def _row(self, key: bytes, theirs: bytes) -> Row | None:
         """The new value of a row, or ``None`` if it does not change. Raises what
-        ``NodeState.merge`` raises."""
+        ``ReplicaStore.merge`` raises."""
         state = self.state
         joined = state.store.merge(key, theirs) if theirs else None
         held = state.store.read_for_write(key)

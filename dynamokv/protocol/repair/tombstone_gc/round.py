@@ -41,9 +41,11 @@ Sources: Scylla's repair-based tombstone collection, and its bugs: issues 23712 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from math import inf
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send, WriteBarrier
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.rounds import Agreed, BusyRound, Round, RoundStep
@@ -57,12 +59,18 @@ class RoundDriver:
     Attributes:
         left: partitions that are still in the round.
         dropped: partitions that have left it.
-        deadline: when the present step times out, in the clock's monotonic seconds.
+        calls: the requests of the present step that await an answer, by member.
+        due: when a pause of a ``busy_round`` ends, in the clock's monotonic seconds.
         done: the round has ended, successfully or not.
     """
 
     def __init__(
-        self, state: NodeState, serve: Serve, time: int, partitions: Iterable[int]
+        self,
+        state: NodeState,
+        calls: RpcCaller[NodeId],
+        serve: Serve,
+        time: int,
+        partitions: Iterable[int],
     ) -> None:
         self.state = state
         self.epoch = state.ring.epoch
@@ -70,44 +78,38 @@ class RoundDriver:
         self.left = set(partitions)
         self.dropped: set[int] = set()
         self.step = RoundStep.SETTLE
-        self.deadline = 0.0
+        self.calls = calls
+        self.due = inf
         self.done = False
         self._serve = serve
-        self._id = 0
         self._roots: dict[int, bytes] = {}
-        self._asked: dict[bytes, list[int]] = {}
 
     def start(self) -> list[Effect]:
         """Ask all other members to settle."""
         self.left -= self._record_roots()
         return self._ask_to_settle() if self.left else self.give_up()
 
-    def on_agreed(self, peer: bytes, message: Agreed) -> list[Effect]:
-        """A member, possibly this one, has answered the present step."""
-        asked = self._asked.get(peer)
-        if message.id != self._id or asked is None:
-            return []
-        del self._asked[peer]
+    def on_agreed(self, call: Rpc[NodeId], message: RpcResult) -> list[Effect]:
+        """A member, possibly this one, has answered the present step, or has failed to."""
+        if type(message) is not Agreed:
+            return self.give_up()
+        asked = call.request.partitions
         effects = self._drop(set(asked) - set(message.partitions))
         if not self.left:
             return effects + self.give_up()
-        return effects if self._asked else effects + self._finish_step(peer)
+        return effects if self.calls.open else effects + self._finish_step(call.peer)
 
     def on_fenced(self, message: Round | BusyRound, fenced: list[int]) -> list[Effect]:
         """This node has set its fences, and applied all earlier writes. Ask the other owners to
         compare their roots with its present ones."""
-        if message.id != self._id:
-            return []
+        if (message.id, self.state.node_id) not in self.state.calls.open:
+            return []  # of an earlier round
         effects = self._drop(self.left - set(fenced))
         effects += self._drop(self._record_roots())
         others = [owner for owner in self._owners(self.left) if owner != self.state.node_id]
         if not self.left:
             return effects + self.give_up()
         return effects + (self._ask(RoundStep.CONFIRM, others) if others else self._adopt())
-
-    def on_deadline(self) -> list[Effect]:
-        """The present step has timed out."""
-        return self.give_up()
 
     def give_up(self) -> list[Effect]:
         self.done = True
@@ -173,15 +175,13 @@ class RoundDriver:
     def _ask(self, step: RoundStep, targets: Iterable[NodeId]) -> list[Effect]:
         """Send a step to each target, with the partitions that concern it."""
         state = self.state
-        self.step, self._id = step, state.new_id()
-        self.deadline = state.clock.monotonic() + limits.ROUND_STEP_SECONDS
-        self._asked = {}
+        self.step, id = step, state.new_id()
+        self.calls.cancel_all()
         effects: list[Effect] = []
         for target in targets:
-            message = self._round(self._id, step, target, self.left)
-            self._asked[target] = message.partitions
-            here = target == state.node_id
-            effects += self._serve(target, message) if here else [Send(target, message)]
+            message = self._round(id, step, target, self.left)
+            sent = self.calls.send(target, target, message, limits.ROUND_STEP_SECONDS)
+            effects += self._serve(target, message) if target == state.node_id else sent
         return effects
 
     def _round(

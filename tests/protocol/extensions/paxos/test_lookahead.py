@@ -12,6 +12,7 @@ from dynamokv.wire.stored.keys import partition_of
 from tests.protocol.extensions.paxos.coordinating import OTHER
 from tests.protocol.extensions.paxos.requests import write
 from tests.protocol.extensions.paxos.test_partition_prepare import FIVE, Surveyor
+from tests.protocol.open_calls import awaited
 from tests.protocol.single_node import of, only, sent
 
 ROUND_TRIP = 0.15
@@ -85,7 +86,7 @@ def test_a_claim_that_is_outbid_is_made_again_above_that_ballot_in_the_next_roun
     claim, higher = one.any_claim(), atomic.ballot_of(1, 9, OTHER)
     for peer in one.peers:
         one.receive(peer, Nack(claim.id, higher))
-    assert claim.id not in one.state.calls
+    assert claim.id not in awaited(one.state)
     assert not one.look_ahead()
     one.wait(RETRY_SECONDS)
     assert one.any_claim().ballot > higher
@@ -96,7 +97,7 @@ def test_claims_without_answers_are_replaced_and_do_not_pile_up():
     first = one.look_ahead()
     one.wait(RETRY_SECONDS)
     assert one.look_ahead().keys() == first.keys()
-    assert one.state.calls.keys().isdisjoint(it.id for it in first.values())
+    assert awaited(one.state).isdisjoint(it.id for it in first.values())
 
 
 @pytest.mark.parametrize("is_won", [True, False])

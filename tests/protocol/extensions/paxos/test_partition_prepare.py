@@ -326,7 +326,7 @@ def test_a_failed_survey_is_repeated_after_a_pause(failure):
     first = one.begin()
     assert FAILURES[failure](one, first) == []
     assert not sent(m.Scan, one.claim_new_key())
-    one.wait(survey.RETRY_SECONDS)
+    one.after(survey.RETRY_SECONDS)
     second = one.begin()
     assert one.show(first) == []
     one.finish(second)

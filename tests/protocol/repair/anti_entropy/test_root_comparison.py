@@ -55,7 +55,7 @@ def test_roots_that_differed_are_asked_for_again_only_if_their_partitions_have_c
     roots, (peer,) = lone.node.anti_entropy._roots, set(lone.state.ring.member_ids) - {lone.me}
 
     def differing() -> list[int]:
-        question = sent(CompareRoots, roots.ask(peer, range(count), 0.0))[peer]
+        question = sent(CompareRoots, roots.ask(peer, range(count)))[peer]
         lone.receive(peer, SameRoots(question.id, []))
         return question.partitions
 

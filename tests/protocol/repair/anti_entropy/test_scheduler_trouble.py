@@ -68,40 +68,42 @@ def test_a_peer_that_is_gone_is_not_waited_for() -> None:
     assert any(session.peer == peer for session in lone.node.anti_entropy.sessions.values())
     lone.step(e.PeerDown(peer))
     assert not any(session.peer == peer for session in lone.node.anti_entropy.sessions.values())
-    assert not any(session.peer == peer for session in lone.node.anti_entropy.asked.values())
+    assert not any(
+        session.peer == peer for session in waiting_sessions(lone.node.anti_entropy).values()
+    )
 
 
 def test_a_message_that_never_left_ends_its_exchange() -> None:
     lone = SingleNode()
     lone.after(0.1)
     anti_entropy = lone.node.anti_entropy
-    (id, session) = next(iter(anti_entropy.asked.items()))
+    (id, session) = next(iter(waiting_sessions(anti_entropy).items()))
     question = CompareRoot(id, 1, session.partition, bytes(16))
     lone.step(e.Undelivered(b"another member..", question))
-    assert id in anti_entropy.asked
+    assert id in waiting_sessions(anti_entropy)
     lone.step(e.Undelivered(session.peer, question))
-    assert id not in anti_entropy.asked
+    assert id not in waiting_sessions(anti_entropy)
 
 
 def test_an_answer_from_another_peer_is_ignored() -> None:
     lone = SingleNode()
     lone.after(0.1)
     anti_entropy = lone.node.anti_entropy
-    (id, session) = next(iter(anti_entropy.asked.items()))
+    (id, session) = next(iter(waiting_sessions(anti_entropy).items()))
     other = next(peer for peer in lone.peers if peer != session.peer)
     late = lone.state.counters["late_replies"]
     lone.receive(other, Differing(id, []))
     lone.receive(other, m.Refused(id, 3, ""))
     lone.receive(other, Differing(id + 10_000, []))
-    assert lone.state.counters["late_replies"] == late + 3
-    assert id in anti_entropy.asked
+    assert lone.state.counters["late_replies"] == late + 2, "a refusal is no reply"
+    assert id in waiting_sessions(anti_entropy)
 
 
 @pytest.mark.parametrize("answer", [Compared(0, b"", [], []), m.Replicated(0), Differing(0, [3])])
 def test_an_answer_to_another_question_ends_the_exchange(answer: Any) -> None:
     lone = SingleNode()
     lone.after(0.1)
-    (id, session) = next(iter(lone.node.anti_entropy.asked.items()))
+    (id, session) = next(iter(waiting_sessions(lone.node.anti_entropy).items()))
     lone.receive(session.peer, answer._replace(id=id))
     assert session.failed
     assert session not in lone.node.anti_entropy.sessions.values()
@@ -112,9 +114,13 @@ def test_an_answer_with_too_many_records_ends_it() -> None:
     asked = capture(pair, "Fetched")
     pair.run(2.0)
     [(asker, peer, message)] = asked[:1]
-    session = asker.node.anti_entropy.asked[message.id]
+    session = waiting_sessions(asker.node.anti_entropy)[message.id]
     asker.receive(peer.me, m.Fetched(message.id, [held(), held(), held()]))
     assert session.failed
+
+
+def waiting_sessions(scheduler: Any) -> dict[int, ExchangeSession]:
+    return {call.request.id: session for session, call in scheduler.calls.open.items()}
 
 
 def capture(pair: Pair, kind: str) -> list[tuple[Any, Any, Any]]:
@@ -124,7 +130,9 @@ def capture(pair: Pair, kind: str) -> list[tuple[Any, Any, Any]]:
     def lose(message: Any) -> bool:
         if type(message).__name__ != kind:
             return False
-        asker = pair.one if message.id in pair.one.node.anti_entropy.asked else pair.other
+        asker = (
+            pair.one if message.id in waiting_sessions(pair.one.node.anti_entropy) else pair.other
+        )
         found.append((asker, pair.other if asker is pair.one else pair.one, message))
         return True
 
@@ -265,8 +273,7 @@ def test_an_asker_that_cannot_read_gives_up(monkeypatch: pytest.MonkeyPatch) -> 
         lone.peers[0],
         3,
         tree,
-        {},
-        lone.node.anti_entropy.on_reply,
+        lone.node.anti_entropy.calls,
     )
     session._exchange.next = Read(b"")
     session.step(0.0)

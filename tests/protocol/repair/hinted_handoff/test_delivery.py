@@ -186,13 +186,21 @@ def test_a_hint_that_changed_under_way_is_sent_again() -> None:
     assert holder.kept() == []
 
 
+def test_an_answer_that_is_no_acknowledgement_deletes_nothing() -> None:
+    holder = Holder()
+    holder.keep()
+    page = holder.comes_up()
+    assert page is not None
+    holder.receive(holder.target, m.DigestMatch(page.id))
+    assert len(holder.kept()) == holder.state.counters["hint_pages_failed"] == 1
+
+
 def test_only_the_target_acknowledges() -> None:
     holder = Holder()
     holder.keep()
     page = holder.comes_up()
     assert page is not None
     holder.receive(holder.asker, m.Replicated(page.id))
-    holder.receive(holder.target, m.DigestMatch(page.id))
     holder.receive(holder.asker, m.Refused(page.id, RefusedReason.STORAGE, "no"))
     assert len(holder.kept()) == 1
     assert holder.acknowledge(page) is None

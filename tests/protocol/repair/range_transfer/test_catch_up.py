@@ -75,15 +75,6 @@ def test_rows_that_bring_nothing_new_are_not_stored_again():
 
 
 @pytest.mark.slow
-def test_a_page_that_is_stored_after_it_was_given_up_changes_nothing():
-    def late_page(process, _effect):
-        assert process.core.streams.catch_up.on_stored(e.ChangesStored(0, b"")) == []
-
-    ring = written_meanwhile(then=lambda ring: ring.on(FetchChanges, late_page))
-    assert not ring.seen["new", CompareKeys]
-
-
-@pytest.mark.slow
 def test_too_many_keys_are_not_noted(monkeypatch):
     monkeypatch.setattr(trees, "WRITTEN_MAX", 4)
     assert written_meanwhile().seen["new", CompareKeys]

@@ -58,7 +58,7 @@ def test_each_importer_is_asked_for_several_blocks_at_a_time():
     ring, most = first_region(partitions=32), Counter()
 
     def note(process, _):
-        asked = Counter(it.source for it in process.core.streams._requests.values())
+        asked = Counter(it.peer for it in process.core.streams._calls.open.values())
         for source in asked.keys() - process.state.ring.abroad:
             most[process.name, source] = max(most[process.name, source], asked[source])
 

@@ -27,7 +27,7 @@ def without(record, *numbers):
 def test_the_doubt_is_stored_in_one_batch_with_the_record():
     effects = SingleNode(topology=FIVE).learn(with_what_is_left(without(FIVE, 2, 3, 4), BOTH))
     [rows] = [dict(it.rows) for it in of(e.Write, effects) if TOPOLOGY_ROW in dict(it.rows)]
-    golden = Path(__file__).parents[2] / "golden/doubt-lost-owners.txt"
+    golden = Path(__file__).parents[3] / "golden/doubt-lost-owners.txt"
     assert rows[DOUBT_ROW] == bytes.fromhex(golden.read_text())
 
 

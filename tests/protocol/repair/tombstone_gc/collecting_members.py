@@ -118,7 +118,12 @@ class Seat:
                 self.store.write(effect)
 
     def tick(self) -> None:
+        self.do(self.state.calls.tick(self.state.clock.monotonic()))
         self.do(self.collector.tick(self.state.clock.monotonic()))
+
+    def lose(self, peer: NodeId) -> None:
+        self.collector.on_peer_down(peer)
+        self.do(self.state.calls.fail_calls_to(peer))
 
     def receive(self, peer: NodeId, message: m.Message) -> None:
         collector = self.collector
@@ -134,8 +139,8 @@ class Seat:
                 self.do(serve_replicate(self.state, peer, message))
             case m.Fetch():
                 self.do(serve_fetch(self.state, peer, message))
-            case m.Fetched() | m.DigestMatch() if message.id == collector.resync.asked:
-                self.do(collector.resync.on_reply(peer, message))
+            case m.Fetched() | m.DigestMatch() if (message.id, peer) in self.state.calls.open:
+                self.do(self.state.calls.on_answer(peer, message) or [])
             case _:
                 self.council.answers.append(message)
 
@@ -222,7 +227,7 @@ class Council:
         while self.schedule.now_ns < until:
             self.wait(0.1)
             for seat in self.seats:
-                if seat.collector.due <= seat.state.clock.monotonic():
+                if min(seat.collector.due, seat.state.calls.due) <= seat.state.clock.monotonic():
                     seat.tick()
             self.settle()
 

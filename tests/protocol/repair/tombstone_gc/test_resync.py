@@ -19,6 +19,7 @@ from dynamokv.wire.messages import rounds
 from dynamokv.wire.messages.rounds import RoundStep
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import name_of
+from tests.protocol.open_calls import awaited
 from tests.protocol.repair.tombstone_gc.collecting_members import GRACE, NAME, NOW, Council, X, Y
 from tests.protocol.single_node import SingleNode, sent
 from tests.support.records import record, value
@@ -49,6 +50,7 @@ class Restored(Council):
     def step(self) -> None:
         """It does what is due, as long as something is."""
         resync = self.restored.collector.resync
+        self.restored.do(resync.state.calls.tick(resync.state.clock.monotonic()))
         while resync.due <= self.restored.state.clock.monotonic():
             self.restored.do(resync.step(self.restored.state.clock.monotonic()))
             self.settle()
@@ -158,7 +160,7 @@ def test_partitions_that_wait_have_their_turn() -> None:
     for partition, peer in ((2, lost), (3, kept), (4, lost)):
         resync.begin(peer, partition, HORIZON)
     assert council.restored.state.counters["rebuilds"] == 1, "one at a time"
-    resync.on_peer_down(lost)
+    council.restored.lose(lost)
     assert resync.due == clock.monotonic()
     council.under_way.clear()
     council.step()
@@ -174,9 +176,9 @@ def test_another_topology_forgets_what_waits() -> None:
         council.restored.state.adopt(replace(council.topology, epoch=2, versions=(2,) * 8))
         if told_anew:
             resync.begin(council.ahead.id, 3, HORIZON)
-            assert resync.asked == 0
+            assert not awaited(resync.state)
         else:
-            resync.on_peer_down(council.ahead.id)
+            council.restored.lose(council.ahead.id)
         council.step()
         assert council.restored.state.counters["rebuilds"] == 1 + told_anew
 
@@ -186,17 +188,17 @@ def test_a_refusal_ends_it_and_so_does_the_end_of_the_link() -> None:
     council = Restored()
     question = asked(council)
     resync = council.restored.collector.resync
-    assert resync.awaits(question.id)
-    assert not resync.awaits(0)
-    resync.on_peer_down(council.seats[0].id)
-    assert resync.awaits(question.id), "that was another member"
-    resync.on_peer_down(council.ahead.id)
-    assert not resync.awaits(question.id)
-    assert not resync.awaits(0), "nothing is not awaited"
+    assert question.id in awaited(resync.state)
+    assert 0 not in awaited(resync.state)
+    council.restored.lose(council.seats[0].id)
+    assert question.id in awaited(resync.state), "that was another member"
+    council.restored.lose(council.ahead.id)
+    assert question.id not in awaited(resync.state)
+    assert 0 not in awaited(resync.state), "nothing is not awaited"
     question = asked(council)
     refused = m.Refused(question.id, m.RefusedReason.NOT_READY, "unreachable")
-    assert resync.on_reply(council.ahead.id, refused) == []
-    assert not resync.awaits(question.id)
+    assert resync.state.calls.on_answer(council.ahead.id, refused) == []
+    assert question.id not in awaited(resync.state)
     council.meet()
     assert council.restored.held() is None
 
@@ -224,7 +226,7 @@ def test_one_that_has_lost_something_meanwhile_is_not_believed() -> None:
     council.ahead.state.horizons.doubt(council.partition)
     council.settle()
     assert council.restored.held() == DELETED
-    assert council.restored.collector.resync.asked == 0
+    assert not awaited(council.restored.collector.resync.state)
 
 
 def test_nor_answers_of_others() -> None:
@@ -235,7 +237,7 @@ def test_nor_answers_of_others() -> None:
     council.restored.receive(other.id, rounds.Agreed(question.id, [council.partition]))
     council.settle()
     assert council.restored.held() == DELETED
-    assert council.restored.collector.resync.asked == question.id
+    assert awaited(council.restored.collector.resync.state) == {question.id}
 
 
 def test_no_answer_ends_it_and_the_next_statement_begins_it_anew() -> None:
@@ -273,7 +275,7 @@ def test_rows_that_cannot_be_read_end_it() -> None:
     council.restored.state.reader = Broken()  # type: ignore[assignment]
     council.step()
     assert council.restored.state.counters["damaged_reads"] == 1
-    assert council.restored.collector.resync.asked == 0
+    assert not awaited(council.restored.collector.resync.state)
 
 
 def test_a_record_that_is_none_or_of_tomorrow_is_left_out() -> None:
@@ -304,8 +306,8 @@ def test_an_answer_that_fits_no_question_ends_it() -> None:
     question = asked(council)
     council.under_way.clear()
     resync = council.restored.collector.resync
-    assert resync.on_reply(council.ahead.id, m.Fetched(question.id, [])) == []
-    assert resync.asked == 0
+    assert resync.state.calls.on_answer(council.ahead.id, m.Fetched(question.id, [])) == []
+    assert not awaited(resync.state)
 
 
 def test_a_whole_ring_forgets_what_a_restored_member_brought_back() -> None:
@@ -326,14 +328,14 @@ def test_a_node_hands_it_answers_refusals_and_the_end_of_a_link() -> None:
         lone.hold(DELETED)
         resync.begin(peer, lone.row[1], HORIZON)
         ((_, question),) = sent(m.Fetch, lone.step(e.Tick())).items()
-        assert resync.awaits(question.id)
+        assert question.id in awaited(resync.state)
         if way == "answer":
             lone.receive(peer, m.DigestMatch(question.id))
         elif way == "refusal":
             lone.receive(peer, m.Refused(question.id, m.RefusedReason.NOT_READY, "not ready"))
         else:
             lone.step(e.PeerDown(peer))
-        assert not resync.awaits(question.id)
+        assert question.id not in awaited(resync.state)
 
 
 # --- The resync of a restored member reaches every partition while writes arrive, and misses none.

@@ -79,9 +79,6 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     def next_deadline(self) -> float:
         return min(self.due, self.polls.due, self._review_due)
 
-    def on_peer_down(self, peer: bytes) -> None:
-        self.polls.on_peer_down(peer)
-
     def flush(self, now: float) -> list[Effect]:
         if self._epoch != self.state.ring.epoch:
             self._epoch = self.state.ring.epoch

@@ -117,9 +117,6 @@ class KeySessions(FeedSessions[KeyWatch]):
     def next_deadline(self) -> float:
         return min(self.due, self.polls.due, self._repair_due)
 
-    def on_peer_down(self, peer: bytes) -> None:
-        self.polls.on_peer_down(peer)
-
     def flush(self, now: float) -> list[Effect]:
         if self._version != self.state.ring.version:
             self._follow_topology()

@@ -12,6 +12,7 @@ from dynamokv.wire.messages.polls import Feed
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import token_of
 from dynamokv.wire.stored.keys import name_of
+from tests.protocol.open_calls import awaited
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, record, sent
 from tests.ring.records import renewed
 
@@ -275,7 +276,7 @@ def test_nothing_is_left_of_a_key_without_subscribers(node):
     for _ in range(3):
         node.after(3.0)
     assert not node.node.feeds.active
-    assert not {it.id for polls in node.polls.values() for it in polls} & set(node.state.calls)
+    assert not {it.id for polls in node.polls.values() for it in polls} & awaited(node.state)
 
 
 def test_large_states_take_several_answers(node):
