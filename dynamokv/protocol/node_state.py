@@ -123,9 +123,8 @@ class NodeState(ProcessState):
         whose disk takes its ballots."""
         voters = self.ring.topology.voters if self.ring.topology is not None else ()
         up = [voter for voter in voters if voter in self.peers.up]
-        return min(
-            up, key=lambda voter: (voter in self.peers.full, voter in self.peers.slow), default=None
-        )
+        full, slow = self.peers.full, self.peers.slow
+        return min(up, key=lambda voter: (voter in full, voter in slow), default=None)
 
     def member_ids_up(self) -> set[NodeId]:
         """The members that can be reached, this node included."""

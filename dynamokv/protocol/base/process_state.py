@@ -159,11 +159,9 @@ class ProcessState:
         """The feature level that this member names. ``rollback_to`` lowers it, but not below what
         the ring needs."""
         release = self.settings.rollback_to
-        return (
-            max(RELEASES[release], needed_level(self.ring.topology)[0])
-            if release
-            else FEATURE_LEVEL
-        )
+        if not release:
+            return FEATURE_LEVEL
+        return max(RELEASES[release], needed_level(self.ring.topology)[0])
 
     def new_id(self) -> int:
         """A request id that this process has not used."""
@@ -186,11 +184,8 @@ class ProcessState:
         stages = (owners,) if type(owners) is not JointOwners else (owners[:], owners.next_owners)
         if not (self.ring.regional and record):
             return [(it, replicas_needed(level, len(it))) for it in stages]
-        return [
-            one
-            for it in stages
-            for one in groups_at(level, record, it, self.ring.region, self.peers.up)
-        ]
+        region, up = self.ring.region, self.peers.up
+        return [group for it in stages for group in groups_at(level, record, it, region, up)]
 
     def for_any_release(self, request: Any) -> Any:
         """A request with ``QUORUM`` in place of a level that means the same in this ring. Earlier
@@ -225,9 +220,8 @@ class ProcessState:
         network all do. So do this process itself, and peers that are down."""
         if not self.round_trips.distances:
             return [*peers]
-        ranks = self.round_trips.ranks(
-            self.peers.up.intersection(peers) - {self.node_id}, lags or {}
-        )
+        others_up = self.peers.up.intersection(peers) - {self.node_id}
+        ranks = self.round_trips.ranks(others_up, lags or {})
         return sorted(peers, key=lambda peer: ranks.get(peer, 0.0))
 
     def why_not(self, peer: NodeId) -> NotAsked | None:

@@ -66,6 +66,12 @@ class RingMap:
         self.shift = 64
         self.prefixes: tuple[bytes, ...] = ()
 
+    @property
+    def record(self) -> RingRecord:
+        """The topology, for code that runs only once this process has one."""
+        assert self.topology is not None
+        return self.topology
+
     def set_topology(self, topology: RingRecord) -> frozenset[int]:
         """Make this topology the current one. Returns the partitions whose owners or moves have
         changed."""

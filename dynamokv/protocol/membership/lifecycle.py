@@ -108,10 +108,8 @@ class IdentityRows:
         # Any other member keeps a wrong wall clock out of its next run.
         used = time_at(state.clock.wall_ms()) if len(state.ring.member_ids) == 1 else 0
         ceiling = max(state.hybrid.last, used if clean else state.dots.next_ceiling())
-        row = (
-            row_keys.IDENTITY_ROW,
-            Identity(state.node_id, state.dots.actor, clean, ceiling).encode(),
-        )
+        identity = Identity(state.node_id, state.dots.actor, clean, ceiling)
+        row = row_keys.IDENTITY_ROW, identity.encode()
         rows = state.reader.stage([row, *state.health.doubt.rows()])
         return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
 
@@ -303,11 +301,8 @@ class Lifecycle(Mechanism):
         """The parts that change the ring. None chooses a record while it is open whether this is
         the site's history. A copy of an only voter would choose a second one for the same epoch,
         and an outranked ring would admit the members that have just left it."""
-        if (
-            self.state.health.refusal
-            or self.phase is Phase.CHECKING
-            or not self.identity.is_durable
-        ):
+        health = self.state.health
+        if health.refusal or self.phase is Phase.CHECKING or not self.identity.is_durable:
             return self.manager, self.hand_over
         return (
             self.transfers,
@@ -395,8 +390,7 @@ class Lifecycle(Mechanism):
     def _moves(self) -> bool:
         """Whether partitions are still moving to this node for the first time, or will when others
         have moved."""
-        topology, me = self.state.ring.topology, self.state.node_id
-        assert topology is not None
+        topology, me = self.state.ring.record, self.state.node_id
         if newcomers(topology)[me]:
             return True
         return not self.state.ring.owns_data and has_share(topology, me)
@@ -413,22 +407,17 @@ class Lifecycle(Mechanism):
 
     def adopt(self, fields: list[Any], peer: bytes) -> list[Effect]:
         """Adopt a topology from a peer, if it is newer and of this ring."""
-        state = self.state
-        if self.phase in ENDED or (
-            state.ring.topology is not None and is_known(fields, state.ring.topology)
-        ):
+        state, ring = self.state, self.state.ring
+        if self.phase in ENDED or (ring.topology is not None and is_known(fields, ring.topology)):
             return []
         try:
             topology = decode(fields)
         except ValueError as error:
             return [e.Report("ring", "ERROR", state.damaged_topology(peer.hex(), error))]
-        if state.ring.topology is None:
+        if ring.topology is None:
             if not _names(topology, state.node_id):
                 return self.seeker.on_topology(state, topology, peer) if self.seeker else []
-        elif (
-            topology.cluster_id != state.ring.topology.cluster_id
-            or topology.epoch <= state.ring.epoch
-        ):
+        elif topology.cluster_id != ring.topology.cluster_id or topology.epoch <= ring.epoch:
             return []
         elif not _names(topology, state.node_id) or _is_of_a_copy(state, topology):
             return self._lost_place(topology)

@@ -67,8 +67,7 @@ def is_outdated(state: NodeState, message: Any) -> bool:
     """Whether a partition of a request has changed owners since."""
     if (version := version_of(message)) >= state.ring.version:
         return False
-    assert state.ring.topology is not None
-    versions = state.ring.topology.versions
+    versions = state.ring.record.versions
     return any(
         partition < len(versions) and versions[partition] > version
         for partition in partitions_of(state, message)
@@ -78,15 +77,11 @@ def is_outdated(state: NodeState, message: Any) -> bool:
 def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
     """The answer of a node that has no place in a ring. A former member sends clients to the new
     owners, because they may know no other process that would."""
-    if (
-        state.ring.topology is not None
-        and not state.ring.is_member(peer)
-        and is_outdated(state, message)
-    ):
-        return m.Refresh(message.id, state.ring.epoch)
-    return m.Refused(
-        message.id, m.RefusedReason.NOT_READY, state.health.refusal or "no ring here yet"
-    )
+    ring = state.ring
+    if ring.topology is not None and not ring.is_member(peer) and is_outdated(state, message):
+        return m.Refresh(message.id, ring.epoch)
+    why = state.health.refusal or "no ring here yet"
+    return m.Refused(message.id, m.RefusedReason.NOT_READY, why)
 
 
 def catch_up_soon(state: NodeState, refused: m.Message) -> None:

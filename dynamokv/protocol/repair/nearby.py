@@ -36,9 +36,8 @@ def nearest(state: NodeState, peers: Sequence[NodeId]) -> list[NodeId]:
 def delegates(state: NodeState, partition: int) -> dict[str, NodeId]:
     """The delegate of each region that has a live owner. One with a full disk is the last resort,
     because it takes no repair."""
-    assert state.ring.topology is not None
     up = [owner for owner in state.ring.owners_of(partition) if owner in state.peers.up]
-    by_region = state.ring.topology.by_region(up).items()
+    by_region = state.ring.record.by_region(up).items()
     return {name: min(its, key=state.peers.full.__contains__) for name, its in by_region if its}
 
 

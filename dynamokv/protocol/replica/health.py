@@ -166,6 +166,5 @@ class ReplicaHealth:
 
     def _review(self) -> None:
         is_in_service = not (self.in_grace or self.refusal or self.closing)
-        self.is_fully_eligible = is_in_service and not (
-            self.doubt.partitions or self._ring.unprepared
-        )
+        may_lack_writes = self.doubt.partitions or self._ring.unprepared
+        self.is_fully_eligible = is_in_service and not may_lack_writes

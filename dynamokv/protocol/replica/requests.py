@@ -116,31 +116,30 @@ def supersede(
 
 
 def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
+    ring, store = state.ring, state.store
     rows: list[tuple[bytes, bytes]] = []
     kept_out: set[KeptOut] = set()
     siblings: dict[int, bytes] = {}
     later: list[Effect] = []
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
-            theirs = state.store.validate(incoming)
-            joined = state.store.merge_valid(key, incoming, theirs)
+            theirs = store.validate(incoming)
+            joined = store.merge_valid(key, incoming, theirs)
             if isinstance(joined, KeptOut):
                 kept_out.add(joined)
                 continue
             if joined is not None and message.purpose is not REPAIR:
                 _note_lag(state, key, theirs)
             if joined is not incoming and message.id:
-                held = joined or state.store.read_for_write(key)
+                held = joined or store.read_for_write(key)
                 if held and message.purpose is not REPAIR and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
                 elif held and (context := records.beside(incoming, held)):
                     siblings[at] = context
                 elif held and _has_replaced(held, incoming, message) and _keeps(state, peer, key):
-                    later.append(
-                        Send(peer, Replicate(0, state.ring.version, 0, [key], [held], REPAIR))
-                    )
+                    later.append(Send(peer, Replicate(0, ring.version, 0, [key], [held], REPAIR)))
             if joined is None and message.id:
-                joined = state.store.unsynced(key)
+                joined = store.unsynced(key)
             if joined is not None:
                 rows.append((key, joined))
     except ClockDrift as error:
@@ -148,7 +147,7 @@ def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
     except ValueError as error:
         state.counters["poison_records"] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, f"damaged record: {error}")
-    if message.purpose is REPAIR and peer in state.ring.abroad:
+    if message.purpose is REPAIR and peer in ring.abroad:
         later += pass_on(state, message.keys, message.records, rows)
     if message.id == 0:
         return [*later, Write(state.reader.stage(rows))] if rows else []
@@ -247,6 +246,7 @@ def read_partitions(
     """``read_rows`` of only these partitions, for as many rows as ``pages`` of its answers have.
     ``shown`` returns the part of a record that is sent. ``skips_deleted`` leaves out the rows
     that have no value by any clock. Also returns their number."""
+    ring = state.ring
     left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
     keys, found = list[bytes](), list[bytes]()
     skipped = 0
@@ -268,11 +268,7 @@ def read_partitions(
                         continue
                 left -= 1
                 keys.append(key)
-                found.append(
-                    shown(
-                        as_listed(state.ring.clears, key, record) if state.ring.clears else record
-                    )
-                )
+                found.append(shown(as_listed(ring.clears, key, record) if ring.clears else record))
         except StorageError:
             state.health.on_failed_read([partition])
             raise

@@ -104,9 +104,8 @@ def _versions(state: NodeState, key: bytes, record: bytes) -> list[dict[str, Any
     found = _described(Version(dot, content[1:], not content, register.expires_ms), now_ms)
     found["evictable"] = content.startswith(evictable.KINDS)
     found["bytes"] += _bytes_of_parts(record)
-    return [
-        found | {"state": "cleared"} if has_cleared_value(state.ring.clears, key, record) else found
-    ]
+    is_cleared = has_cleared_value(state.ring.clears, key, record)
+    return [found | {"state": "cleared"} if is_cleared else found]
 
 
 def _described(version: Version, now_ms: int) -> dict[str, Any]:

@@ -176,9 +176,8 @@ def _waits(runtime: Runtime) -> Iterator[_Sighting]:
         yield write.origin, Blame("room", here), write.message
     for ticket, call in islice(core.pending.retries.waiting.items(), REQUESTS_MAX):
         if names := names_of(call.request):
-            absent = tuple(
-                [it for it in state.ring.locate(names[0])[1] if it not in state.peers.up]
-            )
+            _, its_owners = state.ring.locate(names[0])
+            absent = tuple([it for it in its_owners if it not in state.peers.up])
             yield ticket, Blame("peer", absent), call.request
     if runtime.committer is not None and runtime.committer.job is not None:
         yield runtime.committer.job, Blame("disk", here), None

@@ -95,8 +95,7 @@ class ClientRuntime(DirectRuntime):
         await super().close()
 
     def _learn_tag(self) -> None:
-        assert self.state.ring.topology is not None
-        self._tag = frames.tag_of(self.state.ring.topology.cluster_id)
+        self._tag = frames.tag_of(self.state.ring.record.cluster_id)
         self._head = frames.head(self._tag, frames.NO_SENDER)
 
     # --- on the calling thread --------------------------------------------------------------------

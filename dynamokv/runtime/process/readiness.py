@@ -35,17 +35,13 @@ on_start: ContextVar[Callable[[Any], None] | None] = ContextVar("on_start", defa
 
 def all_linked(state: ProcessState, *, member: bool) -> bool:
     """Whether a process that is ready reaches all of its peers. ``member``: as in ``Startup``."""
-    assert state.ring.topology is not None
-    peers = state.ring.member_ids  # without lost ones, to which no link is kept
-    if member and state.node_id not in peers:
+    members = state.ring.member_ids  # without lost ones, to which no link is kept
+    if member and state.node_id not in members:
         return True  # it has left, and needs no links
-    linked = (
-        (state.peers.linked & state.peers.greeted_by) - state.peers.slow
-        if member
-        else state.peers.linked
-    )
+    peers = state.peers
+    linked = (peers.linked & peers.greeted_by) - peers.slow if member else peers.linked
     linked = linked - state.features.awaited
-    return all(peer in linked or peer == state.node_id for peer in peers)
+    return all(peer in linked or peer == state.node_id for peer in members)
 
 
 class Starting(Core, Protocol):

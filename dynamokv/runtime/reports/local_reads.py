@@ -139,10 +139,8 @@ def read_leases(core: MemberNode) -> dict[str, Any]:
 
 def _settled_share(state: NodeState) -> float:
     """Of the branches of this member's partitions: those whose keys its store may answer."""
-    settled, owned = (
-        state.leases.copies.settled,
-        sum(state.node_id in it for it in state.ring.owners),
-    )
+    settled = state.leases.copies.settled
+    owned = sum(state.node_id in it for it in state.ring.owners)
     branches = (bits & settled.decided.get(at, 0) for at, bits in settled.current.items())
     return sum(map(int.bit_count, branches)) / (FAN_OUT * owned) if owned else 0.0
 

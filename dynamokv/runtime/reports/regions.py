@@ -16,7 +16,6 @@ def regions(core: MemberNode) -> dict[str, dict[str, Any]]:
     """Each region by its name, as this member sees it. Empty in a ring without regions."""
     state, found = core.state, {}
     for region in region_healths(state):
-        assert state.ring.topology is not None
         trips = [state.round_trip(peer) for peer in region.up - {state.node_id}]
         found[region.name] = {
             "stage": region.stage.value,
@@ -25,7 +24,7 @@ def regions(core: MemberNode) -> dict[str, dict[str, Any]]:
             "cut_off": region.is_cut_off,
             "round_trip": min(filter(None, trips), default=None),
             "lag": _lag(core, region),
-            "notice": ": ".join(filter(None, region_fault(state.ring.topology, region))),
+            "notice": ": ".join(filter(None, region_fault(state.ring.record, region))),
         }
     return found
 

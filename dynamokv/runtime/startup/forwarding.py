@@ -49,10 +49,8 @@ def _forward(member: Runtime, config: NodeConfig, call: e.Forward) -> None:
 def _answer(member: Runtime, ticket: int, reply: asyncio.Future[Any]) -> None:
     if reply.exception() is not None or member.closed:
         return  # the member has failed its calls when it closed
-    theirs, ours = (
-        member.client.state.ring.topology if member.client else None,
-        member.state.ring.topology,
-    )
+    theirs = member.client.state.ring.topology if member.client else None
+    ours = member.state.ring.topology
     if theirs and ours and theirs.epoch > ours.epoch and theirs.cluster_id == ours.cluster_id:
         member.member.state.adopt(theirs)
     member.on_reply(ticket, reply.result()._replace(id=ticket))
@@ -61,8 +59,7 @@ def _answer(member: Runtime, ticket: int, reply: asyncio.Future[Any]) -> None:
 
 def _client_of(member: Runtime, config: NodeConfig) -> Runtime:
     """A client of the member's ring. Raises ``ResourceExhausted``."""
-    topology = member.state.ring.topology
-    assert topology is not None
+    topology = member.state.ring.record
     seeds = dict.fromkeys([*config.seeds, *(other.address for other in topology.members)])
     seeds.pop(member.address, None)
     settings = core_settings(config, seeds=tuple(seeds))

@@ -41,10 +41,8 @@ class Replacement(NamedTuple):
 
 def replacement_of(member: MemberNode) -> Replacement | None:
     """How this member is replaced; None if its peers cannot give its data back."""
-    state = member.state
-    has_only_copy = any(
-        {*owners} & {*state.ring.member_ids} == {state.node_id} for owners in state.ring.owners
-    )
+    state, ring = member.state, member.state.ring
+    has_only_copy = any({*owners} & {*ring.member_ids} == {state.node_id} for owners in ring.owners)
     if has_only_copy or member.life.phase in ENDED:
         return None
     return Replacement(member.life.ring_addresses, state.node_id.hex())

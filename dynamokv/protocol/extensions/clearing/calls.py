@@ -137,21 +137,19 @@ class ClearCalls:
         return ClearReply(0, not missing, state.ring.version)
 
     def _ask(self, id: int, call: _ClearCall, now: float) -> list[Effect]:
-        state, request = self._state, call.request
-        if call.sent[0] == state.ring.epoch and now < call.sent[1] + state.patience(RESEND_SECONDS):
+        state, ring, request = self._state, self._state.ring, call.request
+        if call.sent[0] == ring.epoch and now < call.sent[1] + state.patience(RESEND_SECONDS):
             return []
-        call.sent = state.ring.epoch, now
+        call.sent = ring.epoch, now
         peers = sorted(state.member_ids_up() - {state.node_id})
         # This member may have missed a record.
-        effects: list[Effect] = [Send(peer, KnownEpoch(state.ring.epoch)) for peer in peers]
+        effects: list[Effect] = [Send(peer, KnownEpoch(ring.epoch)) for peer in peers]
         if call.mark is not None or not request.after:
             able = [peer for peer in peers if state.features.supports(peer, Feature.CLEARS)]
-            effects += [Send(peer, AskVersion(id, state.ring.epoch)) for peer in able]
-        elif state.ring.version == request.after and not self._obstacle(request):
-            absent: list[bytes] = [
-                *sorted(set(state.ring.member_ids) - (self._fit() - self._silent))
-            ]
-            want = WantClear(state.ring.epoch, request.prefix, request.lengths, absent)
+            effects += [Send(peer, AskVersion(id, ring.epoch)) for peer in able]
+        elif ring.version == request.after and not self._obstacle(request):
+            absent: list[bytes] = [*sorted(set(ring.member_ids) - (self._fit() - self._silent))]
+            want = WantClear(ring.epoch, request.prefix, request.lengths, absent)
             effects += self._tell_leader(want)
         return effects
 
@@ -162,11 +160,10 @@ class ClearCalls:
     def _obstacle(self, request: ClearRequest) -> str:
         """Why no mark can be made now."""
         state, fit = self._state, self._fit()
-        assert state.ring.topology is not None
         for peer in state.ring.member_ids:
             if peer != state.node_id and state.features.last_levels.get(peer, 0) < Feature.CLEARS:
                 return f"{state.ring.address_of(peer)} may run an earlier release"
-        if not (self._are_majorities(fit) and is_majority(fit, (state.ring.topology.voters,))):
+        if not (self._are_majorities(fit) and is_majority(fit, (state.ring.record.voters,))):
             return "too few members can store a change of the ring"
         if len(state.ring.clears) >= limits.CLEAR_MARKS_MAX and not self._mark_for(request):
             return f"{len(state.ring.clears)} other caches are still being swept"
@@ -174,13 +171,9 @@ class ClearCalls:
 
     def _fit(self) -> set[NodeId]:
         """The members that are expected to confirm a mark."""
-        state = self._state
+        state, health = self._state, self._state.health
         fit = state.member_ids_up() - state.peers.full - state.peers.in_doubt
-        return (
-            fit
-            if state.health.writable and not state.health.doubt.partitions
-            else fit - {state.node_id}
-        )
+        return fit if health.writable and not health.doubt.partitions else fit - {state.node_id}
 
     def _are_majorities(self, members: Collection[NodeId]) -> bool:
         all_groups = set(map(self._state.ring.groups, range(len(self._state.ring.owners))))

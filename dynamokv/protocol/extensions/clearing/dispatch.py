@@ -79,8 +79,6 @@ class Clearing(Mechanism):
 
 def _tell_version(state: NodeState, peer: bytes, question: AskVersion) -> list[Effect]:
     """A member that may have lost writes may have lost a topology too, and says nothing."""
-    return (
-        []
-        if state.health.doubt.partitions
-        else [Send(peer, StoredVersion(question.id, state.ring.version))]
-    )
+    if state.health.doubt.partitions:
+        return []
+    return [Send(peer, StoredVersion(question.id, state.ring.version))]

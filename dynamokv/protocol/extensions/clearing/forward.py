@@ -23,6 +23,5 @@ class ClearForward(ForwardOp):
         return self._end(FailedCode.UNSUPPORTED, EARLIER_RELEASE)
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
-        return tuple(
-            [it for it in state.ring.member_ids if state.features.supports(it, Feature.CLEARS)]
-        )
+        members = state.ring.member_ids
+        return tuple([it for it in members if state.features.supports(it, Feature.CLEARS)])

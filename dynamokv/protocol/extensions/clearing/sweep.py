@@ -118,14 +118,10 @@ class ClearSweep:
         return []
 
     def _begin_pass(self, now: float) -> None:
-        state = self._state
-        held = filter(state.ring.holds, range(len(state.ring.owners)))
-        self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in state.ring.clears]
-        self._epoch, self._is_clean, self._pass_at = (
-            state.ring.stored_epoch,
-            True,
-            now + REST_SECONDS,
-        )
+        ring = self._state.ring
+        held = filter(ring.holds, range(len(ring.owners)))
+        self._ranges = [prefix_range(it, mark.prefix) for it in held for mark in ring.clears]
+        self._epoch, self._is_clean, self._pass_at = ring.stored_epoch, True, now + REST_SECONDS
 
     def _scan(self, now: float) -> list[Effect]:
         state, rate = self._state, self._state.load.background_rate

@@ -78,9 +78,8 @@ class EvictionBudget:
         return self._volume is not None and self._abstains(self._volume.cache_bound)
 
     def _abstains(self, bound: CacheBound) -> bool:
-        return bound.is_crowded and (
-            not self._state.health.writable or self._majority_has_room(bound)
-        )
+        health = self._state.health
+        return bound.is_crowded and (not health.writable or self._majority_has_room(bound))
 
     def _majority_has_room(self, bound: CacheBound) -> bool:
         self._follow_owners()

@@ -62,9 +62,8 @@ class Eviction(Mechanism):
         self._state, self._pending, self._remover, self._on_due = state, pending, remover, on_due
         self._sweep = ExpirySweep(state, remover())
         self._shedding = Shedding(state, remover(), leaving_since)
-        self._budget = (
-            None if state.store.bounded is None else EvictionBudget(state, state.store.bounded)
-        )
+        bounded = state.store.bounded
+        self._budget = None if bounded is None else EvictionBudget(state, bounded)
         self._near: tuple[Evictor, WaitingWrites] | None = None
         self.uses: UseTimes | None = None
         self._greeted: set[bytes] = set()

@@ -177,9 +177,8 @@ class Evictor:
         for victim in victims:
             if self._spares and victim.is_marked and not victim.has_expired(wall_ms):
                 for owner in state.ring.other_owners(partition_of(victim.key)):
-                    if owner in state.peers.up and state.features.supports(
-                        owner, Feature.USE_TIMES
-                    ):
+                    is_up = owner in state.peers.up
+                    if is_up and state.features.supports(owner, Feature.USE_TIMES):
                         question.asked.setdefault(owner, []).append(victim)
         if not question.asked:
             return self._remove(question, now)

@@ -84,8 +84,7 @@ class Shedding:
 
     def _orphans(self) -> set[int]:
         """Those that are still being copied, and for which this member is responsible."""
-        state, record = self._state, self._state.ring.topology
-        assert record is not None
+        state, record = self._state, self._state.ring.record
         staying = state.peers.up & {m.node_id for m in record.members if m.state is MemberState.UP}
         return {
             partition

@@ -307,9 +307,8 @@ class Borrower:
     def on_topology_changed(self) -> None:
         """Keys may have other owners, and this member may be one of them."""
         self._estimates.clear()
-        self._refusals = {
-            at: it for at, it in self._refusals.items() if self._state.ring.is_member(at)
-        }
+        ring = self._state.ring
+        self._refusals = {at: it for at, it in self._refusals.items() if ring.is_member(at)}
         for loan in self.loans.values():
             loan.wanted.clear()
             loan.asked.clear()

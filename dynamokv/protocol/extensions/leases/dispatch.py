@@ -212,12 +212,9 @@ class ReadLeases(Mechanism):
     def _on_request(
         self, peer: bytes, request: wire.LeaseRequest | wire.PartialLeaseRequest
     ) -> list[Effect]:
-        state, holder = self._state, NodeId(peer)
+        state, ring, holder = self._state, self._state.ring, NodeId(peer)
         now = state.clock.monotonic()
-        if (
-            not request.epoch == state.ring.epoch == state.ring.stored_epoch
-            or not state.ring.is_member(holder)
-        ):
+        if not request.epoch == ring.epoch == ring.stored_epoch or not ring.is_member(holder):
             return []
         if self._answers.is_overdue(holder, now):
             return []
@@ -247,11 +244,7 @@ class ReadLeases(Mechanism):
         """A member has answered. If it has heard of this run, it has no lease of an earlier one."""
         state = self._state
         lease = self._grants.leases.get(peer)
-        if (
-            lease
-            and lease.is_assumed
-            and state.ring.is_member(peer)
-            and peer not in state.peers.unheard
-        ):
+        is_heard = state.ring.is_member(peer) and peer not in state.peers.unheard
+        if lease and lease.is_assumed and is_heard:
             return self._answers.on_lease_ended(peer, state.clock.monotonic())
         return []

@@ -68,10 +68,9 @@ def is_nearer(state: ProcessState, request: Any) -> bool:
 def overlaps_local_quorum(state: ProcessState, level: int, owners: Sequence[NodeId]) -> bool:
     """Whether this level is a number of owners that overlaps the ``LOCAL_QUORUM`` of one of several
     regions. Such a read cannot use a copy, because those writes wait for no holder."""
-    assert state.ring.topology is not None
     if level in MAJORITIES:
         return False
-    parts = state.ring.topology.by_region(owners).values()
+    parts = state.ring.record.by_region(owners).values()
     smallest = replicas_needed(Consistency.LOCAL_QUORUM, min(map(len, parts)))
     return len(parts) > 1 and level + smallest > len(owners)
 
@@ -79,26 +78,23 @@ def overlaps_local_quorum(state: ProcessState, level: int, owners: Sequence[Node
 def _records(
     table: CopyReader, state: ProcessState, id: int, request: m.GetRequest
 ) -> m.GetDone | None:
+    ring = state.ring
     # A write at LOCAL_QUORUM waits for no holder, so a read that has to see it cannot use a copy.
-    if (
-        request.level == Consistency.ALL
-        or request.level in state.ring.regional
-        or not state.ring.topology
-    ):
+    if request.level == Consistency.ALL or request.level in ring.regional or not ring.topology:
         return None
     if (copies := _copies(table, request.names)) is None:
         return None
-    owners = state.ring.shared_owners or state.ring.locate(request.names[0])[1]
+    owners = ring.shared_owners or ring.locate(request.names[0])[1]
     needed = replicas_needed(request.level, len(owners))
     # A reader that has missed the end of a move would name the wrong owners.
     if needed > len(owners) // 2 + 1 or type(owners) is JointOwners:
         return None
-    if state.ring.regional and overlaps_local_quorum(state, request.level, owners):
+    if ring.regional and overlaps_local_quorum(state, request.level, owners):
         return None
     found = [copy[SEAL_BYTES:] for copy in copies]
     seals = [copy[:SEAL_BYTES] for copy in copies] if request.sealed else []
     # By its lease, each owner vouches for a copy.
-    return m.GetDone(id, state.ring.epoch, needed, [*owners], found, seals)
+    return m.GetDone(id, ring.epoch, needed, [*owners], found, seals)
 
 
 def _copies(table: CopyReader, names: list[bytes]) -> list[bytes] | None:

@@ -187,8 +187,7 @@ class Changes:
 
     def answers(self) -> list[Effect]:
         """Answer those whose change is in the present topology."""
-        topology, effects = self.state.ring.topology, list[Effect]()
-        assert topology is not None
+        topology, effects = self.state.ring.record, list[Effect]()
         for node_id, wanted in list(self.wanted.items()):
             if wanted.done(topology):
                 del self.wanted[node_id]

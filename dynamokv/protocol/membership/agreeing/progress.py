@@ -63,8 +63,7 @@ def _rows_of_partition(state: NodeState) -> float | None:
 
 def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
     """What the partitions of this member wait for; empty while they make progress."""
-    state, topology = life.state, life.state.ring.topology
-    assert topology is not None
+    state, topology = life.state, life.state.ring.record
     if undecided := why_undecidable(state):
         return undecided
     lost = lost_members(topology)

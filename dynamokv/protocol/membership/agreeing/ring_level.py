@@ -68,17 +68,15 @@ class RingLevel(Mechanism):
 
     def refuse_if_too_old(self, peer: NodeId) -> list[Effect]:
         """A member has named its level. Nothing follows if that is enough."""
-        state = self._state
-        text = why_too_old(state.ring.topology, state.features.levels[peer])
+        state, ring = self._state, self._state.ring
+        text = why_too_old(ring.topology, state.features.levels[peer])
         if not text:
             return []
         effects = self._drop(e.PeerDown(peer))
         state.features.refused[peer] = text
         # For this reason, every release stops or logs the text, and none sets its store aside.
         refusal = Send(peer, JoinAnswer(0, JoinReason.DUPLICATE, text))
-        report = e.Report(
-            "ring", "ERROR", f"refused the member {state.ring.address_of(peer)}: {text}"
-        )
+        report = e.Report("ring", "ERROR", f"refused the member {ring.address_of(peer)}: {text}")
         return [refusal, report, *effects]
 
     def _on_want(self, _: bytes, want: WantLevel) -> list[Effect]:

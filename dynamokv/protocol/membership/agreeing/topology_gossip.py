@@ -59,8 +59,7 @@ class TopologyGossip:
 
     def topology_for(self, peer: bytes, level: int = Feature.REGIONS) -> list[Any]:
         """The record as sent to this peer, which has this feature level."""
-        topology = self.state.ring.topology
-        assert topology is not None
+        topology = self.state.ring.record
         if self.state.ring.is_member(peer):
             return encode(topology)
         topology = self._for_strangers(topology)

@@ -206,7 +206,7 @@ class Reachability(Mechanism):
 
     def _update_routing(self, peer: NodeId) -> list[Effect]:
         """Update the sets of reachable members for one peer."""
-        state, now = self.state, self.state.clock.monotonic()
+        peers, now = self.state.peers, self.state.clock.monotonic()
         verdict = self.member_status(peer).verdict
         if verdict is MemberVerdict.UP or peer not in self.detector.member_table.peers:
             self.missing_since.pop(peer, None)
@@ -214,23 +214,21 @@ class Reachability(Mechanism):
             self.missing_since.setdefault(peer, now)
         slow_since = now
         if verdict is MemberVerdict.SLOW:
-            state.peers.slow.add(peer)
+            peers.slow.add(peer)
             self._slow_since.setdefault(peer, now)
         else:
-            state.peers.slow.discard(peer)
+            peers.slow.discard(peer)
             slow_since = self._slow_since.pop(peer, now)
-        if (verdict is MemberVerdict.DOWN) == (
-            peer in state.peers.up
-        ) and peer not in state.peers.displaced:
-            state.peers.changed_at[peer] = now
+        if (verdict is MemberVerdict.DOWN) == (peer in peers.up) and peer not in peers.displaced:
+            peers.changed_at[peer] = now
         if verdict is MemberVerdict.DOWN:
-            state.peers.up.discard(peer)
+            peers.up.discard(peer)
             return []
-        if peer not in state.peers.up:
-            state.peers.up.add(peer)
-            if peer in state.peers.seen_up:
-                state.peers.returned[peer] = now
-            state.peers.seen_up.add(peer)
+        if peer not in peers.up:
+            peers.up.add(peer)
+            if peer in peers.seen_up:
+                peers.returned[peer] = now
+            peers.seen_up.add(peer)
         elif now - slow_since < limits.SLOW_MISSES_SECONDS:
             return []
         return [effect for hook in self.on_return for effect in hook(peer)]

@@ -18,26 +18,20 @@ from dynamokv.types import Consistency, NodeId
 
 def why_undecidable(state: ProcessState) -> str:
     """Why the voters cannot choose a record, and what helps; empty if they can."""
-    assert state.ring.topology is not None
-    voters = state.ring.topology.voters
-    down = [state.ring.address_of(voter) for voter in voters if voter not in state.peers.up]
-    full = [
-        state.ring.address_of(voter)
-        for voter in voters
-        if voter in state.peers.full & state.peers.up
-    ]
+    peers, voters = state.peers, state.ring.record.voters
+    down = [state.ring.address_of(voter) for voter in voters if voter not in peers.up]
+    full = [state.ring.address_of(voter) for voter in voters if voter in peers.full & peers.up]
     return undecidable(down, len(voters), full)
 
 
 def why_no_majority(state: NodeState) -> str:
     """Which majority is missing with members that are down, and what helps; empty if none is."""
-    record, up = state.ring.topology, state.member_ids_up() - state.peers.displaced
+    peers = state.peers
+    record, up = state.ring.topology, state.member_ids_up() - peers.displaced
     if record is None or len(up) >= len(record.members):
         return ""
-    counted = (
-        up - state.peers.in_doubt - ({state.node_id} if state.health.doubt.partitions else set())
-    )
-    service = GroupService(record, counted, state.peers.up)
+    counted = up - peers.in_doubt - ({state.node_id} if state.health.doubt.partitions else set())
+    service = GroupService(record, counted, peers.up)
     cure = f"start the members that are down; {RECOVER_ADVICE}"
 
     def lacking(level: int, region: str, members: Set[NodeId]) -> str:
@@ -90,17 +84,14 @@ def lacks_copies(state: NodeState) -> bool:
 
 def why_unavailable(state: NodeState) -> str:
     """Why some keys have too few owners, and what helps."""
-    silent = set(state.ring.member_ids) - (
-        state.peers.up - state.peers.slow - state.peers.displaced
-    )
+    ring, peers = state.ring, state.peers
+    silent = set(ring.member_ids) - (peers.up - peers.slow - peers.displaced)
     faults = (
         (silent, "{} cannot be reached"),
-        (state.peers.in_doubt, "{} is in doubt"),
-        (state.peers.full, "the disk refuses writes at {}"),
+        (peers.in_doubt, "{} is in doubt"),
+        (peers.full, "the disk refuses writes at {}"),
     )
-    texts = [
-        text.format(", ".join(sorted(map(state.ring.address_of, it)))) for it, text in faults if it
-    ]
+    texts = [text.format(", ".join(sorted(map(ring.address_of, it)))) for it, text in faults if it]
     text = with_cure(state, f"too few owners of some keys are reachable: {'; '.join(texts)}")
     return text if (cut := why_cut_off(state)) in text else f"{text}; {cut}"
 

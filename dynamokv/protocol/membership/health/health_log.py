@@ -37,8 +37,7 @@ class HealthLog(Mechanism):
 
     def _faults(self) -> dict[str, str]:
         life, state = self._life, self._life.state
-        assert state.ring.topology is not None
-        record, regions = state.ring.topology, region_healths(state)
+        record, regions = state.ring.record, region_healths(state)
         cut_off = {it for region in regions if region.is_cut_off for it in region.members}
         names = [
             f"member {state.ring.address_of(it)} is {'slow' if it in state.peers.up else 'down'}"

@@ -80,22 +80,17 @@ def levels_served(
 ) -> tuple[int, ...]:
     """The levels at which these members serve this member's calls. In a ring of one region, the
     regional levels mean ``QUORUM``."""
-    assert state.ring.topology is not None
-    levels = GroupService(state.ring.topology, members, state.peers.up).levels(
-        state.ring.region, quantifier
-    )
-    is_same = Consistency.QUORUM in levels and not state.ring.regional
+    ring = state.ring
+    levels = GroupService(ring.record, members, state.peers.up).levels(ring.region, quantifier)
+    is_same = Consistency.QUORUM in levels and not ring.regional
     return tuple(sorted(REGIONAL.union(levels)) if is_same else levels)
 
 
 def _why_unfit(life: Lifecycle) -> str:
     """What is wrong with this member itself, so that other hosts serve better."""
     if life.state.health.refusal:
-        return (
-            "this member has left the ring"
-            if life.phase is Phase.LEFT
-            else life.state.health.refusal
-        )
+        has_left = life.phase is Phase.LEFT
+        return "this member has left the ring" if has_left else life.state.health.refusal
     if life.phase is not Phase.SERVING:
         return f"joining: {why_not_ready(life)}"
     reason = why_in_doubt(life.state) or life.reach.vitals.why_ahead()
@@ -104,8 +99,7 @@ def _why_unfit(life: Lifecycle) -> str:
 
 
 def _why_no_owner(life: Lifecycle) -> str:
-    state, topology, me = life.state, life.state.ring.topology, life.state.node_id
-    assert topology is not None
+    state, topology, me = life.state, life.state.ring.record, life.state.node_id
     if not state.is_arriving or not (newcomers(topology)[me] or has_share(topology, me)):
         return ""
     blocked = blocked_by(life, me, leaves=False)

@@ -20,15 +20,11 @@ def why_not_ready(life: Lifecycle) -> str:
 
 
 def _waits_for(life: Lifecycle) -> str:
-    state, topology = life.state, life.state.ring.topology
+    state, health, topology = life.state, life.state.health, life.state.ring.record
     if life.seeker is not None:
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
-    if state.health.refusal or life.phase is Phase.CHECKING:
-        return (
-            state.health.refusal
-            or "this member is asking its seeds whether its ring is still theirs"
-        )
-    assert topology is not None
+    if health.refusal or life.phase is Phase.CHECKING:
+        return health.refusal or "this member is asking its seeds whether its ring is still theirs"
     mine = topology.member(state.node_id)
     voters = [m.address for m in topology.members if m.node_id in topology.voters]
     if mine is not None and mine.address != state.settings.address:
@@ -146,8 +142,7 @@ def _which_seed(state: NodeState, seeker: Seeker) -> str:
 
 def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
     """The progress of a member that has its place, and still copies its data."""
-    state, topology = life.state, life.state.ring.topology
-    assert topology is not None
+    state, topology = life.state, life.state.ring.record
     sources = list[str]()
     to_do = "If a source cannot read its copy, its status() reports that as cannot_give"
     for member in topology.members:

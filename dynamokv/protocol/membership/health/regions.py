@@ -94,9 +94,8 @@ def _why_waiting(record: RingRecord, region: RegionHealth) -> str:
 
 def why_cut_off(state: NodeState) -> str:
     """The regions with data that this member does not reach, and the cure; empty without any."""
-    assert state.ring.topology is not None
     return "; ".join(
-        ": ".join(region_fault(state.ring.topology, region))
+        ": ".join(region_fault(state.ring.record, region))
         for region in region_healths(state)
         if region.is_cut_off and region.stage is not Stage.WAITING
     )
@@ -104,11 +103,10 @@ def why_cut_off(state: NodeState) -> str:
 
 def why_region_unfit(state: NodeState) -> str:
     """Why this member's region should get no requests; empty if it serves."""
-    assert state.ring.topology is not None
     for region in region_healths(state):
         if region.name == state.ring.region and region.stage is not Stage.SERVING:
             details = {
-                Stage.WAITING: _why_waiting(state.ring.topology, region),
+                Stage.WAITING: _why_waiting(state.ring.record, region),
                 Stage.COPYING: "it serves once it has a copy of all partitions",
                 Stage.LEAVING: "it is being dropped, so send the requests to another region",
             }

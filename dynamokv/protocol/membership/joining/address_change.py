@@ -86,9 +86,8 @@ class AddressChange:
             self._is_accepted |= self._region_has_connected(record, mine.region)
         elif state.leader() == state.node_id:
             return effects + self._server.correct(None, entry)
-        asked = [
-            it for it in (*state.ring.member_ids, *self._meetings.fellows()) if it != state.node_id
-        ]
+        known_members = *state.ring.member_ids, *self._meetings.fellows()
+        asked = [it for it in known_members if it != state.node_id]
         request = join_request(state, with_region=entry.region != mine.region)
         return effects + [Send(peer, request) for peer in asked]
 

@@ -66,12 +66,10 @@ class AddressChecks:
         return effects if last is None or last.passed else effects + self.on_link_up(link)
 
     def on_link_up(self, link: bytes) -> list[Effect]:
-        state, check = self.state, self._checks.get(link)
+        state, ring, check = self.state, self.state.ring, self._checks.get(link)
         if check is None:
             return []
-        asks_level = needed_level(state.ring.topology)[0] and not state.ring.is_member(
-            check.request.node_id
-        )
+        asks_level = needed_level(ring.topology)[0] and not ring.is_member(check.request.node_id)
         return [Send(link, state.features.question if asks_level else Identify(0))]
 
     def on_level(self, link: bytes, level: int) -> list[Effect]:

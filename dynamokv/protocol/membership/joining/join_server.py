@@ -87,8 +87,7 @@ class JoinServer:
 
     def on_join_request(self, origin: Origin, request: AnyJoinRequest) -> list[Effect]:
         """Grant a place to a process that the table does not turn away, or say why not."""
-        topology = self.state.ring.topology
-        assert topology is not None
+        topology = self.state.ring.record
         known = topology.member(NodeId(request.node_id))
         effects = self._follow_move(known, request) if known else []
         if request.id == RELAYED:
@@ -110,8 +109,7 @@ class JoinServer:
     def _answer(
         self, origin: Origin, known: RingMember | None, request: AnyJoinRequest
     ) -> list[Effect]:
-        topology = self.state.ring.topology
-        assert topology is not None
+        topology = self.state.ring.record
         if known is None:
             self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
@@ -186,8 +184,7 @@ class JoinServer:
 
     def _entry(self, request: AnyJoinRequest) -> RingMember:
         """The entry that a request asks for."""
-        record = self.state.ring.topology
-        assert record is not None
+        record = self.state.ring.record
         known = record.member(NodeId(request.node_id))
         entry = member_of(request, known.state if known else MemberState.UP)
         return replace(entry, region=region_names.region_for(record, known, request.region))
@@ -252,8 +249,7 @@ class JoinServer:
 
     def correct(self, origin: Origin | None, entry: RingMember) -> list[Effect]:
         """Have a member's entry replaced, which may rename its region."""
-        record = self.state.ring.topology
-        assert record is not None
+        record = self.state.ring.record
         known = record.member(entry.node_id)
         assert known is not None
         if entry.region == known.region or not region_names.renames(record, known):
@@ -296,14 +292,13 @@ class JoinServer:
             text = taken(holder.address, holder.node_id)
             text += f"; this process replaces that member if it stays down for {left:.0f} s more"
             return no(origin, JoinReason.BUSY, with_cure(self.state, text))
-        assert self.state.ring.topology is not None
-        lost_before = [m for m in self.state.ring.topology.members if m.state is MemberState.LOST]
+        lost_before = [m for m in self.state.ring.record.members if m.state is MemberState.LOST]
         if self._successor in self.changes.wanted or any(m.durable for m in lost_before):
             text = "another member is being replaced: waiting until its partitions are copied"
             return no(origin, JoinReason.BUSY, with_cure(self.state, text))
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
-        topology, lost = self.state.ring.topology, holder.node_id
+        topology, lost = self.state.ring.record, holder.node_id
         steps = [voting_without(self.state, topology, [lost])]
         self._successor = request.node_id if holder.durable else b""
         self._replacing[holder] = NodeId(request.node_id)
@@ -351,14 +346,11 @@ class JoinServer:
         self, origin: Origin, request: AnyJoinRequest, member: RingMember
     ) -> list[Effect]:
         """Refuse or postpone a request for the place of a member, unless that is gone."""
-        state, waited = self.state, self._claimed_for(request, member)
-        if member.node_id not in state.peers.linked - state.peers.displaced:
+        peers, waited = self.state.peers, self._claimed_for(request, member)
+        if member.node_id not in peers.linked - peers.displaced:
             return []
         # The link to a host that has just died is still up, but its probes go unanswered.
-        if (
-            member.node_id in state.peers.up - state.peers.slow
-            and waited >= limits.OLD_PLACE_SECONDS
-        ):
+        if member.node_id in peers.up - peers.slow and waited >= limits.OLD_PLACE_SECONDS:
             why = alive if request.node_id == member.node_id else taken
             return no(origin, JoinReason.DUPLICATE, why(member.address, member.node_id))
         # The link asked the same when it came up, but that frame may be lost.

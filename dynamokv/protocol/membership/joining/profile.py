@@ -67,15 +67,12 @@ class Profile:
 
     def full(self, fellows: Iterable[Introduction] = ()) -> Introduction:
         """All facts. A ring serves if one of these ``fellows`` does."""
-        state, reach = self.state, Reach.MINORITY
-        group = state.ring.topology and GroupService(
-            state.ring.topology, state.peers.up - state.peers.displaced
-        )
+        state, health, reach = self.state, self.state.health, Reach.MINORITY
+        reachable = state.peers.up - state.peers.displaced
+        group = state.ring.topology and GroupService(state.ring.topology, reachable)
         if group and (group.regions(any) or group.serves(Consistency.QUORUM, quantifier=any)):
-            reach = (
-                Reach.SERVING if self.has_served and not state.health.refusal else Reach.MAJORITY
-            )
-        if self._stake < Stake.WRITES and (state.health.doubt.partitions or self._has_traces()):
+            reach = Reach.SERVING if self.has_served and not health.refusal else Reach.MAJORITY
+        if self._stake < Stake.WRITES and (health.doubt.partitions or self._has_traces()):
             self._stake = Stake.WRITES.value
         most = max([reach.value, *(it.reach for it in fellows)])
         return self.sketch()._replace(reach=most, stake=self._stake)

@@ -82,21 +82,17 @@ def why_not_renamed(known: RingMember, named: str) -> str:
 
 def why_not_yet(state: ProcessState) -> str:
     """Why the record cannot have regions yet; empty if it can."""
-    assert state.ring.topology is not None
-    levels = state.features.last_levels
-    others = [peer for peer in state.ring.member_ids if peer != state.node_id]
-    unknown = sorted(
-        state.ring.address_of(it) for it in others if levels.get(it, 0) < Feature.REGIONS
-    )
-    if state.ring.topology.regions or not unknown:
+    ring, levels = state.ring, state.features.last_levels
+    others = [peer for peer in ring.member_ids if peer != state.node_id]
+    unknown = sorted(ring.address_of(it) for it in others if levels.get(it, 0) < Feature.REGIONS)
+    if ring.record.regions or not unknown:
         return ""
     return f"regions need this release on all members: upgrade or start {', '.join(unknown)}"
 
 
 def refusal(state: ProcessState, request: AnyJoinRequest) -> tuple[JoinReason, str] | None:
     """Why a process that is no member gets no place in the region that it asks for."""
-    record = state.ring.topology
-    assert record is not None
+    record = state.ring.record
     if type(request) is JoinRequest and record.regions:
         return JoinReason.REGIONS, "this ring has regions, which need a newer release: upgrade"
     if not request.region and len(record.regions) > 1 and record.regions[0]:

@@ -84,19 +84,17 @@ class Attendance:
         self._guessed_at = {m: self._guessed_at[m] for m in self.may_come_back()}
 
     def presence(self) -> Presence:
-        state, now = self._state, self._state.clock.monotonic()
+        state, peers, now = self._state, self._state.peers, self._state.clock.monotonic()
         self._notices = {
-            m: it for m, it in self._notices.items() if now < it[1] or m not in state.peers.up
+            m: it for m, it in self._notices.items() if now < it[1] or m not in peers.up
         }
         notices = {member: notice for member, (notice, _) in self._notices.items()}
         awaited = {member for member, until in self._awaited_until.items() if now < until}
         return Presence(
-            up=frozenset(state.peers.up.intersection(state.ring.member_ids)),
-            full=frozenset(state.peers.full),
+            up=frozenset(peers.up.intersection(state.ring.member_ids)),
+            full=frozenset(peers.full),
             awaited=frozenset(awaited - notices.keys()),
             exiting=frozenset(m for m, notice in notices.items() if notice.for_good),
             pausing=frozenset(m for m, notice in notices.items() if not notice.for_good),
-            urgent=frozenset(
-                m for m, it in notices.items() if it.is_urgent or m not in state.peers.up
-            ),
+            urgent=frozenset(m for m, it in notices.items() if it.is_urgent or m not in peers.up),
         )

@@ -113,11 +113,8 @@ class Departures:
         ]
 
     def _prove(self, member: NodeId) -> None:
-        known = (
-            self.state.ring.topology.member(member)
-            if self.state.ring.topology is not None
-            else None
-        )
+        ring = self.state.ring
+        known = ring.topology.member(member) if ring.topology is not None else None
         if known is not None and not known.durable:
             now = self.state.clock.monotonic()
             self._linked_at.setdefault(member, now)

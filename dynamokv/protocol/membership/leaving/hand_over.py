@@ -119,9 +119,8 @@ class HandOver:
     def begin(self, origin: Origin, *, for_good: bool, is_guess: bool) -> list[Effect]:
         """Hand over, or wait with those that have asked before."""
         state, now = self._state, self._state.clock.monotonic()
-        assert state.ring.topology is not None
         if self.stop is None or not self.stop.callers:
-            if not (for_good or depends_on(state.ring.topology, state.node_id, or_soon=True)):
+            if not (for_good or depends_on(state.ring.record, state.node_id, or_soon=True)):
                 return [done(origin, {})]
             self.stop = OwnStop(for_good, is_guess, now, now, [])
         self.stop.for_good |= for_good

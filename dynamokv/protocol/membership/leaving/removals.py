@@ -115,10 +115,8 @@ class Removals:
         return is_cut_off
 
     def _tell_returned(self, now: float) -> list[Effect]:
-        features, peers = (
-            self.state.features,
-            sorted(self._returned_at.keys() & self.state.peers.up),
-        )
+        features = self.state.features
+        peers = sorted(self._returned_at.keys() & self.state.peers.up)
         absences = [
             Absence(member, int(1000 * (now - since)))
             for member, since in self._away_since.items()
@@ -215,10 +213,8 @@ class Removals:
 
     def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
         """The owners whose copies cannot be counted on."""
-        state = self.state
-        sound = (
-            (addresses_of(record).keys() & state.peers.up) - state.peers.full - state.peers.in_doubt
-        )
+        state, peers = self.state, self.state.peers
+        sound = (addresses_of(record).keys() & peers.up) - peers.full - peers.in_doubt
         sound -= {peer for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS}
         if state.health.doubt.partitions:
             sound.discard(state.node_id)

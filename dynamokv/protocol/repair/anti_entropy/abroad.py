@@ -54,9 +54,8 @@ class ComparisonsAbroad:
     def needs_all(self, partition: int) -> bool:
         """Whether this node's copy has to be compared with all owners."""
         state = self._state
-        is_unsure = (
-            partition in state.trees.unreadable or partition in state.health.doubt.partitions
-        )
+        in_doubt = state.health.doubt.partitions
+        is_unsure = partition in state.trees.unreadable or partition in in_doubt
         return is_unsure or is_proving(state, partition)
 
     def awaits_hints(self, peer: NodeId, now: float) -> bool:
@@ -72,13 +71,9 @@ class ComparisonsAbroad:
     def after_missed_write(self, partition: int) -> list[NodeId]:
         """The owners to compare with, if one has missed a write without a hint. For those that
         have just returned, the delegates do that."""
-        state = self._state
+        state, ring = self._state, self._state.ring
         chosen = {*self.delegates(partition), *state.hints.missed_ms} - self.returned.keys()
-        return [
-            it
-            for it in state.ring.other_owners(partition)
-            if it not in state.ring.abroad or it in chosen
-        ]
+        return [it for it in ring.other_owners(partition) if it not in ring.abroad or it in chosen]
 
     def after_link_changes(self, now: float) -> Iterator[tuple[NodeId, int]]:
         """The owners and partitions to compare now, because links came back or broke."""
@@ -87,8 +82,7 @@ class ComparisonsAbroad:
             if self.is_routine(peer, partition):
                 yield peer, partition
         for peer, partition in self._shared(self.broken, now):
-            assert state.ring.topology is not None
-            delegate = delegates(state, partition).get(state.ring.topology.region_of[peer])
+            delegate = delegates(state, partition).get(state.ring.record.region_of[peer])
             if delegate is not None and delegate != state.node_id:
                 yield delegate, partition
 

@@ -21,8 +21,7 @@ from dynamokv.wire.messages import SlowDown
 def set_pace(state: NodeState, *, receives: bool, begins: bool, is_hurried: bool = False) -> None:
     """Choose the pace for a new topology. ``receives``: partitions move to this node; ``begins``:
     none did before, and they have yet to be copied; ``is_hurried``: a member is about to stop."""
-    topology, background_rate = state.ring.topology, state.load.background_rate
-    assert topology is not None
+    topology, background_rate = state.ring.record, state.load.background_rate
     has_lost_member = len(state.ring.member_ids) < len(topology.members)
     has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
     background_rate.has_deadline = is_hurried and has_leaver
@@ -46,11 +45,9 @@ def adapt_rate(state: NodeState, now: float, lag: float) -> list[Effect]:
 
 def _receivers(state: NodeState) -> set[NodeId]:
     """The new owners of this node's partitions."""
-    found, moves = (
-        set[NodeId](),
-        state.ring.topology.moves if state.ring.topology is not None else (),
-    )
-    for owners, move in zip(state.ring.owners, moves, strict=True):
+    ring = state.ring
+    found, moves = set[NodeId](), ring.topology.moves if ring.topology is not None else ()
+    for owners, move in zip(ring.owners, moves, strict=True):
         if move is not None and state.node_id in owners:
             found.update(set(move.next_owners).difference(owners))
     return found

@@ -232,8 +232,7 @@ class PartitionCopies:
 
     def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:
         """Whether the copy is done now."""
-        state, topology = self.state, self.state.ring.topology
-        assert topology is not None
+        state, topology = self.state, self.state.ring.record
         if not (copy.equal or copy.joint) or not state.ring.holds(partition):
             return False
         if state.health.why_not(eligibility.COMPARE, (partition,)):
@@ -259,15 +258,13 @@ class PartitionCopies:
 
     def _is_proved(self, partition: int, copy: PartitionCopy) -> bool:
         """Whether this copy has equalled those of enough owners."""
-        state = self.state
+        state, ring = self.state, self.state.ring
         sources = copy.equal & state.horizons.heard
         if not copy.joint:
             return bool(sources)
         is_whole = not (
-            state.health.why_not(eligibility.SOURCE, (partition,))
-            and state.ring.other_owners(partition)
+            state.health.why_not(eligibility.SOURCE, (partition,)) and ring.other_owners(partition)
         )
         if not state.leases.has_outdated_copies and is_whole:
             sources.add(state.node_id)
-        assert state.ring.topology is not None
-        return have_all_writes(state.ring.topology, state.ring.owners[partition], sources)
+        return have_all_writes(ring.record, ring.owners[partition], sources)

@@ -93,14 +93,9 @@ class Leftovers:
     def carry_over(self, following: RingRecord) -> list[Effect]:
         """This record is about to be adopted: count rows as the copy of the move that it begins."""
         state, me, rows = self.state, self.state.node_id, list[Row]()
-        for partition, move in (
-            enumerate(following.moves) if state.ring.topology is not None else ()
-        ):
-            if (
-                move is None
-                or move.began != state.ring.epoch + 1
-                or not state.ring.is_moving(partition)
-            ):
+        ring = state.ring
+        for partition, move in enumerate(following.moves) if ring.topology is not None else ():
+            if move is None or move.began != ring.epoch + 1 or not ring.is_moving(partition):
                 continue
             is_new = me in move.next_owners and me not in following.owners[partition]
             if is_new and state.ring.holds(partition):

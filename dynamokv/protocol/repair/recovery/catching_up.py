@@ -66,12 +66,10 @@ class CatchingUp(Mechanism):
         return self._report(now)
 
     def _has_caught_up(self, partition: int) -> bool:
-        state = self._state
-        if not state.ring.holds(partition) or _missing(state, partition):
+        state, ring = self._state, self._state.ring
+        if not ring.holds(partition) or _missing(state, partition):
             return False
-        is_repaired = partition not in state.trees.unreadable or not state.ring.other_owners(
-            partition
-        )
+        is_repaired = partition not in state.trees.unreadable or not ring.other_owners(partition)
         return is_repaired and not self._is_resyncing(partition)
 
     def _report(self, now: float) -> list[Effect]:

@@ -94,16 +94,14 @@ class Witnesses(Mechanism):
             self.due = self._state.clock.monotonic() + GRACE_SECONDS
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
-        state = self._state
-        shared = {
-            one for owners in set(state.ring.owners) if state.node_id in owners for one in owners
-        }
-        if state.settings.remove_after and state.ring.topology is not None:
-            shared.update(state.ring.topology.voters)
+        state, ring = self._state, self._state.ring
+        shared = {one for owners in set(ring.owners) if state.node_id in owners for one in owners}
+        if state.settings.remove_after and ring.topology is not None:
+            shared.update(ring.topology.voters)
         if state.settings.has_witnesses:
-            self._witnesses = sorted(shared.intersection(state.ring.member_ids) - {state.node_id})
-        state.peers.unheard.intersection_update(state.ring.member_ids)
-        state.peers.in_doubt.intersection_update(state.ring.member_ids)
+            self._witnesses = sorted(shared.intersection(ring.member_ids) - {state.node_id})
+        state.peers.unheard.intersection_update(ring.member_ids)
+        state.peers.in_doubt.intersection_update(ring.member_ids)
 
     # --- holding back -----------------------------------------------------------------------------
 
@@ -183,17 +181,15 @@ class Witnesses(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """Raise the marks that are stale, and repeat what was not answered."""
-        state, trees = self._state, self._state.trees
-        self.awaited &= state.peers.unheard & state.peers.linked
+        state, peers, trees = self._state, self._state.peers, self._state.trees
+        self.awaited &= peers.unheard & peers.linked
         if trees.was_written or trees.unknown or state.health.doubt.partitions:
             trees.was_written = False
             for marks in self.marks.values():
                 marks.is_stale = True
         former = self.marks.keep_only(state.ring.member_ids)
         effects: list[Effect] = [Write(state.reader.stage(former))] if former else []
-        for peer in sorted(
-            state.peers.linked.intersection([*self._witnesses, *state.peers.unheard])
-        ):
+        for peer in sorted(peers.linked.intersection([*self._witnesses, *peers.unheard])):
             effects += self._ask(peer)
         return effects
 

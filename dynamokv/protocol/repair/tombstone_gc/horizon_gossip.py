@@ -120,14 +120,13 @@ class HorizonGossip:
     def _same(self, peer: bytes, message: Horizons) -> list[int]:
         """Indexes of partitions in which this member is behind, and holds the same records.
         Resynchronize the partitions in which the records differ."""
+        ring = self.state.ring
         horizons, same = self.state.horizons, []
         for at, (partition, root) in enumerate(zip(message.partitions, message.trees, strict=True)):
             horizon = message.horizons[at]
             if horizon <= horizons.adopted.get(partition, 0) or not self._both_own(partition, peer):
                 continue
-            if not self.state.ring.agrees(partition, message.epoch) or self.state.ring.is_moving(
-                partition
-            ):
+            if not ring.agrees(partition, message.epoch) or ring.is_moving(partition):
                 continue
             if self.state.trees.root(partition) == root:
                 horizons.fence(partition, horizon, peer)

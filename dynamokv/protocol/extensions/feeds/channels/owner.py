@@ -47,10 +47,8 @@ class OwnedChannels(QueuedSessions[bytes]):
 
     def fan_out(self, publish: Publish) -> Published | Failed:
         """Queue a message for all subscribers of its channel."""
-        state, name = self.state, publish.names[0]
-        if not is_majority(
-            state.peers.up, state.ring.groups(partition_of(state.ring.locate(name)[0]))
-        ):
+        state, ring, name = self.state, self.state.ring, publish.names[0]
+        if not is_majority(state.peers.up, ring.groups(partition_of(ring.locate(name)[0]))):
             return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
         state.counters["messages_published"] += 1
         taken, now = self._taken, state.clock.monotonic()

@@ -147,17 +147,15 @@ class ChannelPublisher:
 
     def _attempt(self, call: PendingPublish, now: float) -> list[Effect]:
         """Send a call, fail it, or leave it waiting."""
-        state = self._state
+        state, peers = self._state, self._state.peers
         if call.epoch > state.ring.epoch or now < call.pause:
             return []
         for owner in owners_in_order(state, call.request.names[0]):
             if owner in call.tried:
                 continue
-            if owner in state.peers.up and (
-                owner in state.features.levels or owner == state.node_id
-            ):
+            if owner in peers.up and (owner in state.features.levels or owner == state.node_id):
                 return self._send(call, owner, now)
-            if state.peers.connecting.get(owner, 0) > now:
+            if peers.connecting.get(owner, 0) > now:
                 return []
         if turn := next_attempt(state, call.request, call.deadline, has_waited=call.pause > -inf):
             call.tried.clear()
@@ -171,15 +169,13 @@ class ChannelPublisher:
         self._unsent.remove(call.id)
         call.member, call.late = member, now + self._state.patience(LATE_SECONDS, (member,))
         budget_ms = max(1, round((call.deadline - now) * 1000))
-        return [
-            Send(member, m.Publish(call.id, self._state.ring.version, budget_ms, *call.request[3:]))
-        ]
+        version = self._state.ring.version
+        return [Send(member, m.Publish(call.id, version, budget_ms, *call.request[3:]))]
 
     def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
         """Whether another owner could be tried."""
-        owners = self._state.peers.up.intersection(
-            owners_in_order(self._state, call.request.names[0])
-        )
+        name = call.request.names[0]
+        owners = self._state.peers.up.intersection(owners_in_order(self._state, name))
         return bool(owners.difference(call.tried, [member]))
 
     def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:

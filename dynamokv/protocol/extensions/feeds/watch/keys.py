@@ -155,8 +155,7 @@ class KeySessions(FeedSessions[KeyWatch]):
                 self._end(watch)
 
     def contents(self, session: FeedSession[KeyWatch], now: float) -> Contents:
-        assert self.state.ring.topology is not None
-        secret, size = self.state.ring.topology.context_key, 0
+        secret, size = self.state.ring.record.context_key, 0
         handles, found, seals = list[int](), list[bytes](), list[bytes]()
         for handle in list(session.changed):
             if is_full(size):

@@ -209,8 +209,7 @@ class LeasedCopies:
 
     def _copy_of(self, key: bytes, record: bytes) -> bytes:
         if not is_atomic_row(key):
-            topology = self._state.ring.topology
-            assert topology is not None
+            topology = self._state.ring.record
             return seal_of(records.context_bytes(record), key, topology.context_key) + record
         register = latest(record)
         if register is None or not register.content:
