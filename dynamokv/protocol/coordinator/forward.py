@@ -53,6 +53,7 @@ from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
+from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.ring.record import JointOwners
 from dynamokv.ring.regions import no_copies_in
 from dynamokv.types import MAJORITIES, Consistency, NodeId
@@ -111,7 +112,7 @@ _NOT_DONE = (
 )
 
 
-class ForwardOp:
+class ForwardOp(PendingOperation[ProcessState]):
     """One forwarded request.
 
     Attributes:

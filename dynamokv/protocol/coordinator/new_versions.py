@@ -1,22 +1,19 @@
 """Version creation: a put makes a new version of each key, with a version vector that covers what
-it replaces.
+it replaces (section 4.4 of the Dynamo paper, with dotted version vectors).
 
-Rules:
-    - A put with a context replaces the versions that the context covers, and keeps all others as
-      siblings.
-    - A put without a context replaces all versions that this node holds. It also replaces those
-      that other owners show and it did not cover (``make_again``).
-    - A new dot is later than all dots of its actor that this node has seen. Otherwise two writes
-      could share a dot, and one would be lost.
-    - If other replicas know writes of this actor that the local store lacks, the store has lost
-      them. The actor id is then replaced, because a reused dot would erase those writes.
-    - A long context gets this node's horizon as its floor (``with_floor``). That happens only in a
-      new write, so owners with different horizons still hold equal records.
+- A *dot* names one version: the *actor* id of its coordinator, and a hybrid logical time. A new dot
+  is later than all known dots of its actor. Otherwise two writes could share one, and one be lost.
+- A *record* is the encoded state of a key: its versions, and their version vector, the *context*.
+- A *token* is a context as clients hold it, sealed with a checksum that ties it to its key.
+
+A put with a context replaces the versions that the context covers, and keeps all others as
+siblings. A put without one replaces all versions that this node holds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Final
 
 from dynamokv import limits
@@ -62,10 +59,21 @@ class NewVersion(NamedTuple):
     token: bytes
 
 
+def make_all(
+    state: NodeState, request: PutRequest, keys: list[bytes]
+) -> Sequence[NewVersion | PutError]:
+    """For each key of a put, its new version, or the reason why it is refused."""
+    if not any(request.contexts):
+        return make_plain(state, request, keys, request.values)
+    return [*map(partial(make, state, request), keys, request.values, request.contexts)]
+
+
 def make(
     state: NodeState, request: PutRequest, key: bytes, value: bytes, token: bytes
 ) -> NewVersion | PutError:
-    """The record of a write with a context, or the reason why it is refused."""
+    """The record of one key, whose writer has seen ``token``, or the reason why it is refused."""
+    if not token:
+        return make_plain(state, request, [key], [value])[0]
     held = state.store.read_for_write(key)
     context_key = _context_key(state)
     if not held and token == READ_TOKEN + seal_of(b"", key, context_key):
@@ -75,13 +83,18 @@ def make(
     except ValueError:
         state.counters["contexts_refused"] += 1
         return PutError.CONTEXT
-    own = own_dot(token)
+    own = own_dot(token)  # The token of a put's receipt also names the version of that put.
     key_state = records.decode(held) if held else EMPTY
     claimed = join_contexts(seen, {own.actor: own.time}) if own else seen
     _check_amnesia(state, key, claimed, key_state.context)
-    version = _version(state, request, value, key_state.context, claimed)
-    record = records.encode(update(key_state, seen, version, own))
-    if _has_too_many_siblings(state, key_state, record):
+    dot = Dot(state.dots.actor, state.dots.mint(key_state.context, claimed))
+    expires_ms = _expires_ms(request, state.clock.wall_ms())
+    version = Version(dot, b"" if request.delete else value, request.delete, expires_ms)
+    updated = update(key_state, seen, version, own)
+    record, siblings = records.encode(updated), len(updated.versions)
+    is_too_large = siblings > state.settings.sibling_cap or len(record) > limits.RECORD_BYTES_MAX
+    # A write that adds no sibling always passes, so that a conflict can be resolved.
+    if is_too_large and siblings > max(1, len(key_state.versions)):
         state.counters["sibling_cap_refused"] += 1
         return PutError.SIBLINGS
     if record[ENTRY_COUNT] > SHORT:
@@ -126,8 +139,10 @@ def make_plain(
 def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
     """A new record with a long context, shortened as far as the horizon of its partition allows.
 
-    This node holds every write below its horizon, and no more of them are made. So a record that
-    covers this node's copy of the key knows them all, and needs no entries for them.
+    The *horizon* is a time below which this node holds every write, and no more are made. So a
+    record that covers this node's copy of the key knows them all, and one entry, the *floor*,
+    replaces all older ones. Only new writes get a floor, so that owners with different horizons
+    still hold equal records.
     """
     partition, made = partition_of(key), records.decode(record)
     state.horizons.want(partition, made.context)
@@ -136,7 +151,7 @@ def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
         held = state.reader.newest(key)
     except StorageError:
         return record
-    # An atomic key was read before its claim, during which writes may arrive and horizons rise.
+    # An atomic key was read before its Prepare, during which writes may arrive and horizons rise.
     is_current = not held or dominates(made.context, records.context_of(held))
     # A member of an earlier release would keep the versions that only a floor covers.
     if not (state.ring.may_use(Feature.FLOORS) and horizon and is_current):
@@ -166,25 +181,14 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     state.hybrid.observe(max(context.values()), state.clock.wall_ms())
     version = version._replace(dot=Dot(state.dots.actor, state.dots.mint(context)))
     if not replaced:
-        return _replace_all(state, key, version, context)
+        record = records.encode(update(KeyState((), context), None, version))
+        return NewVersion(record, sealed_context(record, key, _context_key(state)))
     # No owner that showed this context had the concurrent write, because that write had replaced
     # the version.
     seen = join_contexts(records.context_of(made.record), shown)
     after = records.encode(update(records.decode(held), seen, version))
     token = token_of(records.encode(KeyState((), seen)), bytes(SEAL_BYTES))
     return NewVersion(after, token_after(token, version.dot, key, _context_key(state)))
-
-
-def _replace_all(state: NodeState, key: bytes, version: Version, context: Context) -> NewVersion:
-    record = records.encode(update(KeyState((), context), None, version))
-    return NewVersion(record, sealed_context(record, key, _context_key(state)))
-
-
-def _version(state: NodeState, request: PutRequest, value: bytes, *contexts: Context) -> Version:
-    """The version of this write, with a dot later than all of this actor's in ``contexts``."""
-    dot = Dot(state.dots.actor, state.dots.mint(*contexts))
-    expires_ms = _expires_ms(request, state.clock.wall_ms())
-    return Version(dot, b"" if request.delete else value, request.delete, expires_ms)
 
 
 def _expires_ms(request: PutRequest, wall_ms: int) -> int:
@@ -194,20 +198,11 @@ def _expires_ms(request: PutRequest, wall_ms: int) -> int:
 
 
 def _check_amnesia(state: NodeState, key: bytes, claimed: Context, known: Context) -> None:
-    """Take a new actor id if other replicas know writes of this one that the local store lacks."""
-    if state.horizons.forgets(
-        key, claimed.get(state.dots.actor, 0), known_until(known, state.dots.actor)
-    ):
+    """Take a new actor id if other replicas know writes of this one that the local store lacks.
+    The store has lost them, and a new dot of the same actor would erase them everywhere."""
+    actor = state.dots.actor
+    if state.horizons.forgets(key, claimed.get(actor, 0), known_until(known, actor)):
         state.dots.take_new_actor()
-
-
-def _has_too_many_siblings(state: NodeState, before: KeyState, record: bytes) -> bool:
-    """Whether this write would exceed the key's sibling limit; one that lowers the count never
-    does."""
-    after = len(records.decode(record).versions)
-    if after <= max(1, len(before.versions)):
-        return False
-    return after > state.settings.sibling_cap or len(record) > limits.RECORD_BYTES_MAX
 
 
 def _context_key(state: NodeState) -> bytes:

@@ -11,68 +11,62 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, Generic, TypeVar
 
 from dynamokv.protocol.base.effects import Coordinated, Effect, Origin
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Message
 
-OperationState = TypeVar("OperationState", bound=ProcessState, contravariant=True)
+State = TypeVar("State", bound=ProcessState, contravariant=True)
 
 
-class PendingOperation(Protocol[OperationState]):
+class PendingOperation(Coordinated, Generic[State]):
     """One pending request.
 
     Attributes:
         id: the request id that peers answer to. An operation takes a new id before it sends a
             different question, so that late answers to the earlier one are ignored.
+        origin: who waits for the reply: a peer, or the application in this process.
         turn: when ``on_timer`` is called next, if that is before the deadline.
+        epoch: the version of the ring's topology under which it chose its owners; 0 before that.
         is_light: its steps change nothing that background work depends on.
         replied: the client has its answer; what is left runs in the background.
         done: nothing is left to do.
         has_failed: its answer is a ``Failed``, which another attempt might avoid.
-        no_room: an owner has had no room for it.
-        sent: the effects of its steps that sent something (``retransmission.py``).
+        no_room: an owner has refused it because its memory or disk is full.
+        sent: what it has sent under its present id, for retransmission.
     """
 
-    id: int
-    origin: Origin
-    deadline: float
-    turn: float
-    epoch: int
-    is_light: bool
-    replied: bool
-    done: bool
-    has_failed: bool
-    no_room: bool
-    sent: Sequence[Effect]
+    epoch = 0
+    is_light = replied = done = has_failed = no_room = False
 
-    @property
-    def request(self) -> Message: ...
+    @abstractmethod
+    def start(self, state: State) -> list[Effect]:
+        """Begin. It is called again if the owners of the keys change."""
 
-    def start(self, state: OperationState) -> list[Effect]: ...
+    @abstractmethod
+    def on_reply(self, state: State, peer: bytes, message: Message) -> list[Effect]:
+        """Handle the answer of a peer, or of this node's own disk."""
 
-    def on_reply(self, state: OperationState, peer: bytes, message: Message) -> list[Effect]: ...
-
+    @abstractmethod
     def on_failure(
-        self, state: OperationState, peer: bytes, reason: str, *, untouched: bool
+        self, state: State, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
         """Handle that a peer will not answer; ``untouched`` if it certainly did nothing."""
-        ...
 
-    def on_timer(self, state: OperationState, now: float) -> list[Effect]:
+    @abstractmethod
+    def on_timer(self, state: State, now: float) -> list[Effect]:
         """Handle a timer: at ``turn``, or for the last time when ``now`` reaches the deadline."""
-        ...
 
+    @abstractmethod
     def waits_for(self, peer: bytes) -> bool:
         """Whether an answer of this peer is awaited."""
-        ...
 
 
 class FastOperation(Coordinated):
-    """A usual read (``fast_path.py``) or write (``fast_path/``). It ends with the answers of this
-    node and one other. Further attributes mean what those of a ``PendingOperation`` do.
+    """A read or write on the fast path. It ends with the answers of this node and one other.
+    Further attributes mean what those of a ``PendingOperation`` do.
 
     Attributes:
         size, reads: for admission control.

@@ -1,14 +1,12 @@
-"""Quorum counting: collects the answers to one request until its level is reached or out of reach.
+"""Quorum counting: collects the answers to one request, until R or W is reached or out of reach.
 
-Rules:
-    - Only owners count, and each counts once. A duplicate acknowledgement, or one of a member that
-      is no owner, must not complete a quorum.
-    - A fallback replica counts in the place of one unreachable owner (a sloppy quorum). The two
-      count once.
-    - In a joint move, the level has to be reached among the owners and among the next owners. One
-      answer may count for both. Otherwise a read could ask old owners only, while a write has
-      already settled on the new ones.
-    - With regions, ``ring/regions.py`` says which groups a level needs.
+A key's *owners* are the N members that store it, and a request's consistency *level* says how many
+of them must answer. In a sloppy quorum, a *fallback replica* answers for an unreachable owner.
+
+Some requests need a quorum in each of several *groups*. With regions, a level may ask for one in
+each region. While a partition moves, it is needed among both the old and the new owners, as in
+Raft's joint consensus. Otherwise a read could ask old owners only, and miss a write that has
+settled on the new ones. One answer counts in all groups of its owner.
 """
 
 from __future__ import annotations
@@ -17,14 +15,15 @@ from collections.abc import Collection, Sequence
 from enum import Enum
 from itertools import chain
 
-from dynamokv.protocol.base.effects import Coordinated, Effect, answer
+from dynamokv.protocol.base.effects import Effect, answer
 from dynamokv.protocol.base.process_state import NotAsked
-from dynamokv.protocol.base.ring_map import NO_OWNERS
+from dynamokv.protocol.base.ring_map import NO_OWNERS, RingMap
+from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.ring.record import JointOwners, replicas_of
 from dynamokv.ring.regions import CUT_OFF, Group, no_copies_in
-from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.types import NodeId, replicas_needed
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.stored.keys import partition_of
 
@@ -38,7 +37,7 @@ class QuorumResult(Enum):
 
 
 # An enum member is looked up through its class each time, which costs more than the counting.
-PENDING, WON, LOST = QuorumResult.PENDING, QuorumResult.WON, QuorumResult.LOST
+PENDING, WON, LOST = QuorumResult
 
 
 class Quorum:
@@ -55,20 +54,9 @@ class Quorum:
         unreachable: owners that are not asked, because a fallback replica is asked instead.
         prefer_owners: do not count fallback replicas while the owners alone may still reach the
             level.
-        short: owners that are not asked because their credit is used up.
+        short: owners that are not asked because they have too many unanswered requests of this
+            node: their flow-control *credit* is used up.
     """
-
-    __slots__ = (
-        "failed",
-        "fallbacks",
-        "groups",
-        "needed",
-        "owners",
-        "prefer_owners",
-        "short",
-        "unreachable",
-        "yes",
-    )
 
     def __init__(
         self, owners: Sequence[NodeId], needed: int, further: Sequence[Group] = ()
@@ -89,6 +77,7 @@ class Quorum:
     def add(self, owner: NodeId) -> None:
         """Count an acknowledgement. It overrides a failure reported earlier: the answer is the
         stronger evidence."""
+        # A duplicate, or the answer of a member that is no owner, must not complete a quorum.
         if owner in self.owners and owner not in self.yes:
             self.yes.append(owner)
             if self.failed:
@@ -111,6 +100,14 @@ class Quorum:
             self.short.append(owner)
         self.fail(owner, why_not.value)
 
+    def count_again(self, coordinator: NodeId) -> list[NodeId]:
+        """Begin a second round among the other owners that have acknowledged, and return them."""
+        for owner in self.owners:
+            self.fail(owner, "it has not acknowledged the write")
+        asked = [owner for owner in self.yes if owner != coordinator]
+        self.yes = [owner for owner in self.yes if owner == coordinator]
+        return asked
+
     @property
     def result(self) -> QuorumResult:
         """Won with ``needed`` answers; lost when too few owners are left to reach that number.
@@ -120,7 +117,7 @@ class Quorum:
         """
         # The usual case is spelled out, because each answer comes here.
         is_met = self._is_met(self.yes) if self.groups else len(self.yes) >= self.needed
-        if is_met and not (self.sloppy and self.prefer_owners and self._owners_may_suffice()):
+        if is_met and not (self.fallbacks and self._awaits_owners()):
             return WON
         # Several groups may be of different sizes, and one of them alone may be too small.
         uncertain = self.failed or self.groups
@@ -158,14 +155,14 @@ class Quorum:
             sum([owner in answered for owner in owners]) >= needed for owners, needed in self.groups
         )
 
-    def _owners_may_suffice(self) -> bool:
-        return self.can_spare([*self.failed, *self.unreachable])
+    def _awaits_owners(self) -> bool:
+        absent = [*self.failed, *self.unreachable]
+        return self.sloppy and self.prefer_owners and self.can_spare(absent)
 
     @property
     def sloppy(self) -> bool:
-        return bool(self.fallbacks) and not self._is_met(
-            [owner for owner in self.yes if owner not in self.fallbacks]
-        )
+        """Whether fallback replicas have answered, and the owners' own answers are too few."""
+        return bool(self.fallbacks) and not self._is_met({*self.yes}.difference(self.fallbacks))
 
     def replicas(self) -> list[bytes]:
         """The replicas that acknowledged; fallback replicas only if the quorum depends on them."""
@@ -200,7 +197,8 @@ class Quorum:
         text = f"only {asked} of {len(self.owners)} owners can answer"
         abroad = state.ring.abroad.intersection(self.owners)
         if abroad and state.peers.up.isdisjoint(abroad):
-            # The owners here may be as many as the error says are needed.
+            # The other regions are cut off. The owners here may be as many as the error says are
+            # needed, so it has to say what else the level asks for.
             if shares := [n / len(it) for it, n in self.groups if n and abroad.issuperset(it)]:
                 is_each = max(shares) > 0.5
                 what = "a majority in each region" if is_each else "one in the first region"
@@ -209,24 +207,18 @@ class Quorum:
         return FailedCode.UNAVAILABLE, text
 
 
-def is_for(state: NodeState, owner: NodeId, key: bytes) -> bool:
+def is_replica(ring: RingMap, owner: NodeId, key: bytes) -> bool:
     """Whether a member takes the writes of this key."""
-    return owner in state.ring.replicas(partition_of(key))
+    return owner in ring.replicas(partition_of(key))
 
 
 def why_not_here(state: NodeState, keys: Sequence[bytes]) -> NotAsked | None:
-    """Why this node's own copy of these keys does not count for a read; ``None`` if it does."""
+    """Why this node's own copy of these keys does not count for a read; ``None`` if it does.
+    It may have lost writes (it is *in doubt*), or not have begun to copy the partition."""
     unfit = state.health.why_not(eligibility.COUNT, map(partition_of, keys))
     if unfit is None:
         return None
     return NotAsked.IN_DOUBT if unfit is eligibility.IN_DOUBT else NotAsked.DOWN
-
-
-def meets_quorum_reads(state: NodeState, level: int, *owner_sets: tuple[NodeId, ...]) -> bool:
-    """Whether a read at ``QUORUM`` has to see a write at this level."""
-    if state.ring.abroad and level == Consistency.LOCAL_QUORUM:
-        return any(state.ring.abroad.isdisjoint(replicas_of(owners)) for owners in owner_sets)
-    return any(2 * replicas_needed(level, len(owners)) >= len(owners) for owners in owner_sets)
 
 
 def quorum_of(
@@ -245,11 +237,9 @@ def quorum_of(
     return Quorum(*groups[0], groups[1:])
 
 
-class QuorumOperation(Coordinated):
-    """What gets, puts and atomic requests share as a ``PendingOperation``."""
+class QuorumOperation(PendingOperation[NodeState]):
+    """A request that this node coordinates: a get, a put, or a round of Paxos."""
 
-    is_light = replied = done = has_failed = no_room = False
-    epoch = 0
     quorum = Quorum(NO_OWNERS, 0)  # before and between steps; no answer changes it
 
     def waits_for(self, peer: bytes) -> bool:
@@ -258,7 +248,7 @@ class QuorumOperation(Coordinated):
         return peer in quorum.owners and peer not in quorum.yes and peer not in quorum.failed
 
     def _head(self, state: NodeState) -> tuple[int, int, int]:
-        """The first fields of a message to an owner."""
+        """The first fields of a message to an owner: request id, ring version and time left."""
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
         return self.id, state.ring.version, budget_ms
 

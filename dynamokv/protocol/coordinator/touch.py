@@ -1,25 +1,20 @@
 """Touch: extends the expiry of a key's values, without a new version of the key.
 
-It is a quorum read, and then a replicated write of the record that it has found, with a later
-expiry. Both are the operations of ``get.py`` and ``put.py``.
-
-Rules:
-    - No version is made, so a concurrent write is never hidden, and an absent key stays absent.
-      Owners that hold the same version keep the later expiry (``causality.vector_clock``).
-    - Values that have expired stay expired.
-    - Only owners count, and no fallback replicas. Otherwise the next read may find the old expiry.
-    - Any owner coordinates, also twice, because no version is made.
+It is a quorum get, and then a put of the very record that the get has found, with a later expiry.
+Replicas that hold the same version keep the later of two expiries. Because no version is made, a
+touch never hides a concurrent write, any owner may coordinate it, and it may be applied twice.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, answer
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion
-from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.operation import PendingOperation
+from dynamokv.protocol.coordinator.put import REPLICATE, PutOp
+from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages import Failed, GetDone, GetRequest, Message, PutRequest, Touch
 from dynamokv.wire.stored import record as records
@@ -29,27 +24,32 @@ _HERE: Final = Origin(LOCAL, 0)
 
 
 class TouchWrite(PutOp):
-    """The write of a touch. It answers the caller itself, because an answer that waits for a read
-    lease outlasts its operation."""
+    """The write of a touch. It answers the caller itself, because its answer may have to wait
+    until cached copies are invalidated, after the operation has ended."""
+
+    stage = REPLICATE  # Its record exists already.
+
+    def __init__(self, touch: TouchOp, key: bytes, record: bytes, now: float) -> None:
+        request, budget_ms = touch.request, max(1, round((touch.deadline - now) * 1000))
+        # No sloppy quorum: the next read of the owners might find the old expiry.
+        put = PutRequest(0, 0, budget_ms, request.level, False, False, 0, [request.name], [b""], [])
+        super().__init__(touch.id, touch.origin, put, now)
+        # The budget was rounded. With a later deadline, the last timer would fire forever.
+        self.deadline = self.turn = touch.deadline
+        self.writes = WriteSet([key], [NewVersion(record, b"")], None)
 
     def _receipt(self) -> Message:
-        quorum, shown = self.quorum, [records.without_values(self.records[0])]
+        quorum, shown = self.quorum, [records.without_values(self.writes.records[0])]
         return GetDone(self.origin.id, self.epoch, quorum.needed, quorum.replicas(), shown, [])
 
 
-class TouchOp:
+class TouchOp(PendingOperation[NodeState]):
     """One ``Touch``. It has the id and the timers of its read, then those of its write."""
 
-    is_light = replied = done = has_failed = no_room = False
-    sent: Sequence[Effect] = ()
-
     def __init__(self, id: int, origin: Origin, request: Touch, now: float) -> None:
-        self.origin = origin
-        self.request = request
+        super().__init__(id, origin, request, now)
         get = GetRequest(0, 0, request.budget_ms, request.level, False, [request.name])
         self._part: GetOp | PutOp = GetOp(id, _HERE, get, now)
-        self.deadline = self._part.deadline
-        self.id, self.turn, self.epoch = id, self._part.turn, 0
 
     def start(self, state: NodeState) -> list[Effect]:
         return self._advance(state, self._part.start(state))
@@ -71,7 +71,7 @@ class TouchOp:
         return self._part.waits_for(peer)
 
     def _advance(self, state: NodeState, effects: list[Effect]) -> list[Effect]:
-        """After the read follows the write."""
+        """Pass on the effects of the present part. The reply of the read begins the write."""
         passed: list[Effect] = []
         is_reading = type(self._part) is GetOp
         for effect in effects:
@@ -93,19 +93,11 @@ class TouchOp:
         (found,) = read.records
         touched = records.extended(found, wall_ms, wall_ms + request.ttl_ms)
         if touched is found:
+            # Nothing to extend. An absent key stays absent, and an expired value stays expired.
             shown = [found and records.without_values(found)]
             return self._end(read._replace(records=shown, seals=[]))
-        budget_ms = max(1, round((self.deadline - now) * 1000))
-        level, names = request.level, [request.name]
-        write = PutRequest(0, 0, budget_ms, level, False, False, 0, names, [b""], [])
-        key, made = state.ring.locate(request.name)[0], NewVersion(touched, b"")
-        put = TouchWrite(self.id, self.origin, write, now)
-        put.resume([key], [made], may_reissue=False)
-        # The budget was rounded. With a later deadline than this request's, the put's last timer
-        # would fire forever.
-        put.deadline = put.turn = self.deadline
-        self._part = put
-        return self._advance(state, put.start(state))
+        self._part = TouchWrite(self, state.ring.locate(request.name)[0], touched, now)
+        return self._advance(state, self._part.start(state))
 
     def _end(self, message: GetDone | Failed) -> list[Effect]:
         self.done, self.has_failed = True, type(message) is Failed

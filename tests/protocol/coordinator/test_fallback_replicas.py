@@ -208,7 +208,7 @@ def test_an_owner_and_its_stand_in_are_one() -> None:
     (first, second) = sent(m.Hint, lone.begin(level=3))
     lone.durable()
     operation = lone.node.pending.operations[lone.id]
-    target = operation.fallback_replicas[first]  # type: ignore[union-attr]
+    target = operation.fallbacks.owner_of[first]  # type: ignore[union-attr]
     assert no_reply(lone.acknowledge(first) + lone.acknowledge(target))
     done = reply(lone.acknowledge(second))
     assert (done.sloppy, done.replicas) == (True, [lone.me, first, second])

@@ -134,15 +134,17 @@ def test_a_regional_write_that_is_sent_again_is_still_regional(ring):
 
 
 @pytest.mark.slow
-def test_a_regional_write_whose_keys_have_come_apart_is_still_regional(ring):
+def test_a_regional_write_whose_keys_have_come_apart_is_still_regional(ring, monkeypatch):
     """A batch that a move has split is sent in parts, which were plain writes."""
     state = state_of(ring[0])
     request = put_request(names=[scope_of(ring[0]).name("key")], level=Consistency.LOCAL_QUORUM)
     owners = state.ring.locate(request.names[0])[1]
     operation = PutOp(7, e.Origin(e.LOCAL, 7), request, state.clock.monotonic() + 1)
     operation.start(state)
-    effects = operation._replicate(state, operation.keys, (owners, owners[::-1]), [])
-    assert operation.parts
+    with monkeypatch.context() as patch:
+        patch.setattr(type(state.ring), "owner_sets", lambda *_: (owners, owners[::-1]))
+        effects = operation.start(state)
+    assert operation.writes.parts
     assert {it.purpose for it in sent(m.Replicate, effects).values()} == {m.Purpose.REGIONAL}
 
 

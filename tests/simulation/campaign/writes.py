@@ -114,8 +114,8 @@ class Writes:
         self, process: Process, rows: Iterable[Row], replaced: Records, operation: FreeOp
     ) -> None:
         """A member writes of its own accord, to make room."""
-        if operation.starts > 1:
-            return
+        if operation in self._removals[process]:
+            return  # a restart
         self._removals[process].append(operation)
         wall_ms, evicted = process.clock.wall_ms(), {}
         for key, record in rows:

@@ -87,7 +87,9 @@ LOST_WRITES = (
     Mutant(
         "a coordinator ignores what owners show",
         Edit(
-            "dynamokv.protocol.coordinator.put:PutOp._settle", "if self.missed and", "if False and"
+            "dynamokv.protocol.coordinator.put:PutOp._advance",
+            "if self.writes.missed and",
+            "if False and",
         ),
         "protocol/coordinator/test_put_reissue.py::test_it_is_made_again_over_what_an_owner_shows",
     ),
@@ -122,7 +124,7 @@ LOST_WRITES = (
     Mutant(
         "a stand-in counts for a strict write",
         Edit(
-            "dynamokv.protocol.coordinator.put:PutOp.__init__",
+            "dynamokv.protocol.coordinator.put:PutOp._find_fallbacks",
             "request.sloppy and request.level",
             "request.level",
         ),

@@ -12,18 +12,18 @@ STALE_READS = (
         "a read trusts its own copy",
         Edit(
             "dynamokv.protocol.coordinator.get:GetOp._reply",
-            "joined = self._joined()",
-            "joined = self.local or self._joined()",
+            "merged = self.reads.merged()",
+            "merged = self.reads.local or self.reads.merged()",
         ),
         "protocol/coordinator/test_get.py::test_answers_are_joined",
     ),
     Mutant(
         "a verdict makes the quorum smaller",
         Edit(
-            "dynamokv.protocol.coordinator.put:PutOp._replicate",
-            "quorum_of(state, level, *owner_sets)",
+            "dynamokv.protocol.coordinator.put:PutOp._choose_replicas",
+            "quorum_of(state, level, *self.owner_sets)",
             "quorum_of(state, level, *[tuple(o for o in owners if o not in state.peers.slow) for "
-            "owners in owner_sets])",
+            "owners in self.owner_sets])",
         ),
         "protocol/coordinator/test_put.py::"
         "test_while_an_owner_is_added_the_others_have_to_be_a_quorum_without_it",
@@ -84,7 +84,7 @@ STALE_READS = (
     ),
     Mutant(
         "a put waits for no holder",
-        Edit("dynamokv.protocol.coordinator.put:PutOp._finish", "if is_seen and", "if False and"),
+        Edit("dynamokv.protocol.coordinator.put:PutOp._reply", "if is_seen and", "if False and"),
         "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
     ),
     Mutant(

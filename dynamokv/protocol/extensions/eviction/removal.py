@@ -20,11 +20,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from dynamokv.causality.vector_clock import KeyState, Version
-from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
+from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
+from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.extensions.eviction.candidates import Candidate
 from dynamokv.protocol.extensions.eviction.sampling import is_unchanged
 from dynamokv.protocol.extensions.paxos.operation import first_up
@@ -139,7 +140,7 @@ class Remover:
         level = Consistency.QUORUM if has_majority else Consistency.ONE
         request = PutRequest(0, 0, BUDGET_MS, level, True, True, 0, names, [b""] * len(names), [])
         operation = FreeOp(state.new_id(), self._origin(now), request, now)
-        operation.victims, operation.made_again = victims, True
+        operation.victims = victims
         return self._pending.start(operation, now)
 
 
@@ -148,8 +149,9 @@ class FreeOp(PutOp):
 
     victims: Sequence[Candidate] = ()
 
-    def _mint(self, state: NodeState, keys: list[bytes]) -> list[Row]:
-        for at, victim in enumerate(self.victims):
+    def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
+        freed, made = [], []
+        for victim in self.victims:
             if is_unchanged(state, victim):
                 held = state.store.read_for_write(victim.key) or records.ABSENT
                 versions, context = records.decode(held)
@@ -158,10 +160,9 @@ class FreeOp(PutOp):
                 if (ends := collectable_at(held)) is not None:
                     time = min(time, ends - 1)
                 context = {**context, state.dots.actor: time}
-                self.keys.append(victim.key)
-                self.records.append(records.encode(KeyState(tombstones, context)))
-                self.indexes.append(at)
-        return list(zip(self.keys, self.records, strict=True))
+                freed.append(victim.key)
+                made.append(NewVersion(records.encode(KeyState(tombstones, context)), b""))
+        return WriteSet(freed, made, None)
 
 
 def _tombstone(version: Version, *, is_marked: bool) -> Version:

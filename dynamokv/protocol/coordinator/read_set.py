@@ -1,0 +1,116 @@
+"""The read set of a get: the records that each owner has answered with, checked and merged.
+
+A *record* holds all versions of a key with their version vector, so a merge of two keeps the
+versions that neither has replaced (the Dynamo paper's syntactic reconciliation).
+
+A merge must not bring back a deleted value whose tombstone has been collected. Each partition has a
+*horizon*, a time below which this node has seen every write. If another owner answers with an older
+version that the local copy lacks, that version was deleted, and is dropped.
+"""
+
+from __future__ import annotations
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.protocol.coordinator.quorum import Quorum, is_replica
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import Fetched, Message
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
+
+
+class ReadSet:
+    """The answers to one attempt of a get. Each usable one is counted in ``quorum``.
+
+    Args:
+        is_split: the keys have different owners, because the ring has changed.
+
+    Attributes:
+        answers: by owner, its record of each key. An answer that would exceed the size of a message
+            has only the first records.
+        local: this node's own answer, if it is an owner and could read its copy.
+        may_differ: some answer is more than a confirmation of ``local``.
+    """
+
+    local: list[bytes] | None = None
+    may_differ = False
+
+    def __init__(self, keys: list[bytes], quorum: Quorum, *, is_split: bool) -> None:
+        self.keys, self._quorum, self._is_split = keys, quorum, is_split
+        self.answers: dict[NodeId, list[bytes]] = {}
+
+    def read_local(self, state: NodeState) -> bool:
+        """Read the local copy; False if the store cannot."""
+        try:
+            local = [state.reader.visible(key) or records.ABSENT for key in self.keys]
+        except StorageError as error:
+            # This counts like an owner that is down: the other owners still have the records.
+            state.health.on_failed_read(map(partition_of, self.keys))
+            self._quorum.fail(state.node_id, str(error)[: limits.TEXT_BYTES_MAX])
+            return False
+        if self._is_split:
+            local = self._only_owned(state, state.node_id, local)
+        for owner, found in self.answers.items():
+            # This is a second read. An answer that equalled the old copy equals the new one, except
+            # for records that were deleted and collected since.
+            is_same = found is self.local
+            self.answers[owner] = local if is_same else self._without_deleted(state, found, local)
+        self.add_local(state.node_id, local, state.horizons.raised)
+        return True
+
+    def add_local(self, node_id: NodeId, local: list[bytes], raised: int) -> None:
+        """Count the local copy, which was read when horizons had been ``raised`` so many times."""
+        self.local = self.answers[node_id] = local
+        self._raised = raised
+        self._quorum.add(node_id)
+
+    def must_reread(self, state: NodeState) -> bool:
+        """Whether a horizon has risen since the local copy was read. That copy lacks the records
+        that have arrived since, and they would pass for deleted."""
+        return self.local is not None and self._raised != state.horizons.raised
+
+    def add(self, state: NodeState, owner: NodeId, message: Message) -> str | None:
+        """Count the answer of another owner, or return why it cannot be used."""
+        if self.must_reread(state) and not self.read_local(state):
+            return "its answer cannot be checked, because the coordinator's own copy is unreadable"
+        found = self.local  # An owner whose copy matches the digests sends no records.
+        if type(message) is Fetched:
+            found = message.records
+            try:
+                for record in filter(None, found):
+                    records.check(record)
+            except ValueError as error:
+                state.counters["poison_records"] += 1
+                return f"sent a damaged record: {error}"
+        if not found or len(found) > len(self.keys):
+            return "sent an unexpected reply"
+        if self._is_split:
+            found = self._only_owned(state, owner, found)
+        if found is not self.local:
+            self.may_differ = True
+            if self.local is not None and state.horizons.adopted:
+                found = self._without_deleted(state, found, self.local)
+        self.answers[owner] = found
+        self._quorum.add(owner)
+        return None
+
+    def merged(self) -> list[bytes]:
+        """The merge of all answers, key by key, as far as the shortest one goes."""
+        merged, *others = self.answers.values()
+        for answered in others:
+            if answered is not merged:
+                pairs = zip(merged, answered, strict=False)
+                merged = [records.join_records(held, it) if it else held for held, it in pairs]
+        return merged
+
+    def _only_owned(self, state: NodeState, owner: NodeId, found: list[bytes]) -> list[bytes]:
+        """An owner's records, without those of keys that only others own. It may have left their
+        partitions, and still hold values that were deleted since."""
+        pairs = zip(self.keys, found, strict=False)
+        return [it if is_replica(state.ring, owner, key) else records.ABSENT for key, it in pairs]
+
+    def _without_deleted(
+        self, state: NodeState, found: list[bytes], local: list[bytes]
+    ) -> list[bytes]:
+        return [*map(state.horizons.believe, self.keys, found, local)]

@@ -1,0 +1,99 @@
+"""The sloppy quorum and hinted handoff at a coordinator, as in section 4.6 of the Dynamo paper.
+
+If one of a key's N owners is unreachable, the next healthy member of the ring stands in for it.
+This *fallback replica* stores the record with a hint, and hands it to the owner when that returns.
+The coordinator keeps a hint of its own too. If the request allows a sloppy quorum, the fallback
+replica's acknowledgement counts in place of the owner's.
+
+Only puts use fallback replicas. Reads ask owners alone.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.coordinator.quorum import Quorum
+from dynamokv.protocol.coordinator.write_set import WriteSet
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.hinted_handoff.delivery import hint_targets
+from dynamokv.types import Consistency, NodeId
+from dynamokv.wire.messages import Hint, Replicate
+
+
+class Fallbacks:
+    """The fallback replicas of one attempt of a request.
+
+    Attributes:
+        unreachable: the owners that are not asked, and why.
+        owner_of: by fallback replica, the owner that it stands in for. Some owners may have none.
+        count: their answers count for the quorum.
+        hinted: the owners for which a hint is stored, here or at a fallback replica.
+    """
+
+    def __init__(
+        self, unreachable: dict[NodeId, NotAsked], owner_of: dict[NodeId, NodeId], *, count: bool
+    ) -> None:
+        self.unreachable, self.owner_of, self.count = unreachable, owner_of, count
+        self.hinted: list[bytes] = []
+        self._deferred: list[Effect] = []
+
+    def stand_in(self, quorum: Quorum) -> bool:
+        """Tell the quorum which unreachable owners have a fallback replica that counts, and that
+        the others have failed. Returns whether any has one."""
+        quorum.unreachable = covered = self.owner_of.values() if self.count else ()
+        for owner, why_not in self.unreachable.items():
+            if owner not in covered:
+                quorum.leave_out(owner, why_not)
+        return bool(covered)
+
+    def local_hints(self, state: NodeState, quorum: Quorum, writes: WriteSet) -> list[Row]:
+        """The coordinator's own hints, which refer to its records and are written with them."""
+        targets = [*filter(state.ring.is_member, self.unreachable)]
+        if state.ring.abroad and not writes.parts:
+            # Another region that is cut off as a whole gets one hint, not one for each owner.
+            targets = hint_targets(state, quorum.owners, self.unreachable)
+        rows: list[Row] = []
+        for owner in targets:
+            if added := state.hints.add_reference(owner, *writes.part(owner)):
+                rows += added
+                self.hinted.append(owner)
+        return rows
+
+    def send_hints(self, ring: RingMap, quorum: Quorum, write: Replicate) -> list[Effect]:
+        """Send the records of this write to the fallback replicas."""
+        sends: list[Effect] = []
+        for fallback, owner in self.owner_of.items():
+            hint = Hint(write.id, write.version, write.budget_ms, owner, write.keys, write.records)
+            # An owner that was removed from the ring never returns, so its hints would later be
+            # sent to all owners again. That is worth it only if the quorum needs them.
+            can_wait = not ring.is_member(owner) and quorum.can_spare(self.unreachable)
+            (self._deferred if can_wait else sends).append(Send(fallback, hint))
+        return sends
+
+    def take_deferred(self) -> list[Effect]:
+        """The hints that ``send_hints`` has held back, for when another owner fails or is late."""
+        hints, self._deferred = self._deferred, []
+        return hints
+
+    def on_acknowledged(self, quorum: Quorum, fallback: NodeId) -> None:
+        """A fallback replica has stored its hint."""
+        if (owner := self.owner_of[fallback]) not in self.hinted:
+            self.hinted.append(owner)
+        if self.count:
+            quorum.add_fallback(owner, fallback)
+
+
+NO_FALLBACKS: Final = Fallbacks({}, {}, count=False)
+"""Shared by all requests whose owners are all reachable. It stays empty."""
+
+
+def prefer_owners_until(state: NodeState, level: int, asked: list[NodeId]) -> float:
+    """Until when a request waits for a strict quorum of these owners, though it has a sloppy one:
+    for ``hedge_after``, plus twice their round trip."""
+    if level == Consistency.LOCAL_QUORUM:
+        asked = [it for it in asked if it not in state.ring.abroad]  # Other regions do not count.
+    return state.clock.monotonic() + state.patience(state.settings.hedge_after, asked)

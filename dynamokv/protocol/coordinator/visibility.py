@@ -1,0 +1,57 @@
+"""Which writes a read at ``QUORUM`` has to see (R + W > N), and what that asks of a put.
+
+Overlapping quorums are not enough here. A member that holds a *read lease* answers quorum reads
+from its cached copies, without asking the key's owners. So such a write is acknowledged only after
+those copies are invalidated. Only the owners know who holds leases.
+
+``level`` is the consistency level of the write, and ``ring.abroad`` the members of other regions.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.ring.record import replicas_of
+from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.wire.messages import CALL, Purpose
+from dynamokv.wire.messages.features import Feature
+
+OwnerSets: TypeAlias = tuple[tuple[NodeId, ...], ...]
+"""The distinct sets of owners of a request's keys. Nearly always there is one."""
+
+
+def meets_quorum_reads(ring: RingMap, level: int, owner_sets: OwnerSets) -> bool:
+    """Whether a read at ``QUORUM`` has to see a write at this level."""
+    if ring.abroad and level == Consistency.LOCAL_QUORUM:
+        # While a key has owners in this region only, ``LOCAL_QUORUM`` is ``QUORUM`` for it.
+        return any(ring.abroad.isdisjoint(replicas_of(owners)) for owners in owner_sets)
+    return any(2 * replicas_needed(level, len(owners)) >= len(owners) for owners in owner_sets)
+
+
+def purpose_of(ring: RingMap, level: int, owner_sets: OwnerSets) -> Purpose:
+    """How a write is labelled for its replicas: ``REGIONAL`` if only reads in this region have to
+    see it, or else as the write of an ordinary call."""
+    if ring.abroad and level == Consistency.LOCAL_QUORUM:
+        return CALL if meets_quorum_reads(ring, level, owner_sets) else Purpose.REGIONAL
+    return CALL
+
+
+def must_invalidate(ring: RingMap, level: int, owner_sets: OwnerSets) -> bool:
+    """Whether the coordinator has to ask the owners to invalidate cached copies, because a key has
+    moved away from it during the put."""
+    has_left = not all(ring.node_id in owners for owners in owner_sets)
+    return has_left and meets_quorum_reads(ring, level, owner_sets)
+
+
+def level_for(state: ProcessState, level: int, owner_sets: OwnerSets) -> int:
+    """The level that a restarted put has to reach."""
+    if must_invalidate(state.ring, level, owner_sets):
+        others = {it for owners in owner_sets for it in replicas_of(owners)} - {state.node_id}
+        for owner in others & state.peers.up:
+            if not state.features.supports(owner, Feature.INVALIDATION):
+                # It may run an earlier release, which cannot be asked. Once all owners have stored
+                # the write, none of them serves an older copy.
+                return Consistency.ALL
+    return level

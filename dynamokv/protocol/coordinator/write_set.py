@@ -1,0 +1,129 @@
+"""The write set of a put: its keys and their new records, from the first attempt to the reply.
+
+A *record* holds the versions of a key and their *context*, a version vector. Each version is named
+by a *dot*: its coordinator's id and logical time.
+
+A put without a context must replace all that was acknowledged before it began. Its coordinator may
+have missed such a write. An owner that has it then reports it as a sibling, and the put is
+*reissued*: its value gets a later dot, with a context that covers the missed write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dynamokv.causality.vector_clock import Context, join_contexts
+from dynamokv.ports import Row
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.coordinator.new_versions import NewVersion, make_again
+from dynamokv.protocol.coordinator.quorum import is_replica
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import PutError
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import partition_of
+
+
+class WriteSet:
+    """The records that one put replicates.
+
+    Args:
+        made: for each key, its new version, or why it was refused.
+        given: the contexts that the writer gave, if any. ``None``: never reissue this write.
+
+    Attributes:
+        keys, records: what is replicated, without the keys that were refused.
+        contexts, errors: for the reply, by position in the request. Without errors, that is empty.
+        missed: by position in ``records``, the context of the writes that it has yet to replace.
+        parts: by owner, the positions of its records; empty while all keys have the same owners.
+    """
+
+    def __init__(
+        self, keys: list[bytes], made: Sequence[NewVersion | PutError], given: list[bytes] | None
+    ) -> None:
+        self.keys, self._given = keys, given
+        self._positions: Sequence[int] = range(len(keys))  # of the records, in the request
+        self.records = [it.record for it in made if type(it) is NewVersion]
+        self.contexts = [it.token if type(it) is NewVersion else b"" for it in made]
+        self.errors: list[int] = []
+        if len(self.records) < len(keys):
+            self.errors = [it if isinstance(it, PutError) else 0 for it in made]
+            self._positions = [at for at, error in enumerate(self.errors) if not error]
+            self.keys = [keys[at] for at in self._positions]
+        self.missed: dict[int, Context] = {}
+        self.parts: dict[NodeId, list[int]] = {}
+
+    # --- When the owners change during the put ----------------------------------------------------
+
+    def split(self, ring: RingMap, owners: Sequence[NodeId]) -> None:
+        """Give each of these owners only the keys that it stores. Without owners, undo that."""
+        self.parts = {
+            owner: [at for at, key in enumerate(self.keys) if is_replica(ring, owner, key)]
+            for owner in owners
+        }
+
+    def part(self, owner: NodeId) -> tuple[list[bytes], list[bytes]]:
+        """The keys and the records for this owner."""
+        positions = self.parts.get(owner, range(len(self.keys)))
+        return [self.keys[at] for at in positions], [self.records[at] for at in positions]
+
+    def merge_locally(self, state: NodeState, *, abstained: bool) -> list[Row]:
+        """The local write of a further attempt, in which this node acknowledges anew, as any owner
+        does. ``abstained``: it did not count in the last one, because it may have lost writes."""
+        rows: list[Row] = []
+        for at, (key, record) in enumerate(zip(self.keys, self.records, strict=True)):
+            if not is_replica(state.ring, state.node_id, key):
+                continue  # Without a copy, this node would take its own earlier writes for lost.
+            # It is not checked for clock drift as a peer's record is. This node's clock may have
+            # been set back since the store took what the record covers.
+            joined = state.store.merge_valid(key, record, records.context_of(record))
+            merged = joined if isinstance(joined, bytes) else state.store.unsynced(key)
+            rows += [(key, merged)] if merged is not None else []
+            if abstained:
+                # It may count again, so it reports the siblings that repair has brought.
+                self._note(at, records.beside(record, merged or state.store.peek(key) or record))
+        return rows
+
+    # --- When a put without a context has missed earlier writes -----------------------------------
+
+    def note_siblings(self, owner: NodeId, contexts: list[bytes]) -> None:
+        """Remember what an owner holds beside each record. Raises ``ValueError`` for damage."""
+        positions = self.parts.get(owner, range(len(self.keys)))
+        for at, context in zip(positions, contexts, strict=True):
+            self._note(at, context)
+
+    def _note(self, at: int, siblings: bytes) -> None:
+        # A writer that gave a context replaces only what it has seen.
+        given = self._given
+        if not siblings or given is None or (given and given[self._positions[at]]):
+            return
+        self.missed[at] = join_contexts(self.missed.get(at, {}), records.decode_context(siblings))
+
+    def why_not_reissue(self, state: NodeState) -> str | None:
+        """Why this node must not make the later versions; ``None`` if it may."""
+        if not state.health.writable:
+            # The version would be lost here. This node's next one would then replace it at the
+            # other owners, though no writer has seen it.
+            return "the coordinator's disk refuses writes"
+        keys = [self.keys[at] for at in self.missed]
+        unfit = state.health.why_not(eligibility.COUNT, map(partition_of, keys))
+        has_left = not all(is_replica(state.ring, state.node_id, key) for key in keys)
+        if has_left or unfit is eligibility.UNPREPARED:
+            # Without a copy, it does not know its own later writes, which a new dot would cover.
+            return "the key moved to other owners while it was being written concurrently"
+        return None
+
+    def reissue(self, state: NodeState) -> list[Row]:
+        """Make the versions that replace the missed writes. Returns the rows to write locally."""
+        rows: list[Row] = []
+        self.records = [*self.records]  # Messages under way share the old list.
+        for at, missed in self.missed.items():
+            key, position = self.keys[at], self._positions[at]
+            first = NewVersion(self.records[at], self.contexts[position])
+            self.records[at], self.contexts[position] = make_again(state, key, first, missed)
+            rows.append((key, self.records[at]))
+        state.counters["puts_made_again"] += len(rows)
+        # Once is enough: from here on, only concurrent writes can be siblings.
+        self.missed, self._given = {}, None
+        return rows
