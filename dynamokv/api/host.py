@@ -20,6 +20,7 @@ from functools import cached_property, partial
 from threading import Timer
 from typing import Any, Final, Literal
 
+from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import Client
 from dynamokv.api.node import THREAD_NAME, Node
 from dynamokv.api.sessions.lazy import LazySession
@@ -53,6 +54,11 @@ def member_of_host(config: NodeConfig, timeout: float, *, last_resort: bool = Fa
     return node
 
 
+def actual_handle(store: BlockingStore) -> BlockingStore:
+    """A ``Client`` with the same session for a guest that uses the seeds, or else the store."""
+    return store._client if isinstance(store, HostNode) and store._session.is_client() else store
+
+
 def is_missed(config: NodeConfig) -> bool:
     """Whether no process runs this member, and starting it would add no stranger to a ring."""
     directory = _directory(config)
@@ -77,10 +83,6 @@ class HostNode(Node):
     """A handle whose calls about the member itself first make sure that there is one."""
 
     _session: HostSession
-
-    def _actual(self) -> Client | Node:
-        """A ``Client`` with the same session while that uses the seeds, or else this handle."""
-        return self._client if self._session.is_client() else self
 
     @cached_property
     def _client(self) -> Client:

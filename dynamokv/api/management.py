@@ -20,7 +20,6 @@ from dynamokv.api.sessions.access import BlockingAccess
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config.parsing import member, region
 from dynamokv.errors import UsageError
-from dynamokv.runtime.process.management import manage
 from dynamokv.runtime.reports import owners
 from dynamokv.runtime.reports.local_reads import with_own_reads
 from dynamokv.types import RateLimit
@@ -109,7 +108,7 @@ class AsyncManagement(AsyncStore):
         names, seconds = checked(action, names, timeout, **options)
         if not self._session.opened:
             await self._open()
-        return await manage(self._session.here(), action, names, seconds, **options)
+        return await self._session.manage_async(action, names, seconds, **options)
 
     async def _refresh(self) -> None:
         """Make the next ``status()`` and ``metrics()`` up to date."""
@@ -214,7 +213,7 @@ class BlockingManagement(BlockingStore):
         self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
     ) -> dict[str, Any]:
         names, seconds = checked(action, names, timeout, **options)
-        return self._session.run(lambda runtime: manage(runtime, action, names, seconds, **options))
+        return self._session.manage(action, names, seconds, **options)
 
 
 class MemberRole(ABC):

@@ -34,13 +34,17 @@ def from_url(url: str, **settings: Unpack[UrlSettings]) -> Client | Node:
     """
     config, timeout = load(url, settings)
     if isinstance(config, ClientConfig):
-        seconds = timeout or CONNECT_SECONDS
-        return Client._lazy(config, seconds, key_of(config, seconds))
+        return lazy_client(config, timeout or CONNECT_SECONDS)
 
     from dynamokv.api.node import JOIN_SECONDS, Node  # a client does not load the store
 
     seconds = timeout or JOIN_SECONDS
     return Node._lazy(config, seconds, key_of(config, seconds))
+
+
+def lazy_client(config: ClientConfig, seconds: float) -> Client:
+    """A client that connects at its first call, and waits this long for that."""
+    return Client._lazy(config, seconds, key_of(config, seconds))
 
 
 def key_of(config: ClientConfig | NodeConfig, seconds: float) -> Hashable:

@@ -58,6 +58,11 @@ def run(session: Access, call: Call[T]) -> T:
         raise
 
 
+def pause(seconds: float) -> Call[None]:
+    """A call that only waits."""
+    yield seconds
+
+
 async def run_async(session: Access, call: Call[T]) -> T:
     """The result of a call, in this task. The session is opened first, with its own timeout."""
     if not session.opened:

@@ -19,11 +19,9 @@ from typing import Final, TypeVar
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call
-from dynamokv.api.sessions.access import BlockingAccess
+from dynamokv.api.internals import Internals
 from dynamokv.backup.background import in_background
 from dynamokv.errors import Overloaded, QuorumError, UsageError
-from dynamokv.runtime.threads.thread import ThreadFuture
-from dynamokv.util.interrupts import ignoring
 from dynamokv.util.logs import get_logger
 
 T = TypeVar("T")
@@ -52,20 +50,19 @@ class Pacer:
                 "share (the fraction of time spent on requests) must be above 0 and at most 1, "
                 f"not {share!r}"
             )
-        self._store = store
+        self._store = Internals(store)
         self._rest = 1 / share - 1
         self._sleep = sleep
         self._quiet_until = -math.inf
 
     def wait(self, seconds: float) -> None:
         """Let time pass on the clocks of the ring. For a simulated ring, that is virtual time."""
-        with ignoring(TimeoutError):
-            self._store._session.scheduler().wait(ThreadFuture(), seconds)
+        self._store.sleep(seconds)
 
     def begin(self, call: Callable[[], Call[T]]) -> Future[T]:
         """``run`` on a thread of its own. A task with pauses runs it here instead, and so does one
         of a simulated ring, which has only one thread."""
-        if not self._rest and isinstance(self._store._session, BlockingAccess):
+        if not self._rest and self._store.allows_threads():
             return in_background(lambda: self.run(call))
         future: Future[T] = Future()
         future.set_result(self.run(call))
@@ -77,12 +74,12 @@ class Pacer:
         Raises:
             QuorumError, Overloaded: it failed for ``RETRY_SECONDS``.
         """
-        clock = self._store._scope.clock
+        clock = self._store.clock
         until, pause = clock.monotonic() + RETRY_SECONDS, FIRST_PAUSE_SECONDS
         while True:
             began = clock.monotonic()
             try:
-                result = self._store._run(call())
+                result = self._store.run(call())
             except (QuorumError, Overloaded) as error:
                 now = clock.monotonic()
                 if now + pause > until:

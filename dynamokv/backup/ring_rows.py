@@ -25,10 +25,9 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope, is_shown
+from dynamokv.api.internals import Internals
 from dynamokv.api.read_ahead import ReadAhead, Span
-from dynamokv.api.record_reads import read_records
 from dynamokv.api.resolvers import keep_all
-from dynamokv.api.sessions.access import Access
 from dynamokv.backup.pace import Pacer
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.types import ACTOR_BYTES, Actor, ClusterId, Consistency
@@ -68,26 +67,25 @@ class RingRows:
     """
 
     def __init__(self, store: BlockingStore, pace: Pacer) -> None:
-        self.scope = store._scope._replace(prefix=b"", resolver=keep_all)
+        self._store = Internals(store)
+        self.scope = self._store.scope._replace(prefix=b"", resolver=keep_all)
         self.done = 0.0
         self.with_values = True
         self.fingerprints: dict[int, bytes] = {}
         self._last: m.Scanned | m.Page | None = None
         self._brought: dict[bytes, bytes] = {}
-        self._session: Access = store._session
         self._pace = pace
 
     @property
     def ring(self) -> tuple[ClusterId, str]:
         """The id of the ring, and its name."""
-        topology = self._session.running().state.ring.topology
-        assert topology is not None, "a client is open once it knows the topology"
+        topology = self._store.topology()
         return topology.cluster_id, topology.cluster
 
     @property
     def partitions(self) -> int:
         """The number of the ring's partitions."""
-        return len(self._session.running().state.ring.owners)
+        return self._store.topology().partitions
 
     def confirmed(self) -> list[bytes]:
         """For each partition, the fingerprint on which a quorum of its owners agrees, if any."""
@@ -161,7 +159,7 @@ class RingRows:
 
     def _plain(self, listed: dict[bytes, bytes]) -> dict[bytes, bytes]:
         def read(names: list[bytes], level: Consistency) -> dict[bytes, bytes]:
-            call = self._run(lambda: read_records(self._session, self.scope, names, level))
+            call = self._run(lambda: self._store.read_records(names, level))
             return {name: record for name, (record, _) in call.items()}
 
         found = read(list(listed), Consistency.ONE)

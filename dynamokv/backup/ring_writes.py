@@ -42,12 +42,10 @@ from dynamokv.api import calls
 from dynamokv.api.batches import together
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
-from dynamokv.api.large.calls import LargeEntries
+from dynamokv.api.internals import Internals
 from dynamokv.api.large.heads import PARTS_BUCKET, head_in
 from dynamokv.api.listing import shown
-from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, put_error
-from dynamokv.api.sessions.access import Access
 from dynamokv.api.sets.stored import is_set
 from dynamokv.backup import sets
 from dynamokv.backup.pace import Pacer
@@ -167,8 +165,8 @@ class RingWrites:
         self, store: BlockingStore, pace: Pacer, *, overwrite: bool, unique: bool = False
     ) -> None:
         self.written = self.kept = self.expired = 0
-        self._scope = store._scope
-        self._session: Access = store._session
+        self._store = Internals(store)
+        self._scope = self._store.scope
         self._pace = pace
         self._overwrite = overwrite
         self._own = None if unique else WrittenNames()
@@ -273,8 +271,8 @@ class RingWrites:
         """Write records as they are at the time ``saved_ms``; those of ``replaced`` even if the
         ring has their keys. The names are added to ``written`` before they are sent, because an
         attempt that fails may have written some, and the next one finds those in the ring."""
-        session, scope, names = self._session, self._scope, list(saved)
-        found = yield from read_records(session, scope, names, Consistency.QUORUM, sealed=True)
+        scope, names = self._scope, list(saved)
+        found = yield from self._store.read_records(names, Consistency.QUORUM, sealed=True)
         # The usual key, which the ring lacks and which has one simple value, needs no decisions.
         new = {
             name: value
@@ -302,9 +300,7 @@ class RingWrites:
     ) -> Call[None]:
         """Replace the siblings that the ring has ``taken`` with the record that it ``held`` before.
         A write of the application that came in between is kept."""
-        found = yield from read_records(
-            self._session, self._scope, [name], Consistency.QUORUM, sealed=True
-        )
+        found = yield from self._store.read_records([name], Consistency.QUORUM, sealed=True)
         (record, seal), wall_ms = found[name], self._scope.clock.wall_ms()
         present = _values_of(record, wall_ms) if record else []
         ours = {sets.content_of(it.value) for it in taken}
@@ -351,9 +347,7 @@ class RingWrites:
     ) -> list[m.PutRequest]:
         names, level, budget_ms = list(values), self._scope.level, self._scope.budget_ms
         sizes = [len(value) for value in values.values()]
-        parts = [
-            [names[at] for at in group] for group in self._session.group(names, sizes, writes=True)
-        ]
+        parts = self._store.write_batches(names, sizes)
         return [
             m.PutRequest(
                 *(0, 0, budget_ms, level, True, delete, 0),
@@ -370,7 +364,7 @@ class RingWrites:
         expiry, because a backup may have copied them before their writer did that."""
         if not (head := head_in(saved.value)):
             return not name.startswith(_PART)
-        large = LargeEntries(self._session, self._scope)
+        large = self._store.large_entries()
         if not (is_whole := self._pace.run(partial(large.extend, head, saved.expires_ms))):
             _log.warning(
                 "%s is a large entry whose parts are missing, so it replaces no value: restore "

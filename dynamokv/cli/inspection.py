@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from dynamokv.api.inspection.activity import RingActivity
 from dynamokv.api.inspection.census import SAMPLE_ROWS, census
+from dynamokv.api.internals import Internals
 from dynamokv.backup.plain_values import JSON_TYPES, plain
 from dynamokv.cli import connection
 from dynamokv.cli.keys import _add_key, _bucket, _count
@@ -56,7 +57,7 @@ def buckets(arguments: argparse.Namespace) -> int:
             bar.show(done, f"{rows:,} keys read")
 
         rows = inf if arguments.all else SAMPLE_ROWS
-        found = kv._run(census(kv, rows, arguments.limit, show_progress))
+        found = Internals(kv).run(census(kv, rows, arguments.limit, show_progress))
     _print(arguments, _bucket_lines(found), found)
     return 0
 
@@ -106,14 +107,14 @@ def top(arguments: argparse.Namespace) -> int:
         raise UsageError("--seconds inf would never print: omit it to refresh until Ctrl-C")
     with connection.connected(arguments, arguments.addresses) as kv:
         activity = RingActivity(kv, arguments.limit)
-        kv._run(activity.begin())
+        Internals(kv).run(activity.begin())
         if arguments.seconds:
-            found = kv._run(activity.measure(arguments.seconds))
+            found = Internals(kv).run(activity.measure(arguments.seconds))
             _print(arguments, _top_lines(found), found)
             return 0
         with contextlib.suppress(KeyboardInterrupt):
             while True:
-                found = kv._run(activity.measure(REFRESH_SECONDS))
+                found = Internals(kv).run(activity.measure(REFRESH_SECONDS))
                 if not arguments.json:
                     print(end=_CLEAR_SCREEN if sys.stdout.isatty() else "\n")
                 _print(arguments, _top_lines(found), found)

@@ -22,9 +22,9 @@ from typing import Any
 from dynamokv import Overloaded, QuorumError, SerializationError, UsageError
 from dynamokv.api import calls
 from dynamokv.api.calls import is_shown
+from dynamokv.api.internals import Internals
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.listing import WILDCARD, not_a_pattern, shown
-from dynamokv.api.record_reads import read_records
 from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.cli import connection
@@ -90,10 +90,9 @@ def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
             return client.sets(fsencode(arguments.bucket)).get(key) or _ABSENT
     if arguments.atomic:
         return LargeBucket(_bucket(client, arguments)).get(key, _ABSENT)
-    bucket = _bucket(client, arguments)
-    scope, name = bucket._scope, bucket._scope.name(key)
-    record, _ = bucket._run(read_records(bucket._session, scope, [name], scope.level))[name]
-    value = calls.value_of(scope, record, _ABSENT, calls.NO_SEAL)
+    bucket = Internals(_bucket(client, arguments))
+    record = _record(bucket, key)
+    value = calls.value_of(bucket.scope, record, _ABSENT, calls.NO_SEAL)
     if record and (siblings := len(dots_of(record))) > 1:
         print(
             f"dynamokv: the key has {siblings} siblings from concurrent writes, of which the "
@@ -191,12 +190,16 @@ def delete(arguments: argparse.Namespace) -> int:
     return 0
 
 
+def _record(bucket: Internals, key: bytes) -> bytes:
+    name = bucket.scope.name(key)
+    return bucket.run(bucket.read_records([name], bucket.scope.level))[name][0]
+
+
 def _is_missing(bucket: Any, key: bytes) -> bool:
     """Whether an ordinary key is known to have no value, of whichever serializer."""
-    scope, name = bucket._scope, bucket._scope.name(key)
+    internals = Internals(bucket)
     with suppress(QuorumError, Overloaded):  # the delete may succeed all the same
-        found = bucket._run(read_records(bucket._session, scope, [name], scope.level))
-        return not is_shown(scope, found[name][0])
+        return not is_shown(internals.scope, _record(internals, key))
     return False
 
 

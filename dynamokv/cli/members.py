@@ -16,12 +16,12 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, TextIO
 
 import dynamokv
+from dynamokv.api.internals import Internals
 from dynamokv.cli import connection
 from dynamokv.cli.status import change_text, pace_text
 from dynamokv.cli.text import ProgressBar, show, table
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.runtime.reports.regions import region_notices
-from dynamokv.wire.messages import Management
 
 POLL_SECONDS: Final = 0.5
 """Interval at which the progress bar polls the status."""
@@ -81,7 +81,7 @@ def leave(arguments: argparse.Namespace) -> int:
 
     def request(store: connection.Store) -> None:
         if arguments.member:  # a member's own ``leave`` takes no name
-            store._manage(Management.LEAVE, [member], arguments.timeout)
+            Internals(store).leave(member, arguments.timeout)
         elif not isinstance(store, dynamokv.Client):
             store.leave(timeout=arguments.timeout)
         elif len(connection.addresses_in([member])) == 1:

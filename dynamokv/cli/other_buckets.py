@@ -13,7 +13,7 @@ from os import fsdecode, fsencode
 from typing import Final
 
 from dynamokv import Overloaded, QuorumError
-from dynamokv.api.listing import bucket_prefixes
+from dynamokv.api.internals import Internals
 from dynamokv.backup.exchange.entries import bucket_scope
 from dynamokv.cli.connection import Store
 from dynamokv.cli.text import printable
@@ -35,16 +35,15 @@ def explain_miss(
     client: Store, arguments: argparse.Namespace, missing: str, *, always: bool = False
 ) -> None:
     """Say what is ``missing`` in the bucket of the arguments, if other buckets have keys."""
-    own = bucket_scope(client._scope, fsencode(arguments.bucket), arguments.atomic).prefix
+    own = bucket_scope(Internals(client).scope, fsencode(arguments.bucket), arguments.atomic).prefix
     others = _others(client, own)
     if others or always:
         print(printable(f"dynamokv: {missing} with {_options(own)}{others}"), file=sys.stderr)
 
 
 def _others(client: Store, own: bytes) -> str:
-    scope = client._scope._replace(budget_ms=PAGE_MS)
     try:
-        found = client._run(bucket_prefixes(client._session, scope, SAMPLE_KEYS))
+        found = Internals(client).bucket_prefixes(SAMPLE_KEYS, PAGE_MS)
     except (QuorumError, Overloaded) as error:
         return f". Other buckets (--bucket, --atomic) cannot be listed: {error}"
     others = [it for it in found - {own} if not it.startswith(_INTERNAL, 1)]

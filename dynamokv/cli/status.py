@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import dynamokv
+from dynamokv.api.internals import Internals
 from dynamokv.api.reports import ask_status
 from dynamokv.cli import connection
 from dynamokv.cli.check import check, verdict
@@ -195,10 +196,11 @@ def status_of(client: connection.Store, given: list[str], timeout: float) -> dic
                 f"is running: ask {answered} instead"
             )
         time.sleep(_PAUSE_SECONDS)
-        # With regions, ``status`` would keep to the client's own.
-        status = (
-            client._run(ask_status(client._scope)) if status.get("regions") else client.status()
-        )
+        if status.get("regions"):  # ``client.status()`` would keep to the client's own region
+            internals = Internals(client)
+            status = internals.run(ask_status(internals.scope))
+        else:
+            status = client.status()
 
 
 def _with_refusals(client: connection.Store, status: dict[str, Any]) -> dict[str, Any]:

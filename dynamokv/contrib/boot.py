@@ -18,7 +18,7 @@ import threading
 from typing import Any, Final
 
 import dynamokv
-from dynamokv.api.sessions.lazy import LazySession
+from dynamokv.api.internals import Internals, lazy_opening
 from dynamokv.config import NodeConfig
 from dynamokv.config.url import load
 from dynamokv.errors import DynamoKVError
@@ -47,53 +47,41 @@ def store_of(url: str, **settings: Any) -> dynamokv.Client | dynamokv.Node:
 
 def start(store: Any) -> None:
     """If this is a shared member, start it in the background when the role says so."""
-    session = _lazy_session(store)
-    if (
-        session is None
-        or session.opened
-        or not _may_run_member(store)
-        or _role(store) is Role.COMMAND
-    ):
+    opening = lazy_opening(store)
+    if opening is None or opening.opened or not _may_run_member(store):
+        return
+    if (role := detect(store.config.server).role) is Role.COMMAND:
         return
     from dynamokv.api.host import HostSession, is_missed  # as above
 
     with ignoring(DynamoKVError):  # the first call reports it
-        if _role(store) is Role.SERVER or is_missed(store.config):
+        if role is Role.SERVER or is_missed(store.config):
             serve(store)
             return
         timer = threading.Timer(UNKNOWN_SECONDS, _serve_if_possible, [store])
         timer.name, timer.daemon = "dynamokv-boot", True
-        if isinstance(session, HostSession):
-            session.serve_after(timer)
+        if isinstance(opening, HostSession):
+            opening.serve_after(timer)
         resources.start_thread(timer)
 
 
 def serve(store: Any) -> None:
     """This process is a server: open a handle in the background. A member retries until it runs."""
-    if (session := _lazy_session(store)) is not None and not gunicorn.only_checks():
+    if (opening := lazy_opening(store)) is not None and not gunicorn.only_checks():
         if _may_run_member(store) and store.config.server != "command":
-            session.keep_open()
+            opening.keep_open()
         else:
-            uwsgi.in_workers(session.open_soon)
+            uwsgi.in_workers(opening.open_soon)
 
 
 def is_late(store: Any) -> bool:
     """Whether this is a web server that should run a member, and has none open."""
-    return is_web_server() and _may_run_member(store) and not store._session.opened
+    return is_web_server() and _may_run_member(store) and not Internals(store).is_open()
 
 
 def _serve_if_possible(store: Any) -> None:
     with ignoring(DynamoKVError):  # it was closed meanwhile, for example
         serve(store)
-
-
-def _lazy_session(store: object) -> LazySession | None:
-    session = getattr(store, "_session", None)
-    return session if isinstance(session, LazySession) else None
-
-
-def _role(store: Any) -> Role:
-    return detect(store.config.server).role
 
 
 def _may_run_member(store: Any) -> bool:

@@ -32,6 +32,7 @@ from flask.sessions import (
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.internals import Internals
 from dynamokv.api.values import check_text
 from dynamokv.contrib import boot
 from dynamokv.contrib.flask_store import Edit, Entries, Record, SessionStore
@@ -232,7 +233,7 @@ class Sessions(SessionInterface):
     def _encode(self, value: Any) -> str | list[Any]:
         """Flask's tagged JSON. What that refuses, such as a set, is left to the handle's
         serializer, in a list of one item."""
-        check_text(value, self._kv._scope.serializer)
+        check_text(value, Internals(self._kv).scope.serializer)
         try:
             return self.serializer.dumps(value)
         except TypeError as error:

@@ -28,6 +28,7 @@ from typing import Any, Final, TypeAlias
 
 from dynamokv import errors
 from dynamokv.api.blocking import BlockingStore
+from dynamokv.api.internals import Internals
 from dynamokv.util.logs import get_logger
 
 Entries: TypeAlias = dict[str, Any]
@@ -181,7 +182,7 @@ class SessionStore:
         self._records = kv.atomic(bucket)
         self._format_1 = kv.bucket(bucket, consistency="quorum")
         self._ttl = ttl
-        self._now = kv._scope.clock.monotonic  # virtual time in a simulated ring
+        self._now = Internals(kv).clock.monotonic  # virtual time in a simulated ring
 
     def read(self, id: str) -> Record:
         """The record of an id. An unknown id counts as ended."""

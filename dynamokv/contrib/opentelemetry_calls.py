@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, Final
 
+from dynamokv.api.internals import Internals
+
 
 @dataclass(frozen=True)
 class TracedClass:
@@ -45,7 +47,8 @@ class TracedClass:
         if self.bucket is not None:
             return self.bucket(instance)
         store = self.store(instance)
-        return "" if store is None else _bucket_name(store._scope)
+        prefix = b"" if store is None else Internals(store).scope.prefix
+        return prefix[1:].decode(errors="backslashreplace")
 
 
 _OPERATIONS: Final = {
@@ -67,10 +70,6 @@ MISSES: Final = {
     **dict.fromkeys(("incr", "decr", "incr_version", "decr_version"), ValueError),
 }
 """The operations that report a missing key with an exception. That is an answer, not a failure."""
-
-
-def _bucket_name(scope: Any) -> str:
-    return str(scope.prefix[1:], errors="backslashreplace")
 
 
 def _cache_bucket(name: str) -> Callable[[Any], str]:
@@ -127,20 +126,10 @@ TRACED: Final = (
     TracedClass("api.atomic.asynchronous.AsyncAtomicBucket", _READS, _ATOMIC, _LISTINGS),
     TracedClass("api.sets.blocking.SetBucket", "get __contains__", _SETS, _LISTINGS),
     TracedClass("api.sets.asynchronous.AsyncSetBucket", "get", _SETS, _LISTINGS),
-    *(
-        TracedClass(path, "locked", others, bucket=lambda lock: _bucket_name(lock._terms.scope))
-        for path, others in (
-            ("api.locks.blocking.Lock", "acquire release __exit__"),
-            ("api.locks.asynchronous.AsyncLock", "acquire release __aexit__"),
-        )
-    ),
+    TracedClass("api.locks.blocking.Lock", "locked", "acquire release __exit__"),
+    TracedClass("api.locks.asynchronous.AsyncLock", "locked", "acquire release __aexit__"),
     TracedClass("api.cached.lookup.Lookup", "call call_async"),
-    TracedClass(
-        "api.cached.decorator.CacheDecorator",
-        generators="_delete _delete_all",
-        store=attrgetter("_store"),
-        bucket=lambda decorator: _bucket_name(decorator._scope),
-    ),
+    TracedClass("api.cached.decorator.CacheDecorator", generators="_delete _delete_all"),
     TracedClass(
         "contrib.django.cache.DynamoCache",
         _with_async("get get_many get_or_set has_key") + " ttl",

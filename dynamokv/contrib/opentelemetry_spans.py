@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator, KeysView
-from contextlib import aclosing, closing, contextmanager, suppress
+from contextlib import aclosing, closing, contextmanager
 from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any, Final, TypeAlias
@@ -22,6 +22,7 @@ from typing import Any, Final, TypeAlias
 from opentelemetry import context, trace
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled, suppress_instrumentation
 
+from dynamokv.api.internals import Internals
 from dynamokv.api.receipts import BatchResult
 from dynamokv.contrib.opentelemetry_calls import CALLBACKS, MISSES, TracedClass
 from dynamokv.errors import DynamoKVError
@@ -321,7 +322,5 @@ def _ring_name(store: Any) -> str:
     """The name of the ring; the one in the settings while the store is not open."""
     if store is None:
         return ""
-    with suppress(DynamoKVError):
-        if store._session.opened:
-            return str(store._session.running().state.settings.cluster)
-    return str((store._terms.scope if hasattr(store, "_terms") else store._scope).cluster)
+    internals = Internals(store)
+    return (internals.known_topology() or internals.scope).cluster

@@ -12,7 +12,7 @@ from collections.abc import Hashable
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from dynamokv.errors import DynamoKVError
+from dynamokv.api.internals import Internals
 from dynamokv.util.addresses import is_auto, spelled, split_address
 from dynamokv.util.interrupts import ignoring
 from dynamokv.util.logs import warn_once
@@ -54,27 +54,20 @@ class Adapters:
 
 def is_same_ring(one: Any, other: Any) -> bool:
     """Whether two handles are known to use one ring. It opens neither of them."""
-    rings = _ring_id(one), _ring_id(other)
-    if all(rings):
-        return rings[0] == rings[1]
+    ours, theirs = Internals(one).known_topology(), Internals(other).known_topology()
+    if ours and theirs:
+        return ours.cluster_id == theirs.cluster_id
     return not _places(one).isdisjoint(_places(other))
 
 
-def _ring_id(store: Any) -> bytes | None:
-    with ignoring(DynamoKVError):
-        if store._session.opened and (topology := store._session.running().state.topology):
-            return bytes(topology.cluster_id)
-    return None
-
-
 def _places(store: Any) -> set[Hashable]:
-    """What leads a handle to its ring: its session, its directory and its addresses."""
+    """What leads a handle to its ring: its connection, its directory and its addresses."""
     config = getattr(store, "config", None)  # a bucket has none
-    places: set[Hashable] = {id(store._session)}
+    places: set[Hashable] = {Internals(store).connection_id}
     if directory := getattr(config, "data_dir", None):
         places.add(os.path.realpath(directory))
     own = (getattr(config, name, None) for name in ("address", "advertise"))
     for address in (*own, *getattr(config, "seeds", ()), *getattr(config, "nodes", ())):
         if address and split_address(address)[1] and not is_auto(address):
-            places.add((store._scope.cluster, spelled(address)))
+            places.add((Internals(store).scope.cluster, spelled(address)))
     return places

@@ -9,13 +9,12 @@ A member's object stays valid when its process is restarted.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Sequence
 from typing import Any, Self
 
 from dynamokv.api.calls import Scope
 from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.handles import AsyncClosing, Closing
+from dynamokv.api.internals import HandleWithSession, Internals
 from dynamokv.api.management import (
     AsyncClientRole,
     AsyncManagement,
@@ -24,22 +23,16 @@ from dynamokv.api.management import (
     BlockingManagement,
     BlockingMemberRole,
     MemberRole,
-    checked,
 )
 from dynamokv.api.views import ClientView, NodeView
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.protocol.membership.health.judgement import phase_of
 from dynamokv.protocol.node import MemberNode
-from dynamokv.runtime.process.rate_limits import changed, limit_core
 from dynamokv.runtime.reports import metrics, status
-from dynamokv.testing.session import SimulatedCaller, SimulatedSession
-from dynamokv.testing.simulation.process import Process
-from dynamokv.types import RateLimit
-from dynamokv.util.durations import Duration
-from dynamokv.wire.messages import Management
+from dynamokv.testing.session import SimulatedSession
 
 
-class Participant:
+class Participant(HandleWithSession):
     """Base of all members and clients.
 
     Attributes:
@@ -47,10 +40,8 @@ class Participant:
     """
 
     def __init__(self, session: SimulatedSession, scope: Scope) -> None:
+        super().__init__(session, scope)
         self.session = session
-        # The base classes of the API declare the session of a real process.
-        self._session: Any = session
-        self._scope = scope
 
     @property
     def name(self) -> str:
@@ -78,23 +69,6 @@ class _Async(AsyncManagement, AsyncClosing):
         """Stop the process cleanly. ``Ring.restart`` starts a member again, but not a client."""
         self.session.stop()
 
-    async def _manage(
-        self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
-    ) -> dict[str, Any]:
-        names, seconds = checked(action, names, timeout, **options)
-        lock = self.session.run.lock
-        events = SimulatedCaller(self.session).manage(action, names, seconds, **options)
-        try:
-            while True:
-                with lock:
-                    next(events)
-                await asyncio.sleep(0)
-        except StopIteration as done:
-            return dict(done.value)
-        finally:
-            with lock:
-                events.close()
-
 
 class _Blocking(BlockingManagement, Closing):
     session: SimulatedSession
@@ -108,20 +82,6 @@ class _Blocking(BlockingManagement, Closing):
         """Stop the process cleanly. ``Ring.restart`` starts a member again, but not a client."""
         self.session.stop()
 
-    def _manage(
-        self, action: Management, names: Sequence[str], timeout: Duration | None, **options: Any
-    ) -> dict[str, Any]:
-        names, seconds = checked(action, names, timeout, **options)
-        with self.session.run.lock:
-            events = SimulatedCaller(self.session).manage(action, names, seconds, **options)
-            try:
-                while True:
-                    next(events)
-            except StopIteration as done:
-                return dict(done.value)
-            finally:
-                events.close()
-
 
 class _SimulatedMember(Participant, MemberRole):
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
@@ -133,15 +93,6 @@ class _SimulatedMember(Participant, MemberRole):
         """The member's settings."""
         config: NodeConfig = self.session.config
         return config
-
-    def _limit(
-        self, limit: RateLimit | str | float | None, bucket: str | None, each_client: bool
-    ) -> None:
-        self.session.config = changed(self.config, limit, bucket, each_client)
-        self._apply_limits(self.session.running())
-
-    def _apply_limits(self, process: Process) -> None:
-        limit_core(process.executor, process.watched, self.config)
 
     @property
     def node_id(self) -> str:
@@ -187,7 +138,7 @@ class _SimulatedMember(Participant, MemberRole):
             calls=process.calls.queue,
             counters=counted,
         )
-        return with_own_metrics(found, session, self._scope)
+        return with_own_metrics(found, session, Internals(self).scope)
 
 
 class AsyncSimulatedNode(_SimulatedMember, _Async, AsyncMemberRole):
@@ -208,8 +159,7 @@ class SimulatedNode(_SimulatedMember, _Blocking, BlockingMemberRole):
     def __init__(self, session: SimulatedSession, scope: Scope, config: NodeConfig) -> None:
         super().__init__(session, scope, config)
         self.asynchronous = AsyncSimulatedNode(session, scope, config)
-        session.on_start = self._apply_limits
-        self._apply_limits(session.process)
+        session.apply_limits()
         session.machine.describe = lambda: metrics.document_of(*self._status(), self.metrics())
 
 

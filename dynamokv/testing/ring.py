@@ -22,6 +22,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv import limits
 from dynamokv.api import calls
 from dynamokv.api.handles import Closing
+from dynamokv.api.internals import Internals
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
 from dynamokv.ring.record_plan import due_regions
@@ -369,7 +370,7 @@ class Ring(Closing):
         Raises:
             UsageError: the key or the name of the bucket is invalid.
         """
-        name = (self[0] if bucket is None else self[0].bucket(bucket))._scope.name(key)
+        name = Internals(self[0] if bucket is None else self[0].bucket(bucket)).scope.name(key)
         by_id = {node.session.process.state.node_id: node for node in self._participants.started}
         newest = max((it.session.process.state.ring for it in self.nodes), key=attrgetter("epoch"))
         row, _ = newest.locate(name)

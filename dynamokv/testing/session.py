@@ -43,6 +43,7 @@ from dynamokv.protocol.membership.agreeing.progress import changes
 from dynamokv.ring.record import named
 from dynamokv.runtime.calls.reply_future import ReplyFuture
 from dynamokv.runtime.process import management
+from dynamokv.runtime.process.rate_limits import changed, limit_core
 from dynamokv.runtime.process.readiness import LINKS_GRACE_SECONDS, all_linked
 from dynamokv.runtime.reports import status
 from dynamokv.runtime.threads.thread import ThreadFuture
@@ -214,7 +215,6 @@ class SimulatedSession(Access):
     Attributes:
         process: its current process, or the last one.
         config: the settings of a member.
-        on_start: called with each new process.
     """
 
     def __init__(self, run: LockedCluster, process: Process) -> None:
@@ -224,7 +224,6 @@ class SimulatedSession(Access):
         self.process = process
         self._scheduler = SimulatedScheduler(run, process)
         self.config: Any = None
-        self.on_start: Callable[[Process], None] | None = None
 
     @property
     def opened(self) -> bool:
@@ -254,6 +253,40 @@ class SimulatedSession(Access):
         """Call a function with the process. Raises as ``running`` does."""
         return function(self.running())
 
+    async def manage_async(self, *change: Any, **options: Any) -> dict[str, Any]:
+        """Change the membership, and let virtual time pass until that is done."""
+        lock = self.run.lock
+        events = SimulatedCaller(self).manage(*change, **options)
+        try:
+            while True:
+                with lock:
+                    next(events)
+                await asyncio.sleep(0)
+        except StopIteration as done:
+            return dict(done.value)
+        finally:
+            with lock:
+                events.close()
+
+    def manage(self, *change: Any, **options: Any) -> dict[str, Any]:
+        """Change the membership, and let virtual time pass until that is done."""
+        with self.run.lock, closing(SimulatedCaller(self).manage(*change, **options)) as events:
+            try:
+                while True:
+                    next(events)
+            except StopIteration as done:
+                return dict(done.value)
+
+    def limit_rate(self, limit: Any, bucket: str | None, each_client: bool) -> None:
+        """Change a rate limit in the member's settings, where it survives restarts."""
+        self.config = changed(self.config, limit, bucket, each_client)
+        self.apply_limits()
+
+    def apply_limits(self) -> None:
+        """Give the member's process the rate limits of its settings."""
+        process = self.running()
+        limit_core(process.executor, process.watched, self.config)
+
     def for_threads(self) -> ViewAccess:
         """The access of the blocking view of an asyncio handle."""
         return SimulatedView(self)
@@ -280,8 +313,7 @@ class SimulatedSession(Access):
         """Start a new process on the contents of the disk."""
         self.process = self.run.cluster.start(self.machine)
         self._scheduler = SimulatedScheduler(self.run, self.process)
-        if self.on_start is not None:
-            self.on_start(self.process)
+        self.apply_limits()
         self.run.note(self.name, "started")
 
     def serve(self, seconds: float) -> None:

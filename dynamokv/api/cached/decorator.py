@@ -135,7 +135,7 @@ class CacheDecorator:
             raise UsageError(f"key must be a function of the call's arguments, not {key!r}")
         if name is not None and not (isinstance(name, str) and name):
             raise UsageError(f"name must be text that is not empty, not {name!r}")
-        self._store = store
+        self._store, self._session = store, store._session
         scope = store._scope.atomic(BUCKET, ttl, None).evicting(evict)
         self._scope = scope._replace(serializer=store._scope.serializer)  # with the bucket's type
         self._key = key
@@ -223,14 +223,14 @@ class CacheDecorator:
         # The name of another function may begin with this prefix.
         lengths = 2 * DIGEST_BYTES, 4 * DIGEST_BYTES
         prefix = start.encode(errors="surrogatepass")
-        return clear_cache(self._store._session, self._scope, prefix, lengths)
+        return clear_cache(self._session, self._scope, prefix, lengths)
 
     def _view(self, api: str) -> BaseStore:
         """The store in this API. It has a view only for the one that is not its own."""
         return getattr(self._store, api, self._store)
 
     def _lookup(self, store: BaseStore, key: str) -> Lookup:
-        breaker = Breaker.of(self._store._session)
+        breaker = Breaker.of(self._session)
         return Lookup(store, breaker, self._scope, key, self._claim_ttl_ms, self._wait_seconds_max)
 
 

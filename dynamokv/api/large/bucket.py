@@ -210,6 +210,10 @@ class LargeBucket(AtomicBucket[Any]):
         self.sweep()
         return count
 
+    def incr_existing(self, key: Key, delta: int) -> int | None:
+        """``incr`` that creates no key, and returns None for a missing one."""
+        return self._run(calls.increment_existing(self._scope, key, delta))
+
     def keys_to_delete(self, prefix: Key = "") -> Iterator[Key]:
         """``keys``, and those that other processes may still read: a key that has expired by this
         clock, or that a clear has not deleted yet."""

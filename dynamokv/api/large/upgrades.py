@@ -13,9 +13,9 @@ import math
 from contextlib import suppress
 from typing import Any, Final
 
-from dynamokv.api.calls import Call
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.large.heads import PARTS_BUCKET
+from dynamokv.api.waiting import pause
 from dynamokv.errors import Overloaded, QuorumError, UpgradeRequired
 from dynamokv.wire.messages.features import Feature
 
@@ -67,8 +67,4 @@ def _ask(store: Any) -> bool | None:
             store.bucket(PARTS_BUCKET).wait("unused", None)
         except UpgradeRequired:
             return False
-        store._run(_pause())
-
-
-def _pause() -> Call[None]:
-    yield PAUSE_SECONDS
+        store._run(pause(PAUSE_SECONDS))

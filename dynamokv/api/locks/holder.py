@@ -46,6 +46,7 @@ class Holder(Handle, abc.ABC):
         self._store = store
         self._session = store._session
         self._terms = terms_of(store._scope, name, ttl)
+        self._scope = self._terms.scope  # for ``Internals``
         self._on_lost = on_lost
         self._lease: Lease | None = None
         # By scheduler, because a forked child must not wait behind the leases of its parent.

@@ -11,6 +11,7 @@ from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.protocol.coordinator.batch import group
 from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.management import manage
 from dynamokv.runtime.reports.owners import RunningProcess
 
 T = TypeVar("T")
@@ -140,3 +141,7 @@ class BlockingAccess(Access):
     @abc.abstractmethod
     def run(self, function: Callable[[Runtime], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine function with the runtime on its loop, and wait for the result."""
+
+    def manage(self, *change: Any, **options: Any) -> dict[str, Any]:
+        """Change the membership, and wait for it. The arguments are those of ``manage``."""
+        return self.run(lambda runtime: manage(runtime, *change, **options))

@@ -37,6 +37,7 @@ from dynamokv.errors import ClosedError, DynamoKVError, ForkedError, ReadFailed,
 from dynamokv.runtime.calls.observer import SLOW_SECONDS
 from dynamokv.runtime.latency import Latencies
 from dynamokv.runtime.process.loop import Runtime
+from dynamokv.runtime.process.management import manage
 from dynamokv.runtime.servers.detection import at_exit, is_web_server
 from dynamokv.runtime.shutdown import stopping
 from dynamokv.runtime.system import switch_interval
@@ -435,6 +436,10 @@ class ProcessSession(BlockingAccess):
             if isinstance(reply, BaseException):
                 raise reply
         return replies
+
+    async def manage_async(self, *change: Any, **options: Any) -> dict[str, Any]:
+        """``manage`` for a task."""
+        return await manage(self.here(), *change, **options)
 
     def here(self) -> Runtime:
         """The runtime, for a coroutine of its own event loop."""

@@ -18,6 +18,7 @@ import cbor2
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, Scope
+from dynamokv.api.internals import Internals
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.exchange.entries import bucket_scope, entry_of
 from dynamokv.backup.pace import Pacer
@@ -73,7 +74,7 @@ def export_to(
     if format not in FORMATS:
         raise UsageError(f"format must be {' or '.join(FORMATS)}, not {format!r}")
     encode, types = (_json_line, JSON_TYPES) if format == "jsonl" else (cbor2.dumps, CBOR_TYPES)
-    pace, prefixes, written = Pacer(store, share), _prefixes(store._scope, bucket), 0
+    pace, prefixes, written = Pacer(store, share), _prefixes(Internals(store).scope, bucket), 0
     try:
         for finished, prefix in enumerate(prefixes):
             rows = RingRows(store, pace)

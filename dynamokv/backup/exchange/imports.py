@@ -16,6 +16,7 @@ from typing import BinaryIO, Final, cast
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
+from dynamokv.api.internals import Internals
 from dynamokv.backup.creation import Progress, Report
 from dynamokv.backup.exchange import cbor_reader, csv_reader, json_reader
 from dynamokv.backup.exchange.entries import bucket_scope, row_of
@@ -94,7 +95,7 @@ def import_from(
         return Restored("", copied.written, copied.kept, copied.expired)
     if format not in _READERS:
         raise UsageError(f"format must be one of {', '.join(IMPORT_FORMATS)}, not {format!r}")
-    scope, defaults, count = store._scope, {"bucket": bucket, "atomic": atomic}, 0
+    scope, defaults, count = Internals(store).scope, {"bucket": bucket, "atomic": atomic}, 0
     bucket_scope(scope, bucket, atomic)  # a wrong name is no fault of the first entry
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
     head = b""

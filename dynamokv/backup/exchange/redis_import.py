@@ -16,6 +16,7 @@ from typing import Final
 
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
+from dynamokv.api.internals import Internals
 from dynamokv.backup.creation import Report
 from dynamokv.backup.exchange.entries import bucket_scope, row_of
 from dynamokv.backup.exchange.layouts import adapter_of
@@ -92,7 +93,7 @@ def import_redis(
         BackupError: the server cannot be reached, or refuses a command.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
-    scope, defaults = store._scope, {"bucket": bucket, "atomic": atomic}
+    scope, defaults = Internals(store).scope, {"bucket": bucket, "atomic": atomic}
     bucket_scope(scope, bucket, atomic)  # a wrong name is refused even if there are no keys
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
     adapters: Counter[str] = Counter()

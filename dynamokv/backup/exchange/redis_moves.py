@@ -21,10 +21,10 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, Scope
+from dynamokv.api.internals import Internals
 from dynamokv.api.large import heads
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.large.upgrades import is_upgraded
-from dynamokv.api.values import CBOR
 from dynamokv.backup.creation import SHARE, Progress, Report
 from dynamokv.backup.exchange.entries import NO_TTL
 from dynamokv.backup.exchange.layouts import (
@@ -221,11 +221,11 @@ def _caches(prefixes: Iterable[bytes | None]) -> list[Layout]:
 
 def _scope(store: BlockingStore, layout: Layout) -> Scope:
     """The adapter's bucket. The serializer of the caller's handle does not count."""
-    return store._scope.atomic(layout.bucket, None, None)._replace(serializer=CBOR, ttl_ms=0)
+    return Internals(_bucket(store, layout)).scope
 
 
 def _bucket(store: BlockingStore, layout: Layout) -> AtomicBucket[Any]:
-    return AtomicBucket(store._run, _scope(store, layout), store._session)
+    return Internals(store).adapter_bucket(layout.bucket)
 
 
 def _names(layouts: set[Layout]) -> list[str]:

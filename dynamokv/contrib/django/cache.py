@@ -50,17 +50,16 @@ from django.core.signing import JSONSerializer
 from django.utils.module_loading import import_string
 
 from dynamokv import limits
-from dynamokv.api.atomic import calls as atomic_calls
-from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key
-from dynamokv.api.host import HostNode
+from dynamokv.api.host import actual_handle
+from dynamokv.api.internals import Internals
 from dynamokv.api.large import encoding
 from dynamokv.api.large.bucket import NOT_HERE, LargeBucket, set_all, warn_uncached
 from dynamokv.api.large.upgrades import is_upgraded
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.session import HITS_IN_A_ROW
-from dynamokv.api.values import CBOR, Unencoded
+from dynamokv.api.values import Unencoded
 from dynamokv.config.parsing import cache_timeout, flag
 from dynamokv.contrib.django import checks, mistakes, patterns, process, sessions
 from dynamokv.contrib.django.locks import CacheLock
@@ -128,8 +127,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         ``publish``. Read it for each use, because it is another one in tests, and a client in a
         command while the member of its host does not run.
         Raises the errors of ``join`` or ``connect`` if the store cannot be opened."""
-        store = self._source.store(hurried=lambda: False)
-        return store._actual() if isinstance(store, HostNode) else store
+        return actual_handle(self._source.store(hurried=lambda: False))
 
     @property
     def _bucket(self) -> LargeBucket:
@@ -302,7 +300,7 @@ class DynamoCache(BaseCache):  # type: ignore[misc]  # Django has no annotations
         missing = ValueError(one_line(f"Key '{key}' not found"))
         if self._encoding.keeps_integers:
             try:
-                total = bucket._run(atomic_calls.increment_existing(bucket._scope, name, delta))
+                total = bucket.incr_existing(name, delta)
             except UsageError:
                 pass  # Nothing was applied. Python can add what the ring cannot, such as floats.
             else:
@@ -602,9 +600,7 @@ def bucket_name(key_prefix: str) -> str:
 def _bucket_of(store: BlockingStore, key_prefix: str, splits: bool | None = None) -> LargeBucket:
     """The bucket of a ``KEY_PREFIX``. The serializer and the ttl of a handle that the application
     lends do not count."""
-    name = bucket_name(key_prefix)
-    scope = store._scope.atomic(name, None, None)._replace(serializer=CBOR, ttl_ms=0)
-    bucket = AtomicBucket[Any](store._run, scope, store._session)
+    bucket = Internals(store).adapter_bucket(bucket_name(key_prefix))
     return LargeBucket(bucket, lambda: is_upgraded(store) if splits is None else splits)
 
 

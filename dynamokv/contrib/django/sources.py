@@ -25,8 +25,8 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.client import CONNECT_SECONDS, Client
 from dynamokv.api.handles import ThreadHandle
 from dynamokv.api.host import member_of_host
+from dynamokv.api.internals import LazyOpening, lazy_opening
 from dynamokv.api.node import Node
-from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.config import ClientConfig, NodeConfig, client_of
 from dynamokv.config.url import is_url, load, timeout_of, with_one_timeout
 from dynamokv.contrib import boot
@@ -176,9 +176,9 @@ class Configured(Source):
         self.handle: Client | Node = (
             member_of_host(config, timeout)
             if isinstance(config, NodeConfig)
-            else Client._lazy(config, timeout, url.key_of(config, timeout))
+            else url.lazy_client(config, timeout)
         )
-        self._session = cast("LazySession", self.handle._session)
+        self._opening = cast("LazyOpening", lazy_opening(self.handle))
         has_peers = isinstance(config, NodeConfig) and config.shared is True and bool(config.seeds)
         self._lacks_entry = has_peers and process.lacks_entry()
         if self._lacks_entry:
@@ -196,30 +196,30 @@ class Configured(Source):
         boot.serve(self.handle)
 
     def _is_open(self) -> bool:
-        return self._session.opened
+        return self._opening.opened
 
     def status(self) -> dict[str, Any]:
         """Only a new worker waits for its store."""
-        if not self._is_isolated() and not self._session.opened:
-            left = max(0.0, self._began.get() + PROBE_SECONDS - time.monotonic())
-            if not self._session.wait_until_open(left):
-                raise JoinTimeout("the cache is still connecting to its ring")
+        if not self._is_isolated() and not self._opening.opened:
+            self._wait_until(self._began.get() + PROBE_SECONDS)
         return super().status()
 
     def _store(self, hurried: Callable[[], bool]) -> BlockingStore:
-        if not self._session.opened:
+        if not self._opening.opened:
             if process.may_run_member(getattr(self.handle.config, "server", None)):
                 self._start()
             since = self._began.get() if hurried() else time.monotonic()
-            left = max(0.0, since + self._timeout + GRACE_SECONDS - time.monotonic())
             try:
-                if not self._session.wait_until_open(left):
-                    raise JoinTimeout("the cache is still connecting to its ring")
+                self._wait_until(since + self._timeout + GRACE_SECONDS)
             except JoinTimeout as error:
                 if not self._lacks_entry:
                     raise
                 raise JoinTimeout(f"{error}. Also {NO_ENTRY}") from None
         return self.handle
+
+    def _wait_until(self, deadline: float) -> None:
+        if not self._opening.wait_until_open(max(0.0, deadline - time.monotonic())):
+            raise JoinTimeout("the cache is still connecting to its ring")
 
 
 _sources: Final[list[tuple[object, Source]]] = []

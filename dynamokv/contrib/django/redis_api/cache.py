@@ -14,8 +14,8 @@ from typing import Any, Final
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, default_key_func, get_key_func
 
 from dynamokv import limits
-from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Key
+from dynamokv.api.internals import Internals
 from dynamokv.api.large.updates import NO_VALUE, UNCHANGED, change_entry
 from dynamokv.config.parsing import cache_timeout
 from dynamokv.contrib.django import cache as plain
@@ -261,7 +261,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
                 step = whole_number("delta", delta) if isinstance(delta, (str, bytes)) else delta
                 if ignore_key_check:
                     return bucket.incr(name, step)
-                total = bucket._run(atomic_calls.increment_existing(bucket._scope, name, step))
+                total = bucket.incr_existing(name, step)
             except UsageError:
                 pass  # Nothing was applied. Python can add what the ring cannot, such as floats.
             else:
@@ -355,7 +355,7 @@ class DjangoRedisCache(SetMethods, HashMethods, SortedSetMethods):
 
     def _expire_at(self, key: str, seconds: float, version: int | None) -> bool | None:
         with self._ignoring(key):
-            now = self._bucket._scope.clock.wall_ms() / 1000
+            now = Internals(self._bucket).clock.wall_ms() / 1000
             return super().touch(key, seconds - now, version)
         return None
 

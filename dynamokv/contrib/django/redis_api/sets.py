@@ -15,7 +15,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
 
-from dynamokv.api.calls import Call
+from dynamokv.api.internals import Internals
 from dynamokv.api.large.updates import change_entry
 from dynamokv.contrib.django.patterns import Pattern
 from dynamokv.contrib.django.redis_api.errors import command
@@ -46,10 +46,6 @@ _random = random.SystemRandom()
 
 class _MembersClaimed(Exception):
     """A change has to wait for the claims that are its arguments."""
-
-
-def _pause() -> Call[None]:
-    yield POLL_SECONDS
 
 
 class SetMethods(CollectionCache):
@@ -233,11 +229,11 @@ class SetMethods(CollectionCache):
             try:
                 return self._change(SET, key, version, checked)
             except _MembersClaimed as claimed:
-                now = self._bucket._scope.clock.monotonic()
+                now = Internals(self._bucket).clock.monotonic()
                 for token in claimed.args:
                     if now - since.setdefault(token, now) >= CLAIM_SECONDS:
                         overdue.add(token)
-            self._bucket._run(_pause())
+            Internals(self._bucket).sleep(POLL_SECONDS)
 
     def _loaded(self, members: Iterable[Any]) -> set[Any]:
         return set(map(self._encoding.load, members))

@@ -1,0 +1,148 @@
+"""The internal interface of a handle: what the rest of this package may do beyond the public API.
+
+A *handle* is an object that an application holds: a member, a client, a bucket or a lock. Its
+*session* is its connection to the ring. Adapters, commands, backups and the simulator use neither a
+handle's private names nor its session, so ``api/`` is free to change both. This module is no part
+of the public API.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Protocol, TypeVar, cast
+
+from dynamokv.api import listing, record_reads, waiting
+from dynamokv.api.atomic.blocking import AtomicBucket
+from dynamokv.api.calls import Call, Key, Scope
+from dynamokv.api.handles import BaseStore
+from dynamokv.api.large.calls import LargeEntries
+from dynamokv.api.management import BlockingManagement
+from dynamokv.api.sessions.access import Access, BlockingAccess
+from dynamokv.api.sessions.lazy import LazySession
+from dynamokv.api.values import CBOR
+from dynamokv.errors import DynamoKVError
+from dynamokv.ring.record import RingRecord
+from dynamokv.util.interrupts import ignoring
+from dynamokv.wire.messages import Management
+
+T = TypeVar("T")
+
+
+class Internals:
+    """Wraps a handle, and opens nothing.
+
+    A ``Call`` is a generator that yields requests and receives their replies. It does nothing until
+    it is passed to ``run``. A *name* is a key with the prefix of its bucket, as it is stored.
+
+    Attributes:
+        scope: the handle's immutable options, such as its bucket, serializer and timeout.
+        clock: the handle's clock, which shows virtual time in a simulated ring.
+        connection_id: equal for a member or client and its buckets.
+    """
+
+    def __init__(self, handle: BaseStore) -> None:
+        self._handle, self._session = handle, handle._session
+        self.scope, self.clock = handle._scope, handle._scope.clock
+        self.connection_id = id(self._session)
+
+    # --- for any handle; these never wait ---------------------------------------------------------
+
+    def is_open(self) -> bool:
+        """Whether the next call has a connection."""
+        return self._session.opened
+
+    def allows_threads(self) -> bool:
+        """Whether calls may run on further threads. A simulated ring has only one."""
+        return isinstance(self._session, BlockingAccess)
+
+    def known_topology(self) -> RingRecord | None:
+        """The ring's id, name and members; None unless the handle is open and usable."""
+        with ignoring(DynamoKVError):
+            return self._session.running().state.ring.topology if self.is_open() else None
+        return None
+
+    # --- for blocking handles ---------------------------------------------------------------------
+
+    def topology(self) -> RingRecord:
+        """The ring's id, name and members. Opens the handle, or raises why that fails."""
+        topology = self._session.running().state.ring.topology
+        assert topology is not None, "a handle is open once it knows the topology"
+        return topology
+
+    def run(self, call: Call[T]) -> T:
+        """Send the requests of a call, and return its result."""
+        return cast("T", self._handle._run(call))
+
+    def sleep(self, seconds: float) -> None:
+        """Let time pass on ``clock``."""
+        self.run(waiting.pause(seconds))
+
+    def adapter_bucket(self, name: Key) -> AtomicBucket[Any]:
+        """An atomic bucket that ignores the handle's serializer and ttl. An adapter stores the same
+        bytes, whichever handle the application lends it."""
+        scope = self.scope.atomic(name, None, None)._replace(serializer=CBOR, ttl_ms=0)
+        return AtomicBucket(self._handle._run, scope, self._session)
+
+    def bucket_prefixes(self, keys_max: int, page_ms: int) -> set[bytes]:
+        """The prefixes of the buckets that ``keys_max`` keys show, with a timeout for each page."""
+        scope = self.scope._replace(budget_ms=page_ms)
+        return self.run(listing.bucket_prefixes(self._session, scope, keys_max))
+
+    def leave(self, member: str, timeout: float | None) -> None:
+        """Let any running member leave the ring. A member's public ``leave`` takes no name."""
+        cast("BlockingManagement", self._handle)._manage(Management.LEAVE, [member], timeout)
+
+    # --- stored records, for backups and commands -------------------------------------------------
+
+    def read_records(
+        self, names: list[bytes], level: int, *, sealed: bool = False
+    ) -> Call[dict[bytes, tuple[bytes, bytes]]]:
+        """The undecoded record of each name with all its siblings, ``b""`` for none. If ``sealed``,
+        it comes with the checksum that a write needs to use its context."""
+        return record_reads.read_records(self._session, self.scope, names, level, sealed=sealed)
+
+    def write_batches(self, names: list[bytes], sizes: list[int]) -> list[list[bytes]]:
+        """Split names, whose values have these sizes, into batches for one write request each."""
+        return [[names[at] for at in it] for it in self._session.group(names, sizes, writes=True)]
+
+    def large_entries(self) -> LargeEntries:
+        """The calls for values that are stored in several parts."""
+        return LargeEntries(self._session, self.scope)
+
+
+class LazyOpening(Protocol):
+    """Controls when a handle opens that would otherwise open at its first call."""
+
+    @property
+    def opened(self) -> bool:
+        """Whether the next call has a connection."""
+
+    def open_soon(self) -> object:
+        """Make one attempt to open, in the background."""
+
+    def keep_open(self) -> None:
+        """Open in the background, and retry until that succeeds."""
+
+    def wait_until_open(self, seconds: float) -> bool:
+        """Open, and return False if that takes longer than ``seconds``."""
+
+
+def lazy_opening(store: object) -> LazyOpening | None:
+    """None for any object but a handle that opens at its first call."""
+    session = getattr(store, "_session", None)
+    return session if isinstance(session, LazySession) else None
+
+
+class HandleWithSession(BaseStore):
+    """Base of the handles that are defined outside ``api/``, which are the simulator's.
+
+    Args:
+        session: does all their work. Beside the methods of ``Access``, it needs ``view``,
+            ``manage``, ``manage_async`` and, for a member, ``limit_rate``.
+    """
+
+    def __init__(self, session: Access, scope: Scope) -> None:
+        self._session: Any = session  # the other base classes declare that of a real process
+        self._scope = scope
+
+    def _limit(self, limit: object, bucket: str | None, each_client: bool) -> None:
+        self._session.limit_rate(limit, bucket, each_client)
