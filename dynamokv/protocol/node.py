@@ -47,8 +47,7 @@ from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.protocol.extensions.paxos.acceptor import on_promise_stored
 from dynamokv.protocol.extensions.paxos.dispatch import REQUESTS, AtomicCoordinator
 from dynamokv.protocol.extensions.paxos.operation import AtomicState
-from dynamokv.protocol.fast_path.reads import FastHandler, FastPath
-from dynamokv.protocol.fast_path.roles import ShortPath
+from dynamokv.protocol.fast_path.dispatch import FastHandler, FastPath
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
@@ -129,17 +128,10 @@ class MemberNode:
         self.state = state
         self.pending = pending = PendingRequests(state)
         self.retransmission = Retransmission(pending)
-        self.fast_path = FastPath(state, pending)
-        self.short_path = short_path = ShortPath(self.fast_path, atomic := AtomicState(state))
-        self.atomic = AtomicCoordinator(self.fast_path, atomic, short_path.begin)
-        self._usual: dict[type[Any], Callable[[Origin, Any], list[Effect] | None]] = {
-            m.GetRequest: self.fast_path.get,
-            **dict.fromkeys((m.PutRequest, *REQUESTS), short_path.begin),
-        }
+        self.atomic = AtomicCoordinator(pending, AtomicState(state))
+        self.fast_path = FastPath(pending, self.atomic)
         self._pings = Pings(state)
         self._served: dict[type[Any], FastHandler] = {}
-        self.fast_path.messages |= self.atomic.fast_handlers(self.fast_path.answer)
-        self.fast_path.messages |= short_path.handlers
         self.reach = reach = Reachability(state)
         self.collector = collector = TombstoneCollector(state, pending)
         mark_table, greet = MarkTable(state.reader), collector.gossip.greet
@@ -271,7 +263,7 @@ class MemberNode:
     def step(self, event: Event) -> list[Effect]:
         if type(event) is e.Written:
             me, stored = self.state.node_id, _new(m.Replicated, event)
-            if self._steady and (effects := self.short_path.count(me, stored)) is not None:
+            if self._steady and (effects := self.fast_path.on_stored(me, stored)) is not None:
                 return effects
         elif type(event) is e.Received:
             return self.receive(*event)
@@ -288,12 +280,10 @@ class MemberNode:
             effects = self.eviction.see(e.LOCAL, ticket, message)
             if effects is not None:
                 return effects
-        begin = self._usual.get(kind)
-        if kind is not m.AtomicRequest or message.action == READ:
-            if kind in self._reads and (effects := self.read_leases.read(origin, message)):
-                return effects
-            if kind is m.AtomicRequest:
-                begin = self.atomic.read
+        is_read = kind in self._reads and (kind is not m.AtomicRequest or message.action == READ)
+        if is_read and (effects := self.read_leases.read(origin, message)):
+            return effects
+        begin = self.fast_path.requests.get(kind)
         if self._steady and begin and (effects := begin(origin, message)):
             is_plain = not (state.dots.has_new_actor or state.hybrid.needs_ceiling)
             return effects if is_plain else self._after_event(effects)
@@ -336,7 +326,7 @@ class MemberNode:
         if proposal.caller != state.node_id:
             state.load.queue_delay.passed_on(peer, proposal.caller)
         else:
-            self.short_path.on_proposal(proposal, propose)
+            self.fast_path.on_proposal(proposal, propose)
         return self.receive(proposal.caller, propose)
 
     def _on_relay(self, peer: bytes, relay: AnyRelay) -> list[Effect]:
@@ -451,7 +441,9 @@ class MemberNode:
                 return self.pending.retries.on_failed(origin.id, call)
             return [e.answer(origin, failed)]
         if type(request) in REQUESTS:
-            return self.atomic.begin(origin, request, is_steady=self._steady)
+            return self.atomic.begin(
+                origin, request, self.fast_path.submit_for if self._steady else None
+            )
         if type(request) in (m.Scan, m.ReadPage):
             return self.scans.begin(origin, request)
         if type(request) is ClearRequest:

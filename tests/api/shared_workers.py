@@ -89,7 +89,7 @@ def runner(workers: list[Worker]) -> Worker:
 
 def sockets_of(folder: Path) -> tuple[Path, Path]:
     """A shared member's socket, and the one for direct calls. They are in its data directory only
-    if that has a short path."""
+    if that has a fast path."""
     place = SharedDirectory(dynamokv.NodeConfig(data_dir=folder, shared="attach"))
     place.leave()
     return place.socket, place.direct_socket

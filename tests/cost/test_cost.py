@@ -10,11 +10,11 @@ from tests.cost.requests import REQUESTS
 
 CALLS_MAX = {
     "core: get": 25,
-    "core: put": 41,
+    "core: put": 40,
     "core: fetch": 7,
     "core: replicate": 9,
     "core: get for a client": 29,
-    "core: put for a client": 45,
+    "core: put for a client": 44,
     "core: atomic write": 54,
     "core: increment": 58,
     "core: atomic read": 38,
@@ -25,15 +25,15 @@ CALLS_MAX = {
     "store: write": 30,
     "store: write in company": 15,
     "member: get": 59,
-    "member: put": 94,
+    "member: put": 93,
     "member: get in company": 24,
     "member: put in company": 33,
     "ring: atomic write": 207,
-    "ring: atomic write, forwarded": 260,
-    "ring: increment, forwarded": 262,
+    "ring: atomic write, forwarded": 259,
+    "ring: increment, forwarded": 261,
     "ring: atomic read": 112,
     "ring with leases: atomic write": 220,
-    "ring with leases: atomic write, forwarded": 273,
+    "ring with leases: atomic write, forwarded": 272,
     "ring with leases: atomic read": 54,
 }
 """Calls of Python functions. ``python -m tests.cost`` also reports bytecodes, which have no bound:

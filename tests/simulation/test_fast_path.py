@@ -1,4 +1,4 @@
-"""A ring whose usual requests take the short path is the ring that it would be without one."""
+"""A ring whose usual requests take the fast path is the ring that it would be without one."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dynamokv.protocol.fast_path.reads import FastPath
+from dynamokv.protocol.fast_path import get
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.plan import Plan, draw, draw_for_leases
 from tests.simulation.campaign.run import play
@@ -36,20 +36,20 @@ def test_both_ways_are_one_run_with_atomic_keys_under_leases() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("fast_path", [True, False])
 def test_a_difference_is_found_and_shown(monkeypatch: pytest.MonkeyPatch, fast_path: bool) -> None:
-    get = FastPath.get
+    start = get.start
 
-    def asks_another_peer(self: FastPath, *arguments):
-        self.state.requests.read_turn += 1
-        return get(self, *arguments)
+    def asks_another_peer(quorums, *arguments):
+        quorums.state.requests.read_turn += 1
+        return start(quorums, *arguments)
 
-    monkeypatch.setattr(FastPath, "get", asks_another_peer)
+    monkeypatch.setattr(get, "start", asks_another_peer)
     lines, findings = trace_of(
         Plan(seed=33, seconds=SECONDS, both_paths=True, fast_path=fast_path, heals=False)
     )
-    assert [finding.rule for finding in findings] == [Rule.SHORT_PATH]
-    before, _, parted = "\n".join(lines).partition("with the short path:\n")
-    short, _, full = parted.partition("without it:\n")
+    assert [finding.rule for finding in findings] == [Rule.FAST_PATH]
+    before, _, parted = "\n".join(lines).partition("with the fast path:\n")
+    fast, _, full = parted.partition("without it:\n")
     assert "is asked" in before
-    assert "Fetch" in short
+    assert "Fetch" in fast
     assert "Fetch" in full
-    assert short.splitlines()[0] != full.splitlines()[0]
+    assert fast.splitlines()[0] != full.splitlines()[0]

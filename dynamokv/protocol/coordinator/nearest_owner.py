@@ -1,6 +1,6 @@
 """The nearest owner: a request for atomic keys whose coordinator is far begins at a near owner.
 
-That owner serves it as a request of its own application. So a write takes the short path, and a
+That owner serves it as a request of its own application. So a write takes the fast path, and a
 read needs no coordinator: one round trip between regions, in place of two::
 
     client          near owner              coordinator         third owner

@@ -1,7 +1,7 @@
 """The steps of every write at its coordinator: admit, replicate, acknowledge.
 
 Ordinary keys, sets and atomic keys differ only in how they make their records, and in whose answers
-count. So do the short and the general path. A rule for all writes belongs here.
+count. So do the fast and the general path. A rule for all writes belongs here.
 """
 
 from __future__ import annotations

@@ -1,33 +1,28 @@
-"""The short path: the usual write, of ordinary and of atomic keys, in one round trip.
+"""The fast path: serves the usual requests of a healthy ring with half the CPU time.
 
-A write is usual if all owners of its keys are healthy, and two of them are its quorum. An ordinary
-put must have no context. The coordinator of atomic keys must know them, and change them.
+A request is *usual* if this member is one of the two or three owners (replicas) of its keys, all of
+them are healthy, and its quorum is two. Such a request needs no hints, retries or read repair. So
+it starts as a small object that understands only the answers that it expects.
 
-Any owner coordinates an ordinary put, and counts the answers of the others. An atomic key has one
-coordinator. If the caller is at another owner, all owners answer that member, and the coordinator
-keeps nothing::
+Everything else is left to the *general path*, the operations of ``coordinator/`` and
+``extensions/paxos/``, in one of two ways:
 
-    caller's member             coordinator                 third owner
-    Submit              ->      decides, and logs
-    logs                <-      SubmittedAccept            ->      logs
-                        <-      Replicated
-                        <-------------------------------    Replicated
+- A handler returns ``None``, before the request has had any effect.
+- A request under way meets an unexpected event: another answer, a timer, a lost link or a new
+  topology. The table of pending requests then calls its ``full()``, which returns the general
+  operation at the same stage.
 
-``roles.py`` has one function for each step of the caller's member and of the coordinator. An owner
-stores a write in the same way on both paths (``replica.supersede``).
+Both paths give the same records and answers, and tests and simulations compare them. So that they
+cannot diverge, rules about owners, versions and load are called here, and defined elsewhere.
 
-Rules:
-    - A write that is not usual is left to the general path before it has had any effect.
-    - A write under way expects only confirmations. At any other event it goes on as a general
-      operation (``write.py``). So it does when its deadline comes near, which the periodic sweep of
-      ``coordinator/pending.py`` finds.
-    - Both paths give the same records and answers. Tests and simulations compare the two.
-    - No rule about owners, versions or load is repeated here. Each is called where it is defined,
-      so that the paths cannot diverge.
-    - Paxos is unchanged: the write is decided when the coordinator and one more owner have stored
-      it. An owner serves a ``SubmittedAccept`` as an ``Accept`` of the caller's member.
-    - That member then waits for the holders of read leases. It is an owner, so it is their grantor.
-      For a holder that goes without it, the other owners wait, the coordinator among them
-      (``extensions/leases/confirmations.py``).
-    - The coordinator serves any other submitted write on the general path, and answers it itself.
+=====================  ===================================================================
+``dispatch.py``        ``FastPath``: the tables of handlers, which are all the router sees
+``quorum_of_two.py``   which owners qualify, and the counting of their answers
+``get.py``             a get of ordinary keys
+``put.py``             a put of ordinary keys
+``atomic_routing.py``  chooses this member's role in a request for atomic keys:
+``atomic_read.py``     it reads,
+``atomic_write.py``    it coordinates a write,
+``submitted.py``       or it counts the answers to a write that another owner coordinates
+=====================  ===================================================================
 """

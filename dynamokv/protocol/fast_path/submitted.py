@@ -1,10 +1,21 @@
-"""The general path of a submitted write: the caller's member counts whatever the owners answer.
+"""A submitted write: another owner proposes it, and this member counts the acceptors' answers.
 
-Rules:
-    - If it answers without having stored the write, it first drops its own copies.
-    - A write that was proposed, and cannot reach its majority, goes back to its caller as
-      ``REPEAT``. A slow disk is no reason for that: many later writes could crowd out its token.
-    - The caller's member takes the credit of both other owners, because it gets their answers.
+An atomic key is a register that its owners (replicas) decide by Paxos, and its *coordinator* is the
+owner that proposes. If the caller is at another owner, that member acts as the Paxos learner, which
+saves the way back through the coordinator::
+
+    this member                 coordinator                 third owner
+    Submit              ->      proposes, and logs
+    logs                <-      SubmittedAccept     ->      logs
+                        <-      Replicated
+                        <-------------------------------    Replicated
+
+The write is decided when the coordinator and one more owner have stored it. The reply then waits
+until no cache under this member's read leases has an older value. A coordinator that cannot propose
+at once runs both phases of Paxos, and replies itself.
+
+The write starts as a ``FastSubmission``, which expects only the messages above. At any other event,
+a ``SubmittedWrite`` takes over.
 """
 
 from __future__ import annotations
@@ -15,21 +26,22 @@ from typing import Any, Final
 
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Send
 from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.write_path import acknowledge
-from dynamokv.protocol.fast_path.reads import MAJORITY, Owners
+from dynamokv.protocol.fast_path.quorum_of_two import MAJORITY, FastQuorums, FastWrite, Owners
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import FailedCode, Message, Replicated, Siblings
-from dynamokv.wire.messages.atomic import Nack
-from dynamokv.wire.messages.submissions import SubmittedAccept, answer_to
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack
+from dynamokv.wire.messages.submissions import SubmittedAccept, answer_to, submit_of
 from dynamokv.wire.stored.keys import is_lock_row
 
-_new: Final = tuple.__new__
+_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
 OWN_DISK_SECONDS: Final = 0.02
-"""How long a decided write waits for the disk of the caller's member, if that holds read leases.
-Its next read of the key is local only if it has waited."""
+"""How long a decided write waits for this member's disk, if this member holds read leases. Its next
+read of the key is local only if it has waited."""
 
 LOST_SECONDS: Final = 1.0
 """A proposal that has not come this long after the third owner's answer is lost."""
@@ -37,51 +49,115 @@ LOST_SECONDS: Final = 1.0
 _LOST: Final = "the coordinator's proposal was lost"
 
 
-def await_owners(
-    state: NodeState, write: Any, propose: Any, others: Sequence[NodeId]
+class FastSubmission(FastWrite):
+    """A submitted write while all goes well. ``FastQuorums`` counts the answers into ``yes``."""
+
+    is_light = True  # no answer to it causes background work
+    proposal: SubmittedAccept | None = None
+
+    def start(self, pending: PendingRequests[NodeState], coordinator: NodeId) -> list[Effect]:
+        """Send the write to its coordinator."""
+        state = pending.state
+        id = pending.enter(self, (coordinator,), self.size)
+        self.coordinator, self.version, self.yes = coordinator, state.ring.version, []
+        state.load.retries.earn()  # each request pays for a fraction of a retry
+        submit: Effect = _new(Send, (coordinator, submit_of(id, self.version, self.request)))
+        # Queued notices about read leases travel in the same frame.
+        notices = state.leases.messages_with_write((coordinator,)) if state.leases.untold else ()
+        return [submit, *notices]
+
+    def full(self, state: NodeState) -> SubmittedWrite:
+        """The general operation that takes over."""
+        return SubmittedWrite.from_fast(self)
+
+
+def on_proposal(
+    quorums: FastQuorums, proposal: SubmittedAccept, accept: Accept | AcceptAll
+) -> None:
+    """The coordinator has proposed a write that this member has submitted, so all owners will
+    answer. ``accept`` is the plain Accept for which the proposal stands."""
+    state, write = quorums.state, quorums.pending.operations.get(proposal.id)
+    if (
+        type(write) is FastSubmission
+        and not write.proposal
+        and (others := [*quorums.healthy_others[write.owners]])
+    ):
+        others.remove(write.coordinator)
+        write.proposal, write.asked = proposal, write.owners
+        write.sent = _await_owners(state, write, accept, others)
+        write.reply = answer_to(write.origin.id, write.request, proposal)
+        cached = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
+        written = cached, proposal.records, write.yes, write.owners, False, True
+        write.written = _new(AcknowledgedRecords, written)
+    elif type(write := quorums.pending.full_operation(proposal.id)) is SubmittedWrite:
+        write.on_proposal(state, proposal, accept)
+
+
+def _await_owners(
+    state: NodeState,
+    write: FastSubmission | SubmittedWrite,
+    accept: Accept | AcceptAll,
+    others: Sequence[NodeId],
 ) -> list[Effect]:
-    """Take the credit of the further owners that a coordinator has asked, about halfway between the
-    start of a write and now. Returns the questions, as if this member had sent them."""
-    size = sum(map(len, propose.records), MESSAGE_BYTES)
+    """Account for the Accept as if this member had sent it, because it gets the answers: take
+    flow-control credit from ``others``, and return the messages, for retransmission."""
+    size = sum(map(len, accept.records), MESSAGE_BYTES)
+    sent_at = (write.began + state.clock.monotonic()) / 2  # an estimate
     # Without a deadline, a proposal that the coordinator's link has lost does not make the third
     # owner pass for silent, and any later answer returns its credit.
-    question = size, (write.began + state.clock.monotonic()) / 2, -inf
-    state.load.credit.take_from(others, write.id, question, fetches=False)
+    state.load.credit.take_from(others, write.id, (size, sent_at, -inf), fetches=False)
     sent: list[Effect] = []
     for owner in (write.coordinator, *others):
-        sent.append(_new(Send, (owner, propose)))
+        sent.append(_new(Send, (owner, accept)))
     return sent
 
 
 class SubmittedWrite(ForwardOp):
-    """A write that another owner coordinates, and that all owners answer to this member. Until one
-    of them does, it is a forwarded request like any other.
+    """A submitted write that handles every event.
+
+    Until there is a sign of a proposal, it is a forwarded request like any other: ``asked`` has the
+    owner whose reply is awaited, and ``untried`` those to try next. Afterwards, a failure goes back
+    to the caller as ``REPEAT``. That is safe, because a key remembers the tokens of recent calls.
 
     Attributes:
         yes, no: the owners that have stored the proposal, and those that will not.
+        turn: when ``on_timer`` is called next.
     """
 
     coordinator: NodeId
     owners: Owners
     yes: list[bytes]
     no: tuple[bytes, ...] = ()
-    proposal: SubmittedAccept | None = None
+    proposal: SubmittedAccept | None
+
+    @classmethod
+    def from_fast(cls, fast: FastSubmission) -> SubmittedWrite:
+        """Continue a write of the fast path, with the answers that it has had."""
+        sent = fast.id, fast.origin, fast.request, fast.owners, fast.coordinator
+        it = cls.take_over(*sent, epoch=fast.epoch, version=fast.version, began=fast.began)
+        it.owners, it.coordinator = fast.owners, fast.coordinator
+        it.proposal, it.yes = fast.proposal, [*fast.yes]
+        if fast.coordinator in fast.yes:
+            it.asked = []
+        return it
 
     def start(self, state: Any) -> list[Effect]:
-        """The coordinator knows later owners."""
+        """Start again under a newer topology, unless the write has been proposed."""
         if self.proposal or self.yes:
             return self._repeat("the owners of the keys changed during the request")
         return super().start(state)
 
-    def on_proposal(self, state: NodeState, proposal: SubmittedAccept, propose: Message) -> None:
-        """The coordinator has proposed the write."""
+    def on_proposal(
+        self, state: NodeState, proposal: SubmittedAccept, accept: Accept | AcceptAll
+    ) -> None:
+        """The coordinator has proposed the write. Await the owners that can still answer."""
         silent = [it for it in self.untried if it not in (state.node_id, *self.yes, *self.no)]
         self.no += tuple([it for it in silent if it not in state.peers.up])
         others = [it for it in silent if it in state.peers.up]
-        self.proposal, self.sent = proposal, await_owners(state, self, propose, others)
+        self.proposal, self.sent = proposal, _await_owners(state, self, accept, others)
 
     def on_reply(self, state: Any, peer: bytes, message: Message) -> list[Effect]:
-        if type(message) is Replicated or type(message) is Siblings:
+        if type(message) is Replicated or type(message) is Siblings:  # both mean "stored"
             if peer not in self.yes:
                 self.yes.append(peer)
             if self.asked == [peer] == [self.coordinator]:
@@ -93,7 +169,7 @@ class SubmittedWrite(ForwardOp):
         return super().on_reply(state, peer, message)
 
     def on_failure(self, state: Any, peer: bytes, reason: str, *, untouched: bool) -> list[Effect]:
-        if peer not in self.asked:
+        if peer not in self.asked:  # not the coordinator, so a majority may still accept
             self.no += (peer,)
             return self._settle(state)
         if self.proposal or self.yes:
@@ -102,10 +178,12 @@ class SubmittedWrite(ForwardOp):
 
     def on_timer(self, state: Any, now: float) -> list[Effect]:
         if self.proposal and self.coordinator in self.yes and len(self.yes) >= MAJORITY:
+            # It is decided, and has waited long enough for the own disk.
             return self._finish(state, self.proposal)
         if self.yes and self.proposal is None:
             return self._repeat(_LOST)
         if self.proposal:
+            # A slow disk is no reason to repeat it: many later writes could crowd out its token.
             self.turn = self.deadline
         return super().on_timer(state, now)
 
@@ -114,13 +192,14 @@ class SubmittedWrite(ForwardOp):
         return peer in self.asked or (is_proposed and peer not in (*self.yes, *self.no))
 
     def _settle(self, state: NodeState) -> list[Effect]:
+        """Reply, give up or wait, according to the answers so far."""
         yes, me = self.yes, state.node_id
         if self.coordinator not in yes:
             if yes and self.proposal is None:
                 self.turn = min(self.turn, state.clock.monotonic() + LOST_SECONDS)
             return []
         if self.proposal is None:
-            return self._repeat(_LOST)
+            return self._repeat(_LOST)  # the coordinator sends it before its own answer
         if len(yes) < MAJORITY:
             is_lost = {*self.no, self.coordinator}.issuperset(self.owners)
             return self._repeat("no majority of the owners accepted the write") if is_lost else []
@@ -132,13 +211,14 @@ class SubmittedWrite(ForwardOp):
     def _finish(self, state: NodeState, proposal: SubmittedAccept) -> list[Effect]:
         self.done = True
         if state.node_id not in self.yes:
+            # This member has not stored the write, so it must stop serving its cached copies.
             for key, record in zip(proposal.keys, proposal.records, strict=True):
                 state.leases.show_no_older(key, record)
         awaited = [it for it in self.owners if it not in self.no] if self.no else self.owners
         done = answer_to(self.origin.id, self.request, proposal)
-        keys = () if is_lock_row(proposal.keys[0]) else proposal.keys  # locks have no copies
-        shown = AcknowledgedRecords(keys, proposal.records, self.yes, awaited, is_new=True)
-        return acknowledge(state, self, done, shown)  # type: ignore[arg-type]
+        keys = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
+        written = AcknowledgedRecords(keys, proposal.records, self.yes, awaited, is_new=True)
+        return acknowledge(state, self, done, written)  # type: ignore[arg-type]
 
     def _repeat(self, reason: str) -> list[Effect]:
         return self._end(FailedCode.REPEAT, reason)

@@ -44,8 +44,8 @@ class Rule(Enum):
     """An epoch names one ring, and an identity one member."""
     LIVENESS = "liveness"
     """After healing everything works again; every request has one answer, in time."""
-    SHORT_PATH = "short path"
-    """A ring whose usual requests take the short path does what it would do without one."""
+    FAST_PATH = "fast path"
+    """A ring whose usual requests take the fast path does what it would do without one."""
     CRASH = "crash"
     """No exception leaves a core, an engine or a runtime."""
 

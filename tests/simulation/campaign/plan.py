@@ -119,7 +119,7 @@ class Plan:
         cache_users: writers of marked pages. With any, the other users mark most values too.
         clear_users: users of a cache that is cleared again and again.
         early_evictions: members also evict values that are in use, whatever room they have.
-        both_paths: the chaos is played again, with and without the short path of usual requests,
+        both_paths: the chaos is played again, with and without the fast path of usual requests,
             and has to be the same.
         values_bytes: the largest value.
         stream_block_bytes: of first copies; with 0, they are made row by row.

@@ -135,7 +135,7 @@ class _Run:
                 self._peace()
                 self._trees_are_right()
             if self.world.plan.both_paths and not self.history.findings:
-                self._play_without_short_path()
+                self._play_without_fast_path()
         except Exception:  # whatever comes out of a core, an engine or the simulator
             self._report(Rule.CRASH, traceback.format_exc())
 
@@ -187,7 +187,7 @@ class _Run:
             world.cluster.run(min(SLICE_SECONDS, (ends_ns - world.now_ns) / 1e9))
             yield self._fingerprint.text()
 
-    def _play_without_short_path(self) -> None:
+    def _play_without_fast_path(self) -> None:
         """The same chaos, up to the first slice in which a member did something else.
 
         Applications are left out of both, and so are locks, whose waiters watch. Any step on the
@@ -203,8 +203,8 @@ class _Run:
         for mark, again in zip(marks, other.chaos(), strict=True):
             self.world.happened["slices on both paths"] += 1
             if mark != again:
-                text = "with and without the short path, the ring does not do the same"
-                findings.append(Finding(Rule.SHORT_PATH, other.world.now_ns, b"", text))
+                text = "with and without the fast path, the ring does not do the same"
+                findings.append(Finding(Rule.FAST_PATH, other.world.now_ns, b"", text))
                 return
 
     # --- peace ------------------------------------------------------------------------------------

@@ -41,22 +41,22 @@ PARTED_LINES: Final = 40
 def trace_of(plan: Plan) -> tuple[list[str], list[Finding]]:
     """Play a plan, and tell what each process did until the first finding, and what was found."""
     lines, findings = _told(plan)
-    if findings and findings[0].rule is Rule.SHORT_PATH:
+    if findings and findings[0].rule is Rule.FAST_PATH:
         plan = replace(plan, one_round_trip=False, both_paths=False)
-        short, full = (
+        fast, full = (
             _told(replace(plan, fast_path=each), findings[0].at_ns)[0] for each in (True, False)
         )
-        lines = _parted(short, full)
+        lines = _parted(fast, full)
     return lines, findings
 
 
-def _parted(short: list[str], full: list[str]) -> list[str]:
+def _parted(fast: list[str], full: list[str]) -> list[str]:
     """What two runs have in common, and how each goes on."""
-    pairs = enumerate(zip(short, full, strict=False))
-    same = next((at for at, (one, other) in pairs if one != other), min(len(short), len(full)))
+    pairs = enumerate(zip(fast, full, strict=False))
+    same = next((at for at, (one, other) in pairs if one != other), min(len(fast), len(full)))
     end = same + PARTED_LINES
-    parts = ["", "with the short path:", *short[same:end], "", "without it:", *full[same:end]]
-    return short[:same] + parts
+    parts = ["", "with the fast path:", *fast[same:end], "", "without it:", *full[same:end]]
+    return fast[:same] + parts
 
 
 def _told(plan: Plan, until_ns: float = inf) -> tuple[list[str], list[Finding]]:

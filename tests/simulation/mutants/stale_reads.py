@@ -74,11 +74,11 @@ STALE_READS = (
         "protocol/repair/recovery/test_witnesses.py::test_no_request_overtakes_the_answer_of_a_witness",
     ),
     Mutant(
-        "a put on the short path waits for no holder",
+        "a put on the fast path waits for no holder",
         Edit(
-            "dynamokv.protocol.fast_path.roles:ShortPath.count",
-            "(keys, message.records,",
-            "((), message.records,",
+            "dynamokv.protocol.fast_path.put:start",
+            "(keys, records, put.yes,",
+            "((), records, put.yes,",
         ),
         "leases",
     ),
@@ -204,8 +204,8 @@ STALE_READS = (
     Mutant(
         "the caller's member waits for no holder",
         Edit(
-            "dynamokv.protocol.fast_path.roles:ShortPath.count",
-            "yes, write.owners,",
+            "dynamokv.protocol.fast_path.submitted:on_proposal",
+            "write.yes, write.owners,",
             "write.owners, write.owners,",
         ),
         "simulation/schedules/test_round_trips.py::test_a_holder_hears_nothing_of_the_write",

@@ -7,7 +7,7 @@ from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.extensions.leases.replies import reply_from
 from dynamokv.protocol.extensions.leases.state import copies
-from dynamokv.protocol.fast_path.reads import FastGet
+from dynamokv.protocol.fast_path.get import FastGet
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Prepare, PrepareAll, decode_outcome, encode_call

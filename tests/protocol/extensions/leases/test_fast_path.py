@@ -4,7 +4,8 @@ from collections import Counter
 
 import pytest
 
-from dynamokv.protocol.fast_path.write import ShortWrite
+from dynamokv.protocol.fast_path.atomic_write import FastAtomicWrite
+from dynamokv.protocol.fast_path.put import FastPut
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, Prepare, PrepareAll, ballot_of
 from dynamokv.wire.messages.loans import Recall, Recalled
@@ -18,8 +19,8 @@ from dynamokv.wire.messages.read_leases import (
 from dynamokv.wire.stored.keys import is_atomic_row
 from tests.protocol.extensions.leases.leasing import RUN, digests, lending
 from tests.protocol.extensions.paxos.coordinating import elsewhere
-from tests.protocol.fast_path.test_atomic_reads import AtomicTwins
-from tests.protocol.fast_path.test_reads import Twins
+from tests.protocol.fast_path.test_atomic_keys import AtomicTwins
+from tests.protocol.fast_path.test_ordinary_keys import Twins
 from tests.protocol.single_node import ELSE, NOW
 
 
@@ -35,16 +36,16 @@ class LendingTwins(Twins):
     def __init__(self, seed):
         super().__init__(seed)
         options = {"one_round_trip": False}
-        self.short, self.long = (lending(fast_path=it, **options) for it in (True, False))
-        for lone in (self.short, self.long):
+        self.fast, self.general = (lending(fast_path=it, **options) for it in (True, False))
+        for lone in (self.fast, self.general):
             lone.state.peers.slow.clear()
             lone.state.peers.returned.clear()
 
     def do(self, action):
         super().do(action)
-        assert self.short.table.copies == self.long.table.copies
-        assert vars(self.short.state.leases.copies.settled) == vars(
-            self.long.state.leases.copies.settled
+        assert self.fast.table.copies == self.general.table.copies
+        assert vars(self.fast.state.leases.copies.settled) == vars(
+            self.general.state.leases.copies.settled
         )
 
     def _answer_to(self, asked):
@@ -62,18 +63,18 @@ class LendingTwins(Twins):
         self.do(lambda lone: lone.loan_to(*names))
 
     def grant(self):
-        without = self.short.peers[: self.random.randrange(2)]
+        without = self.fast.peers[: self.random.randrange(2)]
         self.do(lambda lone: lone.lease_to(lone.peers[1], without))
 
     def serve(self):
         """The owner that the holder may go without coordinates."""
         self.tickets += 1
         key, ballot = (
-            self.short.state.ring.locate(self.random.choice(self.names))[0],
+            self.fast.state.ring.locate(self.random.choice(self.names))[0],
             ballot_of(1, 9, ELSE),
         )
         head, new = (self.tickets, 1, 5000), [elsewhere(ballot, b"\0new", NOW + self.tickets)]
-        request, held = m.Replicate(*head, [key], new), digests(self.short.store.rows.get(key))
+        request, held = m.Replicate(*head, [key], new), digests(self.fast.store.rows.get(key))
         if is_atomic_row(key):
             claims = Prepare(*head, ballot, [key], held), PrepareAll(*head, [ballot], [key], held)
             request = self.random.choice((*claims, Accept(*head, ballot, [key], new)))
@@ -103,4 +104,4 @@ def test_both_ways_do_the_same(kind):
         for _ in range(300):
             twins.random.choice(often + others)()
         seen += twins.usual
-    assert min(seen[ShortWrite], seen[Recall], seen[DropCopies]) > 10
+    assert min(seen[FastPut] + seen[FastAtomicWrite], seen[Recall], seen[DropCopies]) > 10

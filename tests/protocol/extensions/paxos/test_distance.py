@@ -76,7 +76,7 @@ def test_a_read_of_a_client_takes_one_round_trip():
 
 
 @pytest.mark.slow
-def test_a_client_with_an_earlier_topology_keeps_the_short_path_for_keys_that_have_not_moved():
+def test_a_client_with_an_earlier_topology_keeps_the_fast_path_for_keys_that_have_not_moved():
     ring = DistantRing(partitions=8)
     joiner = ring.add("c1")
     ring.cluster.run_until(lambda: joiner.ready, every=0.1)
@@ -88,7 +88,7 @@ def test_a_client_with_an_earlier_topology_keeps_the_short_path_for_keys_that_ha
 
 
 @pytest.mark.slow
-def test_a_near_owner_that_cannot_take_the_short_path_leaves_the_ballot_to_the_first_owner():
+def test_a_near_owner_that_cannot_take_the_fast_path_leaves_the_ballot_to_the_first_owner():
     ring = DistantRing(fast_path=False)
     key = ring.key_of("b0")
     ring.writes(ring["b0"], [key])

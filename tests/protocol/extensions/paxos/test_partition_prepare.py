@@ -183,7 +183,7 @@ def test_a_value_of_an_earlier_ballot_is_claimed_if_an_owner_has_a_later_one():
 
 
 def test_a_survey_does_not_cover_a_value_of_a_later_ballot():
-    """Repair has brought it. The short path would answer from it under a ballot that has ended."""
+    """Repair has brought it. The fast path would answer from it under a ballot that has ended."""
     one = surveyed()
     one.store.rows[one.key] = elsewhere(atomic.ballot_of(1, 9, OTHER), atomic.integer(5))
     assert not one.proposes_at_once()

@@ -8,8 +8,8 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.forward import ForwardOp
-from dynamokv.protocol.fast_path.atomic_reads import FastRead
-from dynamokv.protocol.fast_path.write import ShortWrite
+from dynamokv.protocol.fast_path.atomic_read import FastAtomicRead
+from dynamokv.protocol.fast_path.atomic_write import FastAtomicWrite
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.features import FEATURE_LEVEL
@@ -19,7 +19,7 @@ from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, partition_of, p
 from dynamokv.wire.stored.registers import latest
 from tests.protocol.extensions.paxos import requests
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, elsewhere
-from tests.protocol.fast_path.test_reads import CLIENT, Twins
+from tests.protocol.fast_path.test_ordinary_keys import CLIENT, Twins
 from tests.protocol.single_node import of, sent
 
 
@@ -37,7 +37,7 @@ class AtomicTwins(Twins):
         super().__init__(seed)
         buckets = (b"", b"", b"", LEASE_BUCKET.encode())
         names = [atomic_name(buckets[number % 4], b"%d" % number) for number in range(99)]
-        state = self.short.state
+        state = self.fast.state
         first = {
             name: state.ring.owners[partition_of(state.ring.locate(name)[0])][0] for name in names
         }
@@ -47,7 +47,7 @@ class AtomicTwins(Twins):
 
     def call(self):
         random, name = self.random, self.random.choice(self.names)
-        held = latest(self.short.store.rows.get(self.short.state.ring.locate(name)[0], b""))
+        held = latest(self.fast.store.rows.get(self.fast.state.ring.locate(name)[0], b""))
         request = random.choice(
             (
                 *(requests.read(), requests.read(), requests.read(), requests.touch()),
@@ -85,8 +85,8 @@ class AtomicTwins(Twins):
 
     def grant(self):
         self.tickets += 1
-        request = LeaseRequest(7, self.tickets, self.short.state.ring.epoch, 1, 500)
-        for peer in self.short.peers:
+        request = LeaseRequest(7, self.tickets, self.fast.state.ring.epoch, 1, 500)
+        for peer in self.fast.peers:
             self.do(lambda lone, peer=peer: lone.receive(peer, request))
 
 
@@ -102,8 +102,8 @@ def test_both_ways_do_the_same(first):
         for _ in range(300):
             twins.random.choice(twins.random.choices((often, seldom, faults), (200, 10, 1))[0])()
         usual += twins.usual
-        held += twins.short.state.counters["held_answers"]
-    assert min(held, usual[ForwardOp], usual[ShortWrite], usual[FastRead]) > 10
+        held += twins.fast.state.counters["held_answers"]
+    assert min(held, usual[ForwardOp], usual[FastAtomicWrite], usual[FastAtomicRead]) > 10
 
 
 @pytest.mark.parametrize("quarantines", [False, True])
@@ -112,7 +112,7 @@ def test_a_row_that_breaks_during_a_clients_read_is_not_shown(quarantines):
     one.put()
     request = requests.read(id=9, version=one.state.ring.version, names=[one.name_])
     [(peer, claim)] = sent(atomic.Prepare, one.receive(CLIENT, request)).items()
-    assert type(one.node.pending.operations[claim.id]) is FastRead
+    assert type(one.node.pending.operations[claim.id]) is FastAtomicRead
     one.store.disk.quarantines = quarantines
     one.store.disk.damaged.add(one.key)
     [answer] = of(e.Send, one.receive(peer, m.DigestMatch(claim.id)))

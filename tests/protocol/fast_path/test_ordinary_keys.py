@@ -1,4 +1,4 @@
-"""Usual requests take a short path, on which nothing differs but what it costs."""
+"""Usual requests take a fast path, on which nothing differs but what it costs."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import LOCAL, Effect
-from dynamokv.protocol.fast_path.reads import FastGet
-from dynamokv.protocol.fast_path.write import ShortWrite
+from dynamokv.protocol.fast_path.get import FastGet
+from dynamokv.protocol.fast_path.put import FastPut
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import record as records
@@ -28,7 +28,7 @@ CLIENT: Final = bytes(5)
 
 
 class Twins:
-    """Two members in the same state, of which one always takes the long way."""
+    """Two members in the same state, of which one always takes the general path."""
 
     QUESTIONS = (m.Replicate, m.Fetch)
     names = NAMES
@@ -42,10 +42,10 @@ class Twins:
             "read_lease": 0.5,
             "one_round_trip": False,  # it has other messages; see test_roles.py
         }
-        self.short, self.long = (
-            SingleNode(count, n=n, fast_path=short, **settings) for short in (True, False)
+        self.fast, self.general = (
+            SingleNode(count, n=n, fast_path=fast, **settings) for fast in (True, False)
         )
-        for lone in (self.short, self.long):
+        for lone in (self.fast, self.general):
             lone.state.peers.slow.clear()
         self.questions: list[tuple[bytes, Any]] = []
         self.tickets = 0
@@ -53,22 +53,22 @@ class Twins:
 
     def do(self, action: Callable[[SingleNode], list[Effect]]) -> None:
         """Both do it, with the same effects."""
-        effects = action(self.short)
-        assert effects == action(self.long)
+        effects = action(self.fast)
+        assert effects == action(self.general)
         for one in of(e.Send, effects):
             if isinstance(one.message, self.QUESTIONS):
                 self.questions.append((one.peer, one.message))
-        assert phase_of(self.short) == phase_of(self.long)
-        self.usual.update(type(one) for one in self.short.node.pending.operations.values())
+        assert phase_of(self.fast) == phase_of(self.general)
+        self.usual.update(type(one) for one in self.fast.node.pending.operations.values())
 
     # --- what may happen --------------------------------------------------------------------------
 
     def ask(self, request: Any) -> None:
-        asker = self.random.choice((LOCAL, LOCAL, CLIENT, self.short.peers[0]))
+        asker = self.random.choice((LOCAL, LOCAL, CLIENT, self.fast.peers[0]))
         if asker == LOCAL:
             self.do(lambda lone: lone.step(e.Request(self.tickets, request)))
             return
-        epoch = self.random.choice((0, *[self.short.state.ring.epoch] * 9))
+        epoch = self.random.choice((0, *[self.fast.state.ring.epoch] * 9))
         request = request._replace(id=self.tickets, version=epoch)
         self.do(lambda lone: lone.receive(asker, request))
 
@@ -102,7 +102,7 @@ class Twins:
             if self.random.random() < 0.9:
                 del self.questions[at]
             if self.random.random() < 0.05:
-                peer = self.random.choice(self.short.peers)
+                peer = self.random.choice(self.fast.peers)
             message = self._answer_to(asked)
             self.do(lambda lone: lone.receive(peer, message))
 
@@ -132,7 +132,7 @@ class Twins:
         self.do(lambda lone: lone.after(seconds))
 
     def link(self) -> None:
-        peer = self.random.choice(self.short.peers)
+        peer = self.random.choice(self.fast.peers)
         event = self.random.choice((e.PeerDown, e.PeerUp, e.PeerUp))(peer)
         self.do(lambda lone: lone.step(event))
 
@@ -141,13 +141,13 @@ class Twins:
         self.do(lambda lone: lone.step(e.Forget(ticket)))
 
     def horizon(self) -> None:
-        partition = partition_of(self.short.state.ring.locate(self.random.choice(self.names))[0])
-        for lone in (self.short, self.long):
+        partition = partition_of(self.fast.state.ring.locate(self.random.choice(self.names))[0])
+        for lone in (self.fast, self.general):
             lone.state.horizons.adopt(partition, NOW)
 
     def damage(self) -> None:
-        key = self.short.state.ring.locate(self.random.choice(self.names))[0]
-        for lone in (self.short, self.long):
+        key = self.fast.state.ring.locate(self.random.choice(self.names))[0]
+        for lone in (self.fast, self.general):
             lone.store.disk.damaged ^= {key}
 
 
@@ -189,12 +189,12 @@ def test_it_is_taken() -> None:
     for _ in range(STEPS):
         twins.random.choice((twins.put, twins.get, twins.answer, twins.answer, twins.disk))()
     assert twins.usual[FastGet] > STEPS / 4
-    assert twins.usual[ShortWrite] > STEPS / 4
+    assert twins.usual[FastPut] > STEPS / 4
 
 
 def test_a_deadline_on_the_fast_path_ends_the_idle_time() -> None:
     """Otherwise the runtime leaves its timer as it is, and the call outlasts its timeout."""
-    for call, kind in ((SingleNode.get, FastGet), (SingleNode.put, ShortWrite)):
+    for call, kind in ((SingleNode.get, FastGet), (SingleNode.put, FastPut)):
         lone = SingleNode(fast_path=True)
         lone.state.peers.slow.clear()
         lone.state.peers.returned.clear()

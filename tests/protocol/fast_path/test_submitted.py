@@ -10,8 +10,7 @@ import pytest
 
 from dynamokv.limits import UPKEEP_SECONDS
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.fast_path.submitted import OWN_DISK_SECONDS
-from dynamokv.protocol.fast_path.write import ShortWrite
+from dynamokv.protocol.fast_path.submitted import OWN_DISK_SECONDS, FastSubmission
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Accept, AtomicBatch, Nack, decode_outcome, encode_call
@@ -154,19 +153,19 @@ def drawn_call(random, names, versions):
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(10))
 def test_both_paths_give_the_same_records_and_answers(seed):
-    random, versions, short, general = Random(seed), {}, Trio(), Trio(fast_path=False)
+    random, versions, fast, general = Random(seed), {}, Trio(), Trio(fast_path=False)
     for _ in range(60):
-        calls = [drawn_call(random, short.names, versions) for _ in range(random.choice((1, 1, 3)))]
+        calls = [drawn_call(random, fast.names, versions) for _ in range(random.choice((1, 1, 3)))]
         request = calls[0] if len(calls) == 1 else batch_of(*calls)
         at = random.choice((0, 1, 1, 2))
-        reply = short.call(request, short.members[at])
+        reply = fast.call(request, fast.members[at])
         assert reply == general.call(request, general.members[at])
-        assert short.records() == general.records()
+        assert fast.records() == general.records()
         if type(reply) is m.AtomicDone:
             versions[request.names[0]] = reply.version
-    assert short.delivered[SubmittedAccept] > 10
+    assert fast.delivered[SubmittedAccept] > 10
     assert not general.delivered[Submit]
-    assert not any(short.credit_taken())
+    assert not any(fast.credit_taken())
 
 
 def test_a_batch_that_the_coordinator_answers_survives_an_owner_that_cannot_store_it():
@@ -196,7 +195,7 @@ def test_a_write_needs_no_timer_until_it_is_late_and_then_ends_at_its_deadline(a
     assert trio.reply.code == m.FailedCode.INDETERMINATE
 
 
-def test_a_write_that_leaves_the_short_path_early_keeps_its_deadline():
+def test_a_write_that_leaves_the_fast_path_early_keeps_its_deadline():
     trio = Trio()
     deadline = trio.caller.state.clock.monotonic() + 5
     trio.begin()
@@ -205,7 +204,7 @@ def test_a_write_that_leaves_the_short_path_early_keeps_its_deadline():
 
 
 @pytest.mark.parametrize("order", [*permutations(["coordinator", "caller", "third"])])
-def test_only_a_write_that_outruns_the_callers_disk_leaves_the_short_path(order):
+def test_only_a_write_that_outruns_the_callers_disk_leaves_the_fast_path(order):
     trio, kinds = Trio(), set()
     trio.propose()
     trio.deliver(trio.coordinator, trio.caller)
@@ -214,7 +213,7 @@ def test_only_a_write_that_outruns_the_callers_disk_leaves_the_short_path(order)
         trio.store(getattr(trio, name))
         kinds.update(map(type, trio.caller.node.pending.operations.values()))
     assert trio.reply.applied
-    assert (kinds == {ShortWrite}) == (order[-1] != "caller")
+    assert (kinds == {FastSubmission}) == (order[-1] != "caller")
 
 
 def test_calls_of_one_key_in_a_batch_build_on_each_other():

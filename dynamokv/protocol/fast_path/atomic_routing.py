@@ -1,0 +1,135 @@
+"""Chooses this member's role in a request for atomic keys, on the fast path.
+
+An atomic key is a register that its owners (replicas) decide by Paxos. Any owner can read it. Its
+writes go to the first owner, the *coordinator*, so that proposers do not compete. An owner
+*submits* a write there, and counts the acceptors' answers itself, which saves half a round trip. A
+member without a copy *forwards* its request, and waits for the coordinator's reply.
+
+A result of ``None`` leaves the request to the general path, before it has had any effect.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from dynamokv.protocol.base.effects import Effect, Origin, Send
+from dynamokv.protocol.coordinator.forward import ForwardOp
+from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator, passes_on
+from dynamokv.protocol.fast_path import atomic_read, atomic_write, submitted
+from dynamokv.protocol.fast_path.quorum_of_two import FastQuorums, Owners
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.types import NodeId
+from dynamokv.wire.message_size import MESSAGE_BYTES, message_bytes
+from dynamokv.wire.messages.atomic import READ, AtomicBatch, AtomicRequest
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.submissions import Submit, request_of
+from dynamokv.wire.stored.keys import is_lock_row, partition_of
+
+_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
+_ONE_ROUND_TRIP: Final = int(Feature.ONE_ROUND_TRIP)
+
+_OWN, _FORWARDED, _SUBMITTED = range(3)
+"""How a request has come. Only an own one is sent on, so that no request travels in circles."""
+
+
+class AtomicRouting:
+    """Starts one member's requests for atomic keys. ``general`` starts those that are unusual."""
+
+    def __init__(self, quorums: FastQuorums, general: AtomicCoordinator) -> None:
+        self._state, self._pending = quorums.state, quorums.pending
+        self._healthy_others, self._general = quorums.healthy_others, general
+
+    def start(
+        self, origin: Origin, request: AtomicRequest | AtomicBatch, source: int = _OWN
+    ) -> list[Effect] | None:
+        """Check that a request is usual, and take this member's role in it."""
+        state, pending, names = self._state, self._pending, request.names
+        keys, owners = state.ring.locate_all(names)  # no owners if they differ between the keys
+        if isinstance(request, AtomicRequest):
+            if request.again:
+                return None  # a retry has to look for the outcome of its earlier attempt
+            is_read = request.action == READ
+            size = MESSAGE_BYTES + len(names[0]) + len(request.content)
+        elif len(names) > 1 and request.calls[0][0] != READ and not any(map(is_lock_row, keys)):
+            is_read, size = False, message_bytes(request)
+        else:
+            return None  # a batch is usual only if it has several writes, and none of a lock
+        lacks_room = state.health.memory_full or state.peers.full
+        if lacks_room or not (owners and request.budget_ms and pending.admits(size)):
+            return None
+        others = self._healthy_others[owners]  # empty unless this is an owner, and all are healthy
+
+        if source == _OWN and not (is_read and state.node_id in owners):
+            first = state.ring.owners[partition_of(keys[0])][0]
+            if first != state.node_id:
+                if not self._is_best_route(first, owners, others):
+                    return None
+                if not (others and self._support_submit(others)):
+                    return self._forward(origin, request, owners, first, size)
+                submission = submitted.FastSubmission(state, origin, request, keys, owners, size)
+                return submission.start(pending, first)
+
+        if not others or state.health.why_not(eligibility.PROPOSE, map(partition_of, keys)):
+            return None  # an owner is unwell, or this member's copy may lack a decided value
+        atomic = self._general.atomic
+        if source == _SUBMITTED and origin.peer in others and self._support_submit(others):
+            return atomic_write.coordinate_for(state, atomic, origin, request, keys, others)
+        kind = atomic_read.FastAtomicRead if is_read else atomic_write.FastAtomicWrite
+        return kind(state, origin, request, keys, owners, size).start(pending, atomic, others)
+
+    def on_request(
+        self, state: NodeState, peer: bytes, message: AtomicRequest | AtomicBatch | Submit
+    ) -> list[Effect] | None:
+        """Coordinate what a peer has forwarded or submitted."""
+        if not state.health.writable:
+            return None
+        general, origin = self._general, _new(Origin, (peer, message.id))
+        request = request_of(message) if isinstance(message, Submit) else message
+        if state.load.queue_delay.late_since is not None:
+            return general.begin(origin, request)  # messages queue up: it may have to shed load
+        if state.round_trips.distances and passes_on(state, peer, request.names[0]):
+            return general.begin(origin, request, self.submit_for)
+        if not general.is_new((peer, request.id, request.version)):
+            return []  # a duplicate
+        source = _FORWARDED if request is message else _SUBMITTED
+        return self.start(origin, request, source) or general.start(origin, request)
+
+    def submit_for(
+        self, origin: Origin, request: AtomicRequest | AtomicBatch
+    ) -> list[Effect] | None:
+        """Treat a client's write as this member's own. The client has sent it to its nearest
+        owner, because the coordinator is far away."""
+        is_overloaded = self._state.load.queue_delay.late_since is not None
+        return None if is_overloaded else self.start(origin, request)
+
+    def _is_best_route(self, first: NodeId, owners: Owners, others: Owners) -> bool:
+        """Whether the general path would certainly choose the first owner, too."""
+        state, peers = self._state, self._state.peers
+        are_up = state.health.writable and peers.up.issuperset(owners)
+        if not are_up or peers.slow or peers.stopping:
+            return False
+        if not others and state.round_trips.distances:
+            return False  # some members are far away, so a near owner may be quicker
+        return not state.load.credit.is_silent(first, state.clock.monotonic())
+
+    def _support_submit(self, others: Owners) -> bool:
+        """Whether the releases of these one or two members know submitted writes."""
+        lowest = min(map(self._state.features.levels.get, others, (0, 0)))  # 0 if unknown
+        return lowest >= _ONE_ROUND_TRIP and self._state.settings.one_round_trip
+
+    def _forward(
+        self, origin: Origin, request: Any, owners: Owners, first: NodeId, size: int
+    ) -> list[Effect]:
+        """Send a request to the first owner. A general operation awaits the reply, and retries."""
+        state, ring, now = self._state, self._state.ring, self._state.clock.monotonic()
+        state.requests.last_id = id = state.requests.last_id + 1
+        operation = ForwardOp.take_over(
+            id, origin, request, owners, first, epoch=ring.epoch, version=ring.version, began=now
+        )
+        self._pending.track(operation, now, size)
+        state.load.retries.earn()  # each request pays for a fraction of a retry
+        state.load.credit.take_from((first,), id, (size, now, operation.deadline), fetches=False)
+        send: Effect = _new(Send, (first, _new(type(request), (id, ring.version, *request[2:]))))
+        operation.sent = [send]  # for retransmission
+        return [send]

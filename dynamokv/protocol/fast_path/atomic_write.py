@@ -1,0 +1,149 @@
+"""A write of atomic keys at their coordinator, on the fast path: Paxos without the Prepare phase.
+
+An atomic key is a register that its owners (replicas) decide by Paxos, and its *coordinator* is the
+owner that proposes. As in Multi-Paxos, a coordinator whose ballot a majority has promised knows the
+latest value. So it computes the next one, logs it, and sends the Accept at once.
+
+Either it counts the answers itself (``FastAtomicWrite``), or they go to the owner that has
+submitted the write (``coordinate_for``). A result of ``None`` leaves the write to the general path,
+which runs both phases, before it has had any effect.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.write_path import replicate
+from dynamokv.protocol.extensions.leases.confirmations import delayed
+from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
+from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain
+from dynamokv.protocol.extensions.paxos.operation import (
+    AtomicOp,
+    AtomicState,
+    is_suspect,
+    own_ballot,
+    settle,
+)
+from dynamokv.protocol.fast_path.quorum_of_two import FastWrite, Owners
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.requests import DISK_REFUSED
+from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import MESSAGE_BYTES
+from dynamokv.wire.messages.atomic import READ, Accept, AcceptAll, calls_of, encode_outcome
+from dynamokv.wire.messages.submissions import SubmittedAccept, brief
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import is_lock_row
+from dynamokv.wire.stored.registers import latest
+
+_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
+_NOT_STORED: Final = m.Failed.because(0, m.FailedCode.REPEAT, DISK_REFUSED)[1:]  # without the id
+_WRITE_FAILED: Final = e.WriteFailed(0, "")
+
+
+class FastAtomicWrite(FastWrite):
+    """One call, or a batch of calls, that this member answers itself. ``FastQuorums`` counts the
+    owners that accept it into ``yes``, and sends the reply that is prepared here."""
+
+    accept: Accept | AcceptAll
+
+    def start(
+        self, pending: PendingRequests[NodeState], atomic: AtomicState, others: Owners
+    ) -> list[e.Effect] | None:
+        """Compute the new records, log them, and send them to the other owners."""
+        state, request = pending.state, self.request
+        if (proposed := _decide(state, atomic, self.keys, calls_of(request))) is None:
+            return None
+        ballots, keys, made, self.outcomes = proposed
+        id = pending.enter(self, others, sum(map(len, keys + made), MESSAGE_BYTES))
+        header, cached = (id, state.ring.version, request.budget_ms), keys
+        if type(request) is m.AtomicRequest:
+            self.accept = _new(Accept, (*header, ballots[0], keys, made))
+            self.reply = _new(m.AtomicDone, (self.origin.id, *self.outcomes[0]))
+            cached = [] if is_lock_row(keys[0]) else keys  # nobody caches a lock
+        else:
+            self.accept = _new(AcceptAll, (*header, ballots, keys, made))
+            encoded = [encode_outcome(*outcome) for outcome in self.outcomes]
+            self.reply = m.AtomicBatchDone(self.origin.id, encoded)
+        self.atomic, self.coordinator, self.asked, self.yes = atomic, state.node_id, self.owners, []
+        # The reply waits until no cache under a read lease has older records than these.
+        written = cached, made, self.yes, self.owners, False, True
+        self.written = _new(e.AcknowledgedRecords, written)
+        self.sent = replicate(state, id, zip(keys, made, strict=True), self.accept, others)
+        return self.sent
+
+    def full(self, state: NodeState) -> AtomicOp | AtomicBatchOp:
+        """The general operation that takes over if an owner refuses, fails or is late."""
+        fields, message = (self.id, self.origin, self.request, self.began), self.accept
+        it: AtomicOp | AtomicBatchOp
+        if type(message) is Accept:
+            it = AtomicOp(*fields, self.atomic)
+            [it.key], it.ballot, [it.record] = self.keys, message.ballot, message.records
+            [it.outcome], it.proposed = self.outcomes, True
+        else:
+            it = AtomicBatchOp(*fields, self.atomic)
+            it.keys, it.changed = self.keys, dict(zip(message.keys, message.records, strict=True))
+            it.outcomes, it.proposed = [encode_outcome(*each) for each in self.outcomes], True
+        it.epoch, it.quorum = self.epoch, self.quorum()
+        return it
+
+
+def coordinate_for(
+    state: NodeState,
+    atomic: AtomicState,
+    origin: e.Origin,
+    request: m.AtomicRequest | m.AtomicBatch,
+    keys: list[bytes],
+    others: Owners,
+) -> list[e.Effect] | None:
+    """Propose a write that another owner has submitted. All owners answer that one, so this member
+    keeps no pending request."""
+    (submitter, id), calls = origin, calls_of(request)
+    if (proposed := _decide(state, atomic, keys, calls)) is None:
+        return None
+    ballots, keys, made, outcomes = proposed
+    # The Accept carries the outcomes of the calls, from which the submitter makes its reply.
+    fields = submitter, ballots, keys, made, [*map(brief, calls, outcomes)]
+    accept = _new(SubmittedAccept, (id, state.ring.version, request.budget_ms, *fields))
+    rows = state.reader.stage(zip(keys, made, strict=True))
+    stored = _new(e.Send, (submitter, _new(m.Replicated, (id,))))
+    not_stored = _new(e.Send, (submitter, _new(m.Failed, (id, *_NOT_STORED))))
+    # A ``Write`` names rows, what follows its success, and what follows its failure. Both this
+    # member and the submitter must learn of a failure, so an empty one shares the commit.
+    effects: list[e.Effect] = [
+        _new(e.Write, (rows, stored, _WRITE_FAILED, False)),
+        _new(e.Write, (e.NO_ROWS, None, not_stored, False)),
+        *replicate(state, id, None, accept, others),
+    ]
+    # ``stored`` waits for any holders of read leases that the submitter does not know of.
+    return delayed(state, submitter, accept, effects)
+
+
+def _decide(
+    state: NodeState, atomic: AtomicState, keys: list[bytes], calls: list[m.AtomicRequest]
+) -> tuple[list[bytes], list[bytes], list[bytes], list[Outcome]] | None:
+    """The ballots, rows and new records of atomic keys, and the outcome of each call."""
+    time = state.hybrid.last
+    ballots, changed, outcomes = {}, dict[bytes, bytes](), []
+    try:
+        for key, call in zip(keys, calls, strict=True):
+            ballots[key] = ballot = own_ballot(state, key)
+            held = changed.get(key) or state.reader.newest(key) or records.ABSENT
+            register = latest(held)
+            if call.action == READ or not atomic.partitions.knows(key, ballot, held, register):
+                break
+            if is_suspect(atomic, key, register, call, ballot):
+                break
+            outcome, changed[key] = settle(state, atomic, key, held, register, call, ballot)
+            if not changed[key]:
+                break
+            outcomes.append(outcome)
+        else:
+            return [*ballots.values()], [*changed], [*changed.values()], outcomes
+    except (StorageError, ValueError, Uncertain):
+        pass  # the general path finds it again, and says what follows
+    # Nobody has seen the times of this attempt, so the general path may take them again.
+    state.hybrid.last = time
+    return None

@@ -1,0 +1,96 @@
+"""The entrance to the fast path: its handlers, by type of request and of message.
+
+The router tries these first while this member is healthy. A handler returns the effects to carry
+out, or ``None`` to leave its event to the general path, which can handle every case.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from dynamokv.protocol.base.effects import Effect, Origin
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.extensions.paxos.dispatch import REQUESTS, AtomicCoordinator
+from dynamokv.protocol.fast_path import atomic_routing, get, put, submitted
+from dynamokv.protocol.fast_path.quorum_of_two import FastQuorums
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages.atomic import Nack, Promise
+from dynamokv.wire.messages.submissions import Submit
+
+_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
+
+FastStart: TypeAlias = Callable[[Origin, Any], "list[Effect] | None"]
+"""Takes a request, after its origin: the peer or the local call that gets the reply."""
+
+FastHandler: TypeAlias = Callable[[bytes, Any], "list[Effect] | None"]
+"""Takes a message, after its sender."""
+
+_ANSWERS: Final = m.DigestMatch, m.Siblings, Promise, Nack, m.AtomicDone, m.AtomicBatchDone
+
+
+class FastPath:
+    """The fast path of one member.
+
+    Attributes:
+        requests: handlers of the requests of this process's application.
+        messages: handlers of what clients and other members send.
+        on_stored: counts that an owner, such as this member, has a write on its disk.
+        on_proposal: notes the Paxos Accept for a write that this member gave to its coordinator.
+        submit_for: passes a client's atomic write on to its coordinator, which is far away.
+        healthy_others: a cache, to be cleared after any event that may change a peer's health.
+    """
+
+    def __init__(self, pending: PendingRequests[NodeState], general: AtomicCoordinator) -> None:
+        state, quorums = pending.state, FastQuorums(pending)
+        atomic = atomic_routing.AtomicRouting(quorums, general)
+        ordinary: dict[type[Any], FastStart] = {
+            m.GetRequest: partial(get.start, quorums),
+            m.PutRequest: partial(put.start, quorums),
+        }
+        self.requests = ordinary | dict.fromkeys(REQUESTS, atomic.start)
+        self.messages: dict[type[Any], FastHandler] = {
+            **{kind: _start_for_peer(state, start) for kind, start in ordinary.items()},
+            m.Fetch: _if_current(state, serve_fetch),
+            m.Replicate: _if_current(state, serve_replicate),
+            # The acceptor's handlers of Prepare and Accept.
+            **{kind: _if_current(state, serve) for kind, serve in general.questions.items()},
+            **dict.fromkeys((*REQUESTS, Submit), _if_current(state, atomic.on_request)),
+            **dict.fromkeys(_ANSWERS, quorums.on_answer),
+            m.Replicated: quorums.on_stored,
+        }
+        self.on_stored, self.healthy_others = quorums.on_stored, quorums.healthy_others
+        self.on_proposal = partial(submitted.on_proposal, quorums)
+        self.submit_for = atomic.submit_for
+
+
+def _start_for_peer(state: NodeState, start: FastStart) -> FastHandler:
+    """The handler of a get or put that a client, or a member without a copy, sends to this one."""
+    queue_delay = state.load.queue_delay
+
+    def handle(peer: bytes, request: m.GetRequest | m.PutRequest) -> list[Effect] | None:
+        now = state.clock.monotonic()
+        if queue_delay.is_over(peer, request.budget_ms) or queue_delay.is_behind(now):
+            return None  # it has timed out in the queue, or this member is overloaded
+        if request.version != state.ring.version:
+            return None  # the sender has another topology, so the owners may differ
+        return start(_new(Origin, (peer, request.id)), request)
+
+    return handle
+
+
+def _if_current(
+    state: NodeState, serve: Callable[[NodeState, bytes, Any], list[Effect] | None]
+) -> FastHandler:
+    """Serve only messages that name this member's topology, and have not timed out in the queue."""
+    is_over = state.load.queue_delay.is_over
+
+    def handle(peer: bytes, message: Any) -> list[Effect] | None:
+        if message.version != state.ring.version or is_over(peer, message.budget_ms):
+            return None
+        return serve(state, peer, message)
+
+    return handle

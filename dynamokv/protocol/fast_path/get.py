@@ -1,0 +1,102 @@
+"""A get of ordinary keys on the fast path: a digest read with R = 2.
+
+This member reads its own records, and sends their digests to one other owner (replica). If that
+answers that they match, ``FastGet.finish`` replies. If they differ or the answer is late, the
+general ``GetOp`` takes over, which asks further owners, merges versions and repairs.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.coordinator.get import GetOp, seals_of
+from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastRead
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.wire.message_size import MESSAGE_BYTES
+from dynamokv.wire.messages import CALL, Fetch, GetDone, GetRequest
+from dynamokv.wire.stored.record import ABSENT, digest, fitting
+
+_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
+
+
+def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Effect] | None:
+    """Start a get. ``None`` leaves it to the general path, before it has had any effect."""
+    state, names = quorums.state, request.names
+    # The general path avoids slow peers, and also asks those that are just back from an outage.
+    if request.level not in LEVELS or state.peers.slow or state.peers.returned:
+        return None
+    keys, owners = state.ring.locate_all(names)  # no owners if they differ between the keys
+    others, size = owners and quorums.healthy_others[owners], sum(map(len, names), MESSAGE_BYTES)
+    if not (owners and others and quorums.pending.admits(size, reads=True)):
+        return None
+    get = FastGet(state, origin, request, keys, owners, size)
+
+    # Choose the peer: the quickest or nearest if they differ, and else each in turn.
+    load, now, rotation = state.load, get.began, state.requests.read_turn
+    if load.answer_times.lags or state.ring.far or state.round_trips.distances:
+        peer = state.read_order(others, rotation, now)[0]
+        get.hedge_delay = load.hedge_delay((peer,))
+    else:
+        peer, get.hedge_delay = others[rotation % len(others)], load.hedging.delay
+    if load.credit.is_behind(peer, now - load.hedging.delay, now):
+        return None  # its answer to an earlier read is overdue
+
+    try:
+        get.found = found = [it or ABSENT for it in map(state.reader.visible, keys)]
+    except StorageError:
+        return None  # the general path reads from the other owners
+    get.version, get.collections = state.ring.version, state.horizons.raised
+    get.yes = [state.node_id]  # the owners that agree so far
+    get.turn = min(get.deadline, now + get.hedge_delay)  # when its timer fires
+    state.requests.read_turn = rotation + 1
+    load.hedging.budget.earn()  # each read pays for a fraction of a hedged one
+    id = quorums.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
+    fetch = _new(Fetch, (id, get.version, request.budget_ms, keys, [*map(digest, found)], CALL))
+    get.sent = [_new(Send, (peer, fetch))]
+    return get.sent
+
+
+class FastGet(FastRead):
+    """A get that waits for its peer.
+
+    Attributes:
+        found: this member's records.
+        version: of the topology when they were read.
+        collections: how often the watermarks of tombstone collection had risen by then.
+        hedge_delay: seconds after which a further owner is asked.
+    """
+
+    reads = True
+    found: list[bytes]
+    version: int
+    collections: int
+    hedge_delay: float
+
+    def finish(self, state: NodeState) -> list[Effect] | None:
+        """Reply with this member's records, which the peer has confirmed."""
+        if self.collections != state.horizons.raised:
+            return None  # tombstones may have been collected since: the general path reads again
+        found = self.found
+        if self.origin.peer and len(found) > 1:
+            found = fitting(found)  # into one message; the remote caller asks again for the rest
+        if state.leases.leased:
+            # Under a read lease, this member may serve the next reads of these records alone.
+            state.leases.after_read(self.began, self.keys, found, self.yes)
+        # A seal is the checksum of a causal context, with which the caller can write back.
+        seals = seals_of(state, self.keys, found) if self.request.sealed else []
+        done = _new(GetDone, (self.origin.id, self.epoch, MAJORITY, self.yes, found, seals))
+        return [answer(self.origin, done)]
+
+    def full(self, state: NodeState) -> GetOp:
+        """The general operation that takes over."""
+        return GetOp.take_over(
+            state,
+            self,
+            self.quorum(),
+            self.found,
+            version=self.version,
+            raised=self.collections,
+            hedge_delay=self.hedge_delay,
+        )

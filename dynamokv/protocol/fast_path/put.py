@@ -1,0 +1,66 @@
+"""A put of ordinary keys on the fast path: a write without a causal context, with W = 2.
+
+This member makes versions that replace all that it holds, logs them, and sends them to the other
+owners (replicas). ``FastQuorums`` counts the confirmations, and sends the reply that is prepared
+here. If an owner fails, is late or reports siblings, the general ``PutOp`` takes over.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import Final, cast
+
+from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin
+from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
+from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.write_path import replicate
+from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastWrite
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.wire.message_size import MESSAGE_BYTES
+from dynamokv.wire.messages import CALL, PutDone, PutRequest, Replicate
+from dynamokv.wire.stored.keys import partition_of
+
+_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
+_RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
+
+
+def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Effect] | None:
+    """Start a put. ``None`` leaves it to the general path, before it has had any effect."""
+    state, pending = quorums.state, quorums.pending
+    if request.level not in LEVELS or request.contexts:
+        return None
+    size = sum(map(len, request.names + request.values), MESSAGE_BYTES)
+    if not state.health.writable or state.health.memory_full or not pending.admits(size):
+        return None
+    keys, owners = state.ring.locate_all(request.names)  # no owners if they differ between the keys
+    if not (owners and (others := quorums.healthy_others[owners])):
+        return None
+
+    put = FastPut(state, origin, request, keys, owners, size)
+    put.versions = make_plain(state, request, keys, request.values)
+    records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
+    id = pending.enter(put, others, sum(map(len, keys + records), MESSAGE_BYTES))
+    # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
+    put.coordinator, put.asked, put.yes = state.node_id, owners, []
+    put.reply = _new(PutDone, (origin.id, put.epoch, MAJORITY, put.yes, False, [], contexts, []))
+    put.written = _new(AcknowledgedRecords, (keys, records, put.yes, owners, False, True))
+    message = _new(Replicate, (id, state.ring.version, request.budget_ms, keys, records, CALL))
+    put.sent = effects = replicate(state, id, zip(keys, records, strict=True), message, others)
+
+    # A member takes a new actor id in version vectors when it finds that it has lost data. Here,
+    # a record that the put replaces was damaged, so this copy must not count towards the quorum.
+    has_lost_data = state.dots.has_new_actor
+    if has_lost_data and state.health.why_not(eligibility.COUNT, map(partition_of, keys)):
+        cast(PutOp, pending.full_operation(id)).abstain(state)
+    return effects
+
+
+class FastPut(FastWrite):
+    """A put that waits for the owners to store its new ``versions``, one for each key."""
+
+    versions: list[NewVersion]
+
+    def full(self, state: NodeState) -> PutOp:
+        """The general operation that takes over."""
+        return PutOp.take_over(state, self, self.quorum(), self.versions)

@@ -1,0 +1,147 @@
+"""The quorum of the fast path: this member, and one other owner (replica) of the keys.
+
+This file says which owners qualify, and counts their answers. A read is complete when one peer
+confirms this member's copy, and a write when two owners have it on disk. At any other answer, a
+handler returns ``None``: then the general path, which can handle every case, takes over.
+
+Each message to a peer holds flow-control *credit*. Its answer gives that back, and is a sample of
+the peer's latency.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from typing import Any, Final, TypeAlias
+
+from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect
+from dynamokv.protocol.coordinator.operation import FastOperation
+from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.quorum import Quorum
+from dynamokv.protocol.coordinator.write_path import acknowledge
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import JointOwners
+from dynamokv.types import MAJORITIES, NodeId
+from dynamokv.wire import messages as m
+
+Owners: TypeAlias = tuple[NodeId, ...]
+
+MAJORITY: Final = 2
+
+LEVELS: Final = MAJORITIES | {MAJORITY}
+"""The consistency levels that mean ``MAJORITY``."""
+
+OWNER_COUNTS: Final = (2, 3)
+"""The numbers of owners of which ``MAJORITY`` is a majority."""
+
+
+class HealthyOthers(dict[Owners, Owners]):
+    """A cache from the owners of a key to those beside this member; to ``()`` if the fast path
+    cannot use them. The router clears it after any event that may change a peer's health."""
+
+    def __init__(self, state: NodeState) -> None:
+        self._state = state
+
+    def __missing__(self, owners: Owners) -> Owners:
+        state = self._state
+        others = tuple([owner for owner in owners if owner != state.node_id])
+        qualify = (
+            state.node_id in owners
+            and len(owners) in OWNER_COUNTS
+            and type(owners) is not JointOwners  # a moving partition needs two quorums
+            and state.ring.abroad.isdisjoint(others)  # all are in this region
+            and not any(map(state.why_not, others))  # there is no reason to pass one over
+        )
+        self[owners] = others if qualify else ()
+        return self[owners]
+
+
+class _Counted(FastOperation):
+    """A request that awaits the owners in ``asked``. Those in ``yes`` have confirmed it."""
+
+    def quorum(self) -> Quorum:
+        """The answers so far, for the general operation that takes over."""
+        quorum = Quorum(self.owners, MAJORITY)
+        quorum.yes = self.yes
+        return quorum
+
+
+class FastRead(_Counted):
+    """A read that has sent digests of this member's records to the owners in ``asked``."""
+
+    @abstractmethod
+    def finish(self, state: NodeState) -> list[Effect] | None:
+        """Reply, since the digests match. ``None`` if the general path has to."""
+
+
+class FastWrite(_Counted):
+    """A write that waits for the owners to store it.
+
+    Attributes:
+        coordinator: the owner that makes the new records, which need not be this member.
+        reply: what the caller gets at the quorum; ``None`` until the records are known here.
+        written: those records. The reply waits until no cache under a read lease has older ones.
+    """
+
+    coordinator: NodeId
+    reply: m.Message | None = None
+    written: AcknowledgedRecords
+
+
+class FastQuorums:
+    """Counts the answers to one member's fast requests, which wait in the table ``pending``."""
+
+    def __init__(self, pending: PendingRequests[NodeState]) -> None:
+        self.state, self.pending = pending.state, pending
+        self.healthy_others = HealthyOthers(pending.state)
+
+    def on_stored(self, owner: Any, stored: m.Replicated) -> list[Effect] | None:
+        """An owner, which may be this member, has stored a write. Reply once this member and one
+        more have, the coordinator among them."""
+        state, id = self.state, stored.id
+        write = self.pending.operations.get(id)
+        if not isinstance(write, FastWrite) or not write.reply or owner not in write.asked:
+            return self.on_answer(owner, stored)
+        yes, is_own = write.yes, owner == state.node_id
+        has_quorum = bool(yes) and (owner == write.coordinator or write.coordinator in yes)
+        if owner in yes or (has_quorum and not is_own and state.node_id not in yes):
+            # A duplicate, or both peers were quicker than this member's disk. The general path
+            # knows whether to wait for that.
+            return self.on_answer(owner, stored)
+        yes.append(owner)
+        now = state.clock.monotonic()
+        if not is_own and (asked_at := state.load.credit.give_back(owner, id, now)) is not None:
+            state.load.answer_times.answered(owner, m.Replicated, now - asked_at, now)
+        if not has_quorum:
+            return []
+        self.pending.end(id, now)
+        return acknowledge(state, write, write.reply, write.written)
+
+    def on_answer(self, peer: Any, answer: Any) -> list[Effect] | None:
+        """Handle any other answer. Usually it completes a read, or its request has ended."""
+        state, id = self.state, answer.id
+        operation, now = self.pending.operations.get(id), state.clock.monotonic()
+        effects: list[Effect] | None = []
+        if isinstance(operation, FastRead):
+            if type(answer) is not m.DigestMatch or peer not in operation.asked:
+                return None
+            operation.yes.append(peer)
+            if (effects := operation.finish(state)) is None:
+                operation.yes.pop()  # the general operation counts this answer itself
+                return None
+            self.pending.end(id, now)
+        elif operation is not None:
+            # A light operation, such as a forwarded request, causes no background work. So it can
+            # have its answer without the router's checks for that.
+            return self.pending.reply(id, peer, answer) if operation.is_light else None
+
+            return None  # a background task has asked
+        else:
+            # The third owner answers after the quorum.
+            state.counters["late_replies"] += 1
+            if state.ring.abroad:  # writes to other regions are tracked until they are confirmed
+                state.unacknowledged.on_acknowledged(peer, id)
+            if id in state.leases.held:  # the reply still waits for holders of read leases
+                effects = state.leases.on_reply(peer, answer)
+        if (asked_at := state.load.credit.give_back(peer, id, now)) is not None:
+            state.load.answer_times.answered(peer, type(answer), now - asked_at, now)
+        return effects
