@@ -37,7 +37,8 @@ def state_of(node):
 def owners_of(ring, channel):
     """The members that own a channel, the first owner first."""
     by_id = {state_of(node).node_id: node for node in ring}
-    return [by_id[it] for it in owners_in_order(state_of(ring[0]), scope_of(ring[0]).name(channel))]
+    owners = owners_in_order(state_of(ring[0]).ring, scope_of(ring[0]).name(channel))
+    return [by_id[it] for it in owners]
 
 
 def drain(messages):

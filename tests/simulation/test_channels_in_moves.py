@@ -31,7 +31,7 @@ class Publishers:
             return
         late = session_of(self._late).process.state.node_id
         names = {it: scope_of(self._late).name(it) for it in CHANNELS}
-        owned = {it for it in CHANNELS if late in owners_in_order(process.state, names[it])}
+        owned = {it for it in CHANNELS if late in owners_in_order(process.state.ring, names[it])}
         for channel in sorted(self._owned - owned - set(self.channels)):
             self.channels.append(channel)
             self._publish(self._serving, channel, "mark", 0.001)

@@ -37,7 +37,7 @@ from typing import Any, get_args
 
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
-from dynamokv.ports import Row, Staged
+from dynamokv.ports import Reader, Row, Staged
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Origin, Send
 from dynamokv.protocol.base.mechanism import Mechanism
@@ -175,7 +175,7 @@ class Lifecycle(Mechanism):
         self.reach = reach
         self.seeker: Seeker | None = None
         self.transfers = PartitionCopies(state)
-        self.move_rate = MoveRate(state)
+        self.move_rate = MoveRate(state.ring, state.clock)
         self.ballots = Ballots(state, votes)
         self.changes = Changes(state, self.ballots, reach)
         self.join_server = JoinServer(state, self.changes)
@@ -240,10 +240,10 @@ class Lifecycle(Mechanism):
         effects: list[Effect] = [self.identity.write()]
         stored = self.stored_topology
         self.transfers.leftovers.load()
-        self.ballots.forgot = _is_lost(self.state, row_keys.VOTES_ROW)
-        successors = words_in(self.state, row_keys.SUCCESSOR_ROW)
+        self.ballots.forgot = _is_lost(self.state.reader, row_keys.VOTES_ROW)
+        successors = words_in(self.state.reader, row_keys.SUCCESSOR_ROW)
         self.remembered.load(stored, successors)
-        if _is_lost(self.state, row_keys.TOPOLOGY_ROW):
+        if _is_lost(self.state.reader, row_keys.TOPOLOGY_ROW):
             others = [at for peer, at in addresses_of(stored).items() if peer != self.state.node_id]
             if others or seeds.addresses(self.state):
                 return effects + self._seek(is_member=True, also=self.remembered.usable(others))
@@ -257,7 +257,7 @@ class Lifecycle(Mechanism):
             self.state.adopt(stored)
             return effects + self._end(Phase.OUT, GAVE_WAY)
         if not _names(stored, self.state.node_id):
-            self.has_handed_over = bool(words_in(self.state, row_keys.HANDED_OVER_ROW))
+            self.has_handed_over = bool(words_in(self.state.reader, row_keys.HANDED_OVER_ROW))
             return effects + self._lost_place(stored)
         self.state.ring.stored_epoch = stored.epoch
         self.manager.stay_after_exit()
@@ -424,7 +424,7 @@ class Lifecycle(Mechanism):
         if not topology.context_key:
             return []
         complete = {p for p, copy in self.transfers.moving.items() if copy.joint and copy.done}
-        doubt_after_loss(state, topology, complete)
+        doubt_after_loss(state.ring, state.health, topology, complete)
         self.remembered.before_adopting(topology)
         return [self._store(topology, fields), *self._enter(topology)]
 
@@ -654,10 +654,10 @@ def _completes_leave(newer: RingRecord, mine: RingRecord, node_id: NodeId) -> bo
     return is_next or not any(node_id in owners for owners in mine.owners)
 
 
-def _is_lost(state: NodeState, key: bytes) -> bool:
+def _is_lost(reader: Reader, key: bytes) -> bool:
     """Whether a row is in a damaged part of the store."""
     try:
-        state.reader.newest(key)
+        reader.newest(key)
     except StorageError:
         return True
     return False

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, answer
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet, same_name
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingMember
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
@@ -29,7 +29,7 @@ AS_NEW: Final = "move the data directory aside and keep it, then start again as 
 """The cure for a directory that cannot serve. It may have the only copy of some writes."""
 
 
-def join_request(state: NodeState, *, with_region: bool = False) -> AnyJoinRequest:
+def join_request(state: ProcessState, *, with_region: bool = False) -> AnyJoinRequest:
     """The request for a place, or, from a member, for a correction of its entry."""
     settings = state.settings
     request = JoinRequest(
@@ -83,7 +83,7 @@ def member_of(request: AnyJoinRequest, state: MemberState = MemberState.UP) -> R
     )
 
 
-def as_newcomer(state: NodeState) -> Introduction:
+def as_newcomer(state: ProcessState) -> Introduction:
     """This process, without its ring."""
     settings, run = state.settings, state.load.queue_delay.life
     layout = settings.cluster, settings.partitions, settings.n

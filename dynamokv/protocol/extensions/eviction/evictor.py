@@ -84,7 +84,7 @@ class Evictor:
         self._state, self._store, self._uses = state, store, uses
         self._remover = remover
         self.start_share = self._draw_start()
-        self._scanner = RowScanner(state)
+        self._scanner = RowScanner(state.ring, state.reader)
         self._sample: Sample | None = None
         self._question: _Question | None = None
         self._samples_in_vain = 0
@@ -140,7 +140,8 @@ class Evictor:
             if victims := self._choose(sample, excess * store.limit_bytes):
                 return self._ask(victims, sample, now)
             self._samples_in_vain += 1
-        self._sample = Sample(self._state, self._scanner, self._uses)
+        state = self._state
+        self._sample = Sample(state.ring, state.store, state.clock, self._scanner, self._uses)
         return self._scan(self._sample, now)
 
     @property

@@ -16,11 +16,11 @@ from collections.abc import Iterator
 from math import inf
 from typing import Any, Final
 
-from dynamokv.ports import Bounded
+from dynamokv.ports import Bounded, Clock, Reader
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.extensions.eviction.evictor import START, TARGET
 from dynamokv.protocol.extensions.eviction.sampling import RowScanner
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages import PutRequest
 from dynamokv.wire.messages.atomic import calls_of
 from dynamokv.wire.stored import evictable
@@ -47,18 +47,18 @@ PACKED_BYTES: Final = 65_536
 class Oversize:
     """Finds the entries that cannot fit into one member's store."""
 
-    def __init__(self, state: NodeState, store: Bounded) -> None:
-        self._state, self._store = state, store
+    def __init__(self, ring: RingMap, reader: Reader, clock: Clock, store: Bounded) -> None:
+        self._ring, self._reader, self._clock, self._store = ring, reader, clock, store
         self._surveyed_at = -inf
         self._staying_bytes = self._removable_bytes = 0.0
         self._staying: set[bytes] = set()
 
     def refused_bytes(self, request: Any) -> int:
         """The size of an entry of this request that cannot fit; 0 if there is none."""
-        state, store = self._state, self._store
+        store = self._store
         for name, value_bytes, is_marked in _values_in(request):
             parts = parts_beside(name) or {name: value_bytes}
-            owned = {it: size for it, size in parts.items() if state.ring.owns(it)}
+            owned = {it: size for it, size in parts.items() if self._ring.owns(it)}
             share = sum(owned.values()) / store.limit_bytes
             is_crowding = share >= LARGE_SHARE and store.used_share + share >= START
             if is_crowding and not self._fits(owned, is_marked=is_marked):
@@ -66,7 +66,7 @@ class Oversize:
         return 0
 
     def _fits(self, parts: dict[bytes, int], *, is_marked: bool) -> bool:
-        now, room = self._state.clock.monotonic(), self._store.limit_bytes
+        now, room = self._clock.monotonic(), self._store.limit_bytes
         if now >= self._surveyed_at + SURVEY_SECONDS:
             self._surveyed_at = now
             self._survey()
@@ -79,7 +79,7 @@ class Oversize:
         return is_stored or not self._removable_bytes
 
     def _survey(self) -> None:
-        scanner, wall_ms = RowScanner(self._state), self._state.clock.wall_ms()
+        scanner, wall_ms = RowScanner(self._ring, self._reader), self._clock.wall_ms()
         rows = read = staying = removable = 0
         self._staying, sample = set(), bytearray()
         while not scanner.turns and rows < SURVEY_ROWS and read < SURVEY_BYTES:

@@ -31,6 +31,7 @@ from dynamokv.protocol.extensions.eviction.sampling import is_unchanged
 from dynamokv.protocol.extensions.paxos.operation import first_up
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.store import ReplicaStore
 from dynamokv.types import Consistency
 from dynamokv.wire.messages import PutRequest, atomic
 from dynamokv.wire.messages.atomic import Action, AtomicBatch, AtomicRequest
@@ -98,7 +99,7 @@ class Remover:
         ):
             return []
         self._tickets = []
-        left = [it for it in self.victims if is_unchanged(state, it)]
+        left = [it for it in self.victims if is_unchanged(state.store, it)]
         if self._may_retry and (again := [it for it in left if it.version]):
             # A batch is refused as a whole, for example if its coordinator has no ballot yet.
             self._may_retry = False
@@ -106,7 +107,7 @@ class Remover:
             return [it for one in requests for it in self._coordinate(self._origin(now), one)]
         wall_ms = state.clock.wall_ms()
         for victim in self.victims:
-            if victim not in left and _has_no_value(state, victim):
+            if victim not in left and _has_no_value(state.store, victim):
                 state.counters["expired_freed" if victim.has_expired(wall_ms) else "evicted"] += 1
         self.changed, self.victims = len(self.victims) - len(left), ()
         return []
@@ -152,7 +153,7 @@ class FreeOp(PutOp):
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
         freed, made = [], []
         for victim in self.victims:
-            if is_unchanged(state, victim):
+            if is_unchanged(state.store, victim):
                 held = state.store.read_for_write(victim.key) or records.ABSENT
                 versions, context = records.decode(held)
                 tombstones = tuple([_tombstone(it, is_marked=victim.is_marked) for it in versions])
@@ -171,8 +172,8 @@ def _tombstone(version: Version, *, is_marked: bool) -> Version:
     return Version(version.dot, b"", True, 0 if is_marked else version.expires_ms + 1)
 
 
-def _has_no_value(state: NodeState, victim: Candidate) -> bool:
-    record = state.store.peek(victim.key)
+def _has_no_value(store: ReplicaStore, victim: Candidate) -> bool:
+    record = store.peek(victim.key)
     if not record:
         return False
     if victim.version:

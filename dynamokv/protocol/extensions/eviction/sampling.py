@@ -18,11 +18,13 @@ from typing import Final
 
 from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
+from dynamokv.ports import Clock, Reader
 from dynamokv.protocol.base.cleared import has_cleared_value
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.eviction import policy
 from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.use_times import UseTimes
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.store import ReplicaStore
 from dynamokv.wire.messages.clears import CLEARED_MS
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of, partition_range
@@ -55,9 +57,9 @@ class RowScanner:
         turns: how often it has come to the end.
     """
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, ring: RingMap, reader: Reader) -> None:
         self.turns = 0
-        self._state = state
+        self._ring, self._reader = ring, reader
         self._cursor = partition_range(0)[0]
         # Partitions in one scan of the store. Each has a price, and some engines copy its range.
         self._span = 1
@@ -69,12 +71,12 @@ class RowScanner:
 
     def page(self) -> list[tuple[bytes, bytes]]:
         """The next rows. It may be empty."""
-        state, rows = self._state, list[tuple[bytes, bytes]]()
-        first, count = partition_of(self._cursor), len(state.ring.owners) or 1
+        rows = list[tuple[bytes, bytes]]()
+        first, count = partition_of(self._cursor), len(self._ring.owners) or 1
         last = min(first + self._span, count) - 1
         room = STEP_BYTES
         try:
-            for key, record in state.reader.scan(self._cursor, partition_range(last)[1]):
+            for key, record in self._reader.scan(self._cursor, partition_range(last)[1]):
                 if len(rows) == STEP_ROWS or room <= 0:
                     self._cursor, self._span = key, max(1, self._span // 2)
                     break
@@ -89,10 +91,11 @@ class RowScanner:
             if first == last:
                 self._pass(last)
             return []
-        return [row for row in rows if state.node_id in state.ring.owners_of(partition_of(row[0]))]
+        ring = self._ring
+        return [row for row in rows if ring.node_id in ring.owners_of(partition_of(row[0]))]
 
     def _pass(self, partition: int) -> None:
-        is_last = partition + 1 >= len(self._state.ring.owners)
+        is_last = partition + 1 >= len(self._ring.owners)
         self.turns += is_last
         self._cursor = partition_range(0 if is_last else partition + 1)[0]
 
@@ -105,12 +108,15 @@ class Sample:
         marked: the values that may be evicted, by their rows.
     """
 
-    def __init__(self, state: NodeState, scanner: RowScanner, uses: UseTimes) -> None:
+    def __init__(
+        self, ring: RingMap, store: ReplicaStore, clock: Clock, scanner: RowScanner, uses: UseTimes
+    ) -> None:
         self.is_complete = False
-        self.began = self._fresh_until = state.clock.monotonic()
+        self.began = self._fresh_until = clock.monotonic()
         self.marked: dict[bytes, policy.Rated] = {}
-        self._state, self._scanner, self._uses = state, scanner, uses
-        self._began_ms, self._clears = state.clock.wall_ms(), state.ring.clears
+        self._ring, self._store, self._clock = ring, store, clock
+        self._scanner, self._uses = scanner, uses
+        self._began_ms, self._clears = clock.wall_ms(), ring.clears
         self._end = scanner.turns + 1, scanner.position[1]
         self._read_bytes = self._dead_bytes = self._unmarked_bytes = 0
         self._found: dict[bytes, Candidate] = {}
@@ -132,7 +138,7 @@ class Sample:
             self._fresh_until = now + max(FRESH_SECONDS, FRESH_SCANS * (now - self.began))
 
     def is_fresh(self, now: float) -> bool:
-        return now <= self._fresh_until and self._clears == self._state.ring.clears
+        return now <= self._fresh_until and self._clears == self._ring.clears
 
     def _add(self, key: bytes, record: bytes) -> None:
         size_bytes = len(key) + len(record) + policy.ROW_BYTES
@@ -189,7 +195,7 @@ class Sample:
         return bool(self._lowest) or self._has_expired()
 
     def _has_expired(self) -> bool:
-        return bool(self._expiring) and self._expiring[-1].has_expired(self._state.clock.wall_ms())
+        return bool(self._expiring) and self._expiring[-1].has_expired(self._clock.wall_ms())
 
     def has_risen(self, candidate: Candidate) -> bool:
         """Whether reads that the sample did not know take a marked value out of the victims."""
@@ -209,10 +215,10 @@ class Sample:
                     continue
             else:
                 return
-            if self._found.pop(it.key, None) and is_unchanged(self._state, it):
+            if self._found.pop(it.key, None) and is_unchanged(self._store, it):
                 yield it
 
 
-def is_unchanged(state: NodeState, candidate: Candidate) -> bool:
+def is_unchanged(store: ReplicaStore, candidate: Candidate) -> bool:
     """Whether this member still holds the record that was judged."""
-    return records.digest(state.store.peek(candidate.key)) == candidate.digest
+    return records.digest(store.peek(candidate.key)) == candidate.digest

@@ -15,8 +15,8 @@ from math import ceil, inf
 from typing import Final, Generic, TypeVar
 
 from dynamokv import limits
+from dynamokv.ports import Clock
 from dynamokv.protocol.base.effects import Effect, Origin, answer
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.polls import News, Poll
@@ -88,8 +88,8 @@ class FeedSessions(abc.ABC, Generic[T]):
         subscriptions: their number, in all sessions.
     """
 
-    def __init__(self, state: NodeState) -> None:
-        self.state = state
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
         self.due = inf
         self.hold = HOLD_SECONDS[1]
         self.subscriptions = 0
@@ -128,7 +128,7 @@ class FeedSessions(abc.ABC, Generic[T]):
 
     def on_poll(self, origin: Origin, poll: Poll) -> list[Effect]:
         """Apply the changes of a poll, and keep it waiting. ``flush`` answers it."""
-        now, key = self.state.clock.monotonic(), (origin.peer, poll.session)
+        now, key = self._clock.monotonic(), (origin.peer, poll.session)
         session = self.sessions.get(key)
         if session is None and poll.number == 1 and len(self.sessions) >= SESSIONS_MAX:
             text = f"the member has reached its limit of {SESSIONS_MAX:,} subscribed processes"

@@ -41,6 +41,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, answer
+from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.leaving.attendance import Attendance
@@ -144,8 +145,8 @@ class Changes:
     def __init__(self, state: NodeState, ballots: Ballots, reach: Reachability) -> None:
         self.state = state
         self.ballots = ballots
-        self.attendance = Attendance(state)
-        self.departures = Departures(state)
+        self.attendance = Attendance(state.ring, state.peers, state.clock)
+        self.departures = Departures(state.ring, state.peers, state.clock)
         self.removals = Removals(state, reach)
         self.wanted: dict[bytes, Wanted] = {}
         self.when_idle: list[Callable[[RingRecord], RingRecord | None]] = []
@@ -316,14 +317,14 @@ class Changes:
             lost = expendable(after, reached)
         staying = [m for m in after.members if m.state is MemberState.UP and m.node_id not in lost]
         if lost and staying:
-            yield voting_without(self.state, after, lost)
+            yield voting_without(self.state.peers, after, lost)
         for node_id in lost if staying else ():
             yield partial(RingRecord.marked, node_id=node_id, state=MemberState.LOST)
 
     def _overdue(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """A member that has been away for ``remove_after``, and can be spared."""
         if (node_id := self.removals.due(after, now)) is not None:
-            yield voting_without(self.state, after, [node_id])
+            yield voting_without(self.state.peers, after, [node_id])
             yield lambda record: removed(record, node_id)
 
     def _phases(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
@@ -455,7 +456,7 @@ class Changes:
             if not self.state.peers.up.intersection(voters_of(after)) - leaving:
                 # They stay until another member can vote, and can learn that it does.
                 return
-            yield voting_without(self.state, after, leaving)
+            yield voting_without(self.state.peers, after, leaving)
         for member in gone:
             yield partial(RingRecord.without_member, node_id=member.node_id)
 
@@ -496,9 +497,9 @@ def _bereft(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
         yield lambda record: with_what_is_left(record, partitions)
 
 
-def voting_without(state: NodeState, record: RingRecord, gone: Iterable[NodeId]) -> Step:
+def voting_without(peers: Peers, record: RingRecord, gone: Iterable[NodeId]) -> Step:
     """The step to other voters than these: if possible, members that are up and can write."""
     able = set(voters_of(record)).difference(gone)
-    reached = able & state.peers.up or able
-    working = reached - state.peers.full or reached
+    reached = able & peers.up or able
+    working = reached - peers.full or reached
     return lambda record: record.with_voters(working)

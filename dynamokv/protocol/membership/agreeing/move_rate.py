@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.ports import Clock
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.ring.record import MovePhase, PartitionMove
 
 STEPS: Final = 16
@@ -23,13 +24,13 @@ JOINT_WORK: Final = 1 / 8
 class MoveRate:
     """The progress of all moves of the ring, in partitions."""
 
-    def __init__(self, state: NodeState) -> None:
-        self._state = state
+    def __init__(self, ring: RingMap, clock: Clock) -> None:
+        self._ring, self._clock = ring, clock
         self._left = 0.0
         self._steps: deque[tuple[float, float]] = deque(maxlen=STEPS)
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
-        topology, now = self._state.ring.topology, self._state.clock.monotonic()
+        topology, now = self._ring.topology, self._clock.monotonic()
         moves = topology.moves if topology is not None else ()
         before, self._left = self._left, sum(map(_work, filter(None, moves)))
         if not before or not self._left:
@@ -43,7 +44,7 @@ class MoveRate:
         if len(self._steps) < 2:
             return None
         (began, first), (_, last) = self._steps[0], self._steps[-1]
-        seconds = self._state.clock.monotonic() - began
+        seconds = self._clock.monotonic() - began
         return (last - first) / seconds if seconds > 0 else None
 
     def seconds_left(self) -> float | None:

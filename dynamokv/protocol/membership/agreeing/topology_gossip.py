@@ -16,7 +16,7 @@ from typing import Any
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.features import needed_level
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.regions import without_regions
@@ -35,7 +35,7 @@ class TopologyGossip:
 
     def __init__(
         self,
-        state: NodeState,
+        state: ProcessState,
         greet: Callable[[NodeId], list[Effect]],
         for_strangers: Callable[[RingRecord], RingRecord],
     ) -> None:

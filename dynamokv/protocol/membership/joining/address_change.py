@@ -78,7 +78,7 @@ class AddressChange:
             if renames(record, mine) and not (self._has_warned or self._meetings.is_waiting):
                 self._has_warned = True
                 effects.append(Report("ring", "WARNING", why_not_renamed(mine, named)))
-            if not why_not_yet(state):
+            if not why_not_yet(state.ring, state.features):
                 entry = replace(entry or mine, region=named)
         if not entry or state.node_id in self._server.changes.wanted or self._meetings.is_waiting:
             return effects

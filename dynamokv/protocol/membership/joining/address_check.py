@@ -21,8 +21,8 @@ from typing import Final
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Origin, Send
 from dynamokv.protocol.base.features import needed_level, why_too_old
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.replies import no
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import AnyJoinRequest, Identified, Identify, JoinReason
 
@@ -45,7 +45,7 @@ class _Check(NamedTuple):
 class AddressChecks:
     """The checks of one member."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ProcessState) -> None:
         self.state = state
         self._checks: dict[bytes, _Check] = {}
         self._warn_at: float | None = None

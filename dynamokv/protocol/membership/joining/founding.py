@@ -23,16 +23,16 @@ from dataclasses import replace
 from typing import Final
 
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.membership.replies import join_request, member_of
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.record_plan import due_regions, plan_region, voters_of
 from dynamokv.ring.regions import regions_in
 from dynamokv.ring.ring_id import new_ring_id
 
 
-def founding_topology(state: NodeState, members: tuple[RingMember, ...]) -> RingRecord:
+def founding_topology(state: ProcessState, members: tuple[RingMember, ...]) -> RingRecord:
     """The first record of a new ring, in epoch 1. Its first region is that of the founder, who is
     the first member."""
     settings, rng = state.settings, state.rng
@@ -65,7 +65,7 @@ def founding_topology(state: NodeState, members: tuple[RingMember, ...]) -> Ring
     return replace(record, voters=record.with_voters(voters_of(record)).voters)
 
 
-def this_member(state: NodeState) -> RingMember:
+def this_member(state: ProcessState) -> RingMember:
     """This node, as an entry of the record."""
     return member_of(join_request(state, with_region=True))
 
@@ -81,7 +81,7 @@ class FounderElection:
         winner: the elected seed; empty while this process does not know it.
     """
 
-    def __init__(self, state: NodeState, ballots: Ballots) -> None:
+    def __init__(self, state: ProcessState, ballots: Ballots) -> None:
         self.winner = ""
         self._state = state
         self._ballots = ballots

@@ -127,7 +127,8 @@ class JoinServer:
             return elsewhere
         if request.node_id in self.changes.wanted:
             return no(origin, JoinReason.BUSY, self._choosing(topology))
-        if known is None and (refusal := region_names.refusal(self.state, request)):
+        ring, features = self.state.ring, self.state.features
+        if known is None and (refusal := region_names.refusal(ring, features, request)):
             return no(origin, *refusal)
         living = [m for m in topology.members if m.state is not MemberState.LOST]
         holder = next((m for m in living if m.address == request.address), None)
@@ -172,7 +173,7 @@ class JoinServer:
         if wanted is MemberState.LEAVING:
             steps = [lambda record: self._leaving(record, node_id, if_spare=if_spare)]
         if wanted is MemberState.LOST and able:
-            steps.insert(0, voting_without(self.state, topology, [node_id]))
+            steps.insert(0, voting_without(self.state.peers, topology, [node_id]))
 
         def is_done(record: RingRecord) -> bool:
             member = record.member(node_id)
@@ -205,7 +206,7 @@ class JoinServer:
             raise ValueError(
                 "the last member that can vote cannot leave the ring: add another member first"
             )
-        if if_spare and (few := too_few_without(self.state, record, node_id)):
+        if if_spare and (few := too_few_without(self.state.peers, record, node_id)):
             raise ValueError(few)
         return record.marked(node_id, MemberState.LEAVING)
 
@@ -255,7 +256,7 @@ class JoinServer:
         if entry.region == known.region or not region_names.renames(record, known):
             return self.want(origin, entry)
         all_agree = self._renames.count(record, known, entry.region, self.state.clock.monotonic())
-        if all_agree and not region_names.why_not_yet(self.state):
+        if all_agree and not region_names.why_not_yet(self.state.ring, self.state.features):
             return self.want(origin, entry, [lambda it: it.renamed(entry.region)])
         entry = replace(entry, region=known.region)
         return [] if entry == known else self.want(origin, entry)
@@ -299,7 +300,7 @@ class JoinServer:
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
         topology, lost = self.state.ring.record, holder.node_id
-        steps = [voting_without(self.state, topology, [lost])]
+        steps = [voting_without(self.state.peers, topology, [lost])]
         self._successor = request.node_id if holder.durable else b""
         self._replacing[holder] = NodeId(request.node_id)
         steps.append(lambda record: record.marked(lost, MemberState.LOST))

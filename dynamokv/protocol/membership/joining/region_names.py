@@ -18,7 +18,8 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.features import PeerFeatures
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.ring.record import RingMember, RingRecord, addresses_of
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import AnyJoinRequest, JoinReason, JoinRequest
@@ -80,19 +81,21 @@ def why_not_renamed(known: RingMember, named: str) -> str:
     )
 
 
-def why_not_yet(state: ProcessState) -> str:
+def why_not_yet(ring: RingMap, features: PeerFeatures) -> str:
     """Why the record cannot have regions yet; empty if it can."""
-    ring, levels = state.ring, state.features.last_levels
-    others = [peer for peer in ring.member_ids if peer != state.node_id]
+    levels = features.last_levels
+    others = [peer for peer in ring.member_ids if peer != ring.node_id]
     unknown = sorted(ring.address_of(it) for it in others if levels.get(it, 0) < Feature.REGIONS)
     if ring.record.regions or not unknown:
         return ""
     return f"regions need this release on all members: upgrade or start {', '.join(unknown)}"
 
 
-def refusal(state: ProcessState, request: AnyJoinRequest) -> tuple[JoinReason, str] | None:
+def refusal(
+    ring: RingMap, features: PeerFeatures, request: AnyJoinRequest
+) -> tuple[JoinReason, str] | None:
     """Why a process that is no member gets no place in the region that it asks for."""
-    record = state.ring.record
+    record = ring.record
     if type(request) is JoinRequest and record.regions:
         return JoinReason.REGIONS, "this ring has regions, which need a newer release: upgrade"
     if not request.region and len(record.regions) > 1 and record.regions[0]:
@@ -107,7 +110,7 @@ def refusal(state: ProcessState, request: AnyJoinRequest) -> tuple[JoinReason, s
             f"a ring keeps at most {limits.REPLICAS_MAX} copies, n={record.n} in each region, so "
             f"{request.region!r} cannot be added: set region to one of {_all(record)}"
         )
-    return (JoinReason.BUSY, text) if (text := why_not_yet(state)) else None
+    return (JoinReason.BUSY, text) if (text := why_not_yet(ring, features)) else None
 
 
 def _all(record: RingRecord) -> str:

@@ -24,7 +24,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from dynamokv.errors import StorageError
-from dynamokv.ports import Row
+from dynamokv.ports import Reader, Row
 from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.node_state import NodeState
@@ -55,11 +55,11 @@ class RememberedAddresses:
         """Find out whether the directory is at its own address."""
         state, members = self._state, addresses_of(stored)
         here = state.settings.address
-        noted = words_in(state, row_keys.UNCONFIRMED_ROW)
-        last = words_in(state, row_keys.LAST_ADDRESS_ROW) or [here]
+        noted = words_in(state.reader, row_keys.UNCONFIRMED_ROW)
+        last = words_in(state.reader, row_keys.LAST_ADDRESS_ROW) or [here]
         home = members.get(state.node_id, last[0])
         self._has_row = bool(noted)
-        self._former_seeds = state.seeds.keys() & words_in(state, row_keys.FORMER_SEEDS_ROW)
+        self._former_seeds = state.seeds.keys() & words_in(state.reader, row_keys.FORMER_SEEDS_ROW)
         if home != here and not self._former_seeds:
             self.unconfirmed = {home, *members.values(), *successors, *noted} - {here}
         else:
@@ -157,8 +157,8 @@ def _row(key: bytes, addresses: set[str]) -> Row:
     return key, " ".join(sorted(addresses)).encode() or None
 
 
-def words_in(state: NodeState, key: bytes) -> list[str]:
+def words_in(reader: Reader, key: bytes) -> list[str]:
     """The words of one of the member's own rows; none if it is absent or damaged."""
     with suppress(StorageError):
-        return (state.reader.newest(key) or b"").decode(errors="replace").split()
+        return (reader.newest(key) or b"").decode(errors="replace").split()
     return []

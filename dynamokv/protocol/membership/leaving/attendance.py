@@ -17,8 +17,10 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.ports import Clock
 from dynamokv.protocol.base.effects import Effect
-from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.peers import Peers
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.ring.replanning import Presence
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.stops import StopNotice
@@ -36,33 +38,32 @@ REJOIN_SECONDS: Final = 2 * RESTART_SECONDS
 class Attendance:
     """The attendance as one member sees it. Times are monotonic seconds."""
 
-    def __init__(self, state: ProcessState) -> None:
-        self._state = state
+    def __init__(self, ring: RingMap, peers: Peers, clock: Clock) -> None:
+        self._ring, self._peers, self._clock = ring, peers, clock
         self._notices: dict[NodeId, tuple[StopNotice, float]] = {}
         self._awaited_until: dict[NodeId, float] = {}
         self._crashed_at: dict[NodeId, float] = {}
         self._guessed_at: dict[NodeId, float] = {}
 
     def on_notice(self, member: NodeId, notice: StopNotice) -> None:
-        now = self._state.clock.monotonic()
+        now = self._clock.monotonic()
         self._notices[member] = notice, now + NOTICE_SECONDS
         self._guessed_at.pop(member, None)
-        if notice.is_guess and member != self._state.node_id:
+        if notice.is_guess and member != self._ring.node_id:
             self._guessed_at[member] = now
 
     def may_come_back(self) -> set[NodeId]:
         """The members, also former ones, that have just been stopping on a guess."""
-        since = self._state.clock.monotonic() - REJOIN_SECONDS
+        since = self._clock.monotonic() - REJOIN_SECONDS
         return {member for member, at in self._guessed_at.items() if at > since}
 
     def on_peer_down(self, member: NodeId) -> None:
         """Its connection broke."""
-        state = self._state
-        seconds = RESTART_SECONDS if member in state.peers.stopping else limits.JOINT_SECONDS
-        if state.ring.is_member(member):
-            self._awaited_until.setdefault(member, state.clock.monotonic() + seconds)
-            if member not in state.peers.stopping and member not in self._notices:
-                self._crashed_at.setdefault(member, state.clock.monotonic())
+        seconds = RESTART_SECONDS if member in self._peers.stopping else limits.JOINT_SECONDS
+        if self._ring.is_member(member):
+            self._awaited_until.setdefault(member, self._clock.monotonic() + seconds)
+            if member not in self._peers.stopping and member not in self._notices:
+                self._crashed_at.setdefault(member, self._clock.monotonic())
 
     def has_crash_since(self, since: float) -> bool:
         """Whether a member has gone without a word since then, and is still down."""
@@ -76,22 +77,22 @@ class Attendance:
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """Await the members that are new to this one, and forget former ones."""
-        state, until = self._state, self._state.clock.monotonic() + RESTART_SECONDS
-        down = [member for member in state.ring.member_ids if member not in state.peers.up]
+        until = self._clock.monotonic() + RESTART_SECONDS
+        down = [member for member in self._ring.member_ids if member not in self._peers.up]
         self._awaited_until = {member: self._awaited_until.get(member, until) for member in down}
         self._crashed_at = {m: at for m, at in self._crashed_at.items() if m in down}
-        self._notices = {m: it for m, it in self._notices.items() if state.ring.is_member(m)}
+        self._notices = {m: it for m, it in self._notices.items() if self._ring.is_member(m)}
         self._guessed_at = {m: self._guessed_at[m] for m in self.may_come_back()}
 
     def presence(self) -> Presence:
-        state, peers, now = self._state, self._state.peers, self._state.clock.monotonic()
+        peers, now = self._peers, self._clock.monotonic()
         self._notices = {
             m: it for m, it in self._notices.items() if now < it[1] or m not in peers.up
         }
         notices = {member: notice for member, (notice, _) in self._notices.items()}
         awaited = {member for member, until in self._awaited_until.items() if now < until}
         return Presence(
-            up=frozenset(peers.up.intersection(state.ring.member_ids)),
+            up=frozenset(peers.up.intersection(self._ring.member_ids)),
             full=frozenset(peers.full),
             awaited=frozenset(awaited - notices.keys()),
             exiting=frozenset(m for m, notice in notices.items() if notice.for_good),

@@ -21,8 +21,10 @@ import math
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.ports import Clock
 from dynamokv.protocol.base.effects import Connect, Disconnect, Effect
-from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.peers import Peers
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import VACANT, Identified
 
@@ -33,9 +35,9 @@ CONFIRM_SECONDS: Final = 2.0
 class Departures:
     """What one node knows about the end of members in memory. Times are monotonic seconds."""
 
-    def __init__(self, state: ProcessState) -> None:
-        self.state = state
-        self._ticked_at = state.clock.monotonic()
+    def __init__(self, ring: RingMap, peers: Peers, clock: Clock) -> None:
+        self._ring, self._peers, self._clock = ring, peers, clock
+        self._ticked_at = clock.monotonic()
         self._linked_at: dict[NodeId, float] = {}
         self._proved_at: dict[NodeId, float] = {}
         self._refused: set[NodeId] = set()
@@ -46,11 +48,11 @@ class Departures:
 
     def ended(self) -> set[NodeId]:
         """The members that have ended, or probably have."""
-        return (self._refused | self._proved_at.keys()) - self.state.peers.up
+        return (self._refused | self._proved_at.keys()) - self._peers.up
 
     def confirmed(self) -> set[NodeId]:
         """Those of them that may be given up even if data is lost with them."""
-        ended, before = self.ended(), self.state.clock.monotonic() - CONFIRM_SECONDS
+        ended, before = self.ended(), self._clock.monotonic() - CONFIRM_SECONDS
         since = min((self._linked_at[member] for member in ended), default=math.inf)
         successors = sum(since <= asked <= before for _, asked in self._newcomers.values())
         if successors >= len(ended):
@@ -64,7 +66,7 @@ class Departures:
     def on_identified(self, peer: bytes, message: Identified) -> None:
         """The process at the address of ``peer`` has told its id."""
         member = NodeId(peer)
-        if message.node_id != member and message.epoch <= self.state.ring.epoch:
+        if message.node_id != member and message.epoch <= self._ring.epoch:
             self._prove(member)
         else:
             self._proved_at.pop(member, None)
@@ -78,14 +80,13 @@ class Departures:
     def on_newcomer(self, node_id: bytes, address: str) -> None:
         """A process that is no member asks for a place."""
         if self._newcomers.get(address, (b"",))[0] != node_id:
-            self._newcomers[address] = node_id, self.state.clock.monotonic()
+            self._newcomers[address] = node_id, self._clock.monotonic()
 
     def tick(self, now: float) -> list[Effect]:
         """Watch the addresses of members whose links broke lately, and forget former members."""
-        state = self.state
-        members = state.ring.topology.members if state.ring.topology is not None else ()
+        members = self._ring.topology.members if self._ring.topology is not None else ()
         # After a long pause of this process, its links may have broken at any time.
-        linked = state.peers.linked if now - self._ticked_at < limits.REMOVE_SECONDS else set()
+        linked = self._peers.linked if now - self._ticked_at < limits.REMOVE_SECONDS else set()
         self._ticked_at = now
         self._linked_at = {
             m.node_id: now if m.node_id in linked else self._linked_at.get(m.node_id, now)
@@ -101,21 +102,21 @@ class Departures:
         self._watched = {
             VACANT.encode() + member: member
             for member, at in self._linked_at.items()
-            if member not in state.peers.linked and now - at < limits.REMOVE_SECONDS
+            if member not in self._peers.linked and now - at < limits.REMOVE_SECONDS
         }
         return [
             *(Disconnect(link) for link in before if link not in self._watched),
             *(
-                Connect(link, VACANT + state.ring.address_of(member))
+                Connect(link, VACANT + self._ring.address_of(member))
                 for link, member in self._watched.items()
                 if link not in before
             ),
         ]
 
     def _prove(self, member: NodeId) -> None:
-        ring = self.state.ring
+        ring = self._ring
         known = ring.topology.member(member) if ring.topology is not None else None
         if known is not None and not known.durable:
-            now = self.state.clock.monotonic()
+            now = self._clock.monotonic()
             self._linked_at.setdefault(member, now)
             self._proved_at.setdefault(member, now)

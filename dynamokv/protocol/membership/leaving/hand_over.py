@@ -213,7 +213,7 @@ class HandOver:
         if not self._is_mixed or _is_leaving(record, state.node_id):
             return ""
         if stop.for_good:
-            return too_few_without(state, record, state.node_id)
+            return too_few_without(state.peers, record, state.node_id)
         return "another member runs an earlier release, which cannot go on alone: upgrade it"
 
     def _expects_heir(self, stop: OwnStop) -> bool:

@@ -30,6 +30,7 @@ from typing import Final
 
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.base.effects import Effect, Report, Send
+from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
@@ -163,7 +164,7 @@ class Removals:
             return "this member does not reach most of the ring, and may be cut off itself"
         if undecided := why_undecidable(state):
             return undecided
-        if peer in _needed(record) and (few := too_few_without(state, record, peer)):
+        if peer in _needed(record) and (few := too_few_without(state.peers, record, peer)):
             return few
         missing = self._missing(record, now)
         if peer in missing and not _is_survived(record, missing):
@@ -233,11 +234,11 @@ def _is_survived(record: RingRecord, missing: set[NodeId]) -> bool:
     return most < holders and not without_quorum(record, missing)
 
 
-def too_few_without(state: NodeState, record: RingRecord, node_id: NodeId) -> str:
+def too_few_without(peers: Peers, record: RingRecord, node_id: NodeId) -> str:
     """Why the ring cannot spare this member; empty if ``n`` others stay, and can be reached."""
     region = record.region_of.get(node_id, "")
     staying = {m.node_id for m in record.members if (m.state, m.region) == (MemberState.UP, region)}
-    others = staying.intersection(voters_of(record), state.peers.up) - {node_id}
+    others = staying.intersection(voters_of(record), peers.up) - {node_id}
     if len(others) >= record.n or (record.regions and region not in record.regions):
         return ""
     whole = f"the region {region!r}" if len(record.regions) > 1 else "the ring"

@@ -11,14 +11,16 @@ A copy that is missing, or is that of a member that stops, yields too, but only 
 from __future__ import annotations
 
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.overload.background_rate import Pace
 from dynamokv.ring.record import MemberState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import SlowDown
 
 
-def set_pace(state: NodeState, *, receives: bool, begins: bool, is_hurried: bool = False) -> None:
+def set_pace(
+    state: ProcessState, *, receives: bool, begins: bool, is_hurried: bool = False
+) -> None:
     """Choose the pace for a new topology. ``receives``: partitions move to this node; ``begins``:
     none did before, and they have yet to be copied; ``is_hurried``: a member is about to stop."""
     topology, background_rate = state.ring.record, state.load.background_rate
@@ -35,7 +37,7 @@ def set_pace(state: NodeState, *, receives: bool, begins: bool, is_hurried: bool
         background_rate.slow_start()
 
 
-def adapt_rate(state: NodeState, now: float, lag: float) -> list[Effect]:
+def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:
     """Adapt this node's background rate. If it falls, so do those of the next owners."""
     state.load.background_rate.set_distances(state.round_trips.distances.values())
     if not state.load.background_rate.tick(now, lag):
@@ -43,7 +45,7 @@ def adapt_rate(state: NodeState, now: float, lag: float) -> list[Effect]:
     return [Send(peer, SlowDown()) for peer in sorted(_receivers(state) & state.peers.up)]
 
 
-def _receivers(state: NodeState) -> set[NodeId]:
+def _receivers(state: ProcessState) -> set[NodeId]:
     """The new owners of this node's partitions."""
     ring = state.ring
     found, moves = set[NodeId](), ring.topology.moves if ring.topology is not None else ()
@@ -53,7 +55,7 @@ def _receivers(state: NodeState) -> set[NodeId]:
     return found
 
 
-def on_slow_down(state: NodeState, peer: bytes, _: SlowDown) -> list[Effect]:
+def on_slow_down(state: ProcessState, peer: bytes, _: SlowDown) -> list[Effect]:
     """Lower the rate at the next decision, once for any number of notices."""
     if state.ring.is_member(peer):
         state.load.background_rate.hinders_peer = True

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.features import Feature
 
@@ -42,7 +42,7 @@ class StreamWindow:
         size: how many of them may be at distant sources.
     """
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: ProcessState) -> None:
         self._state = state
         self.size = 1.0
         self._near: set[int] = set()

@@ -17,6 +17,7 @@ from typing import Any, Final, get_args
 from dynamokv.merkle.messages import Question
 from dynamokv.protocol.base.effects import Effect, refuse
 from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.requests import serve_replicate
 from dynamokv.wire import messages as m
@@ -34,7 +35,7 @@ _COUNTED: Final = frozenset(
 
 def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
     """The refusal of a request for partitions in doubt; ``None`` if it may be served."""
-    if not _counts(state, peer, message):
+    if not _counts(state.ring, peer, message):
         return None
     state.counters["abstentions"] += 1
     refusal = refuse(peer, message.id, m.RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value)
@@ -43,11 +44,11 @@ def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
     return refusal
 
 
-def _counts(state: NodeState, peer: bytes, message: Any) -> bool:
+def _counts(ring: RingMap, peer: bytes, message: Any) -> bool:
     """Whether the sender would rely on this member's memory."""
     kind = type(message)
     if kind is m.Fetch or kind is m.Replicate:
         return message.purpose is not m.REPAIR
     if kind in _QUESTIONS:
-        return peer not in state.ring.owners_of(message.partition)
+        return peer not in ring.owners_of(message.partition)
     return message.own if kind is m.Scan else kind in _COUNTED

@@ -16,25 +16,28 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.replica.doubt import Cause
+from dynamokv.protocol.replica.health import ReplicaHealth
 from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.ring.service import GroupService
 
 
-def doubt_after_loss(state: NodeState, after: RingRecord, complete: Container[int]) -> None:
+def doubt_after_loss(
+    ring: RingMap, health: ReplicaHealth, after: RingRecord, complete: Container[int]
+) -> None:
     """Put the partitions in doubt that lose too many owners with this next record.
 
     Args:
         complete: the joint partitions of which this member has proved its copy complete.
     """
-    before, doubted = state.ring.topology, []
+    before, doubted = ring.topology, []
     if before is None:
         return
     for partition in GroupService(before, addresses_of(after).keys()).incomplete():
         owners, move = set(after.owners[partition]), before.moves[partition]
         proved = move.next_owners if move and partition in complete else before.owners[partition]
-        if owners > {state.node_id} and owners != set(proved):
+        if owners > {ring.node_id} and owners != set(proved):
             doubted.append(partition)
     if doubted:
-        state.health.on_lost_writes(doubted, Cause.LOST_OWNERS)
+        health.on_lost_writes(doubted, Cause.LOST_OWNERS)

@@ -79,7 +79,13 @@ def test_eviction_takes_cleared_values_and_no_live_one_beside_them() -> None:
     member, state = ring.coordinator, ring.coordinator.state
 
     def sampled() -> Sample:
-        sample = Sample(state, RowScanner(state), UseTimes(state.clock, None, 64))
+        sample = Sample(
+            state.ring,
+            state.store,
+            state.clock,
+            RowScanner(state.ring, state.reader),
+            UseTimes(state.clock, None, 64),
+        )
         while not sample.is_complete:
             sample.step(sample.began)
         assert sample.select(1.0, with_small=True)

@@ -11,7 +11,7 @@ def test_golden_rows():
     lines = (ROOT / "tests/golden/remembered-rows-v1.txt").read_text().splitlines()
     rows = dict(map(bytes.fromhex, line.split()) for line in lines)
     state = SimpleNamespace(reader=SimpleNamespace(newest=rows.get))
-    assert {key: words_in(state, key) for key in rows} == {
+    assert {key: words_in(state.reader, key) for key in rows} == {
         keys.UNCONFIRMED_ROW: ["a:1", "b:1"],
         keys.FORMER_SEEDS_ROW: ["a:1", "c:1"],
         keys.LAST_ADDRESS_ROW: ["d:1"],

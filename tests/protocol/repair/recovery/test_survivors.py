@@ -45,7 +45,7 @@ def test_a_loss_that_needs_no_comparison_begins_no_doubt(after):
 def test_a_copy_that_a_move_has_proved_is_not_in_doubt():
     joint = FIVE.begun(dict.fromkeys(BOTH, ids(0, 1))).joint(BOTH)
     state = SingleNode(topology=joint).state
-    doubt_after_loss(state, without(joint.settled(BOTH), 2, 3, 4), complete={0})
+    doubt_after_loss(state.ring, state.health, without(joint.settled(BOTH), 2, 3, 4), complete={0})
     assert [*state.health.doubt.partitions] == [1]
 
 

@@ -10,14 +10,16 @@ Rules:
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from typing import Final
 
 from dynamokv import limits
+from dynamokv.ports import Clock
+from dynamokv.protocol.base.peers import Peers
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.feeds.channels.queues import QueuedSessions
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.extensions.feeds.watch.agreement import is_majority
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.messages.channels import (
     ELSEWHERE,
@@ -38,8 +40,9 @@ forgets silent publishers. That costs a needless mark, if a subscription began r
 class OwnedChannels(QueuedSessions[bytes]):
     """The sessions of ``Feed.OWNED_CHANNELS``. The subject of a subscription is its name."""
 
-    def __init__(self, state: NodeState) -> None:
-        super().__init__(state)
+    def __init__(self, ring: RingMap, peers: Peers, clock: Clock, counters: Counter[str]) -> None:
+        super().__init__(clock, counters)
+        self._ring, self._peers = ring, peers
         self._subscribers: dict[bytes, dict[tuple[FeedSession[bytes], int], None]] = {}
         # By publisher and number, also without subscribers: the first may be on its way. The values
         # are the times at which the messages came.
@@ -47,11 +50,11 @@ class OwnedChannels(QueuedSessions[bytes]):
 
     def fan_out(self, publish: Publish) -> Published | Failed:
         """Queue a message for all subscribers of its channel."""
-        state, ring, name = self.state, self.state.ring, publish.names[0]
-        if not is_majority(state.peers.up, ring.groups(partition_of(ring.locate(name)[0]))):
+        ring, name = self._ring, publish.names[0]
+        if not is_majority(self._peers.up, ring.groups(partition_of(ring.locate(name)[0]))):
             return Failed.because(0, FailedCode.UNAVAILABLE, NO_MAJORITY)
-        state.counters["messages_published"] += 1
-        taken, now = self._taken, state.clock.monotonic()
+        self._counters["messages_published"] += 1
+        taken, now = self._taken, self._clock.monotonic()
         if publish.previous and taken.pop((publish.publisher, publish.previous), None) is None:
             publish = publish._replace(previous=publish.previous | ELSEWHERE)
         taken[publish.publisher, publish.number] = now

@@ -20,6 +20,7 @@ from dynamokv import limits
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.base.features import unsupported
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -37,12 +38,12 @@ LOOK_SECONDS: Final = 0.05
 """Time between two looks at the calls, while there are any."""
 
 
-def owners_in_order(state: ProcessState, name: bytes) -> list[NodeId]:
+def owners_in_order(ring: RingMap, name: bytes) -> list[NodeId]:
     """The owners of a channel, the first owner first. In a move, those that stay come first, and
     those that go last: subscribers may give these up a moment before they know it themselves."""
-    partition = partition_of(state.ring.locate(name)[0])
-    groups = state.ring.groups(partition)
-    owners = list(dict.fromkeys(chain(state.ring.owners[partition], *groups)))
+    partition = partition_of(ring.locate(name)[0])
+    groups = ring.groups(partition)
+    owners = list(dict.fromkeys(chain(ring.owners[partition], *groups)))
     if len(groups) > 1:
         owners.sort(key=lambda owner: (owner not in groups[1], owner not in groups[0]))
     return owners
@@ -150,7 +151,7 @@ class ChannelPublisher:
         state, peers = self._state, self._state.peers
         if call.epoch > state.ring.epoch or now < call.pause:
             return []
-        for owner in owners_in_order(state, call.request.names[0]):
+        for owner in owners_in_order(state.ring, call.request.names[0]):
             if owner in call.tried:
                 continue
             if owner in peers.up and (owner in state.features.levels or owner == state.node_id):
@@ -175,7 +176,7 @@ class ChannelPublisher:
     def _has_choice(self, call: PendingPublish, member: bytes) -> bool:
         """Whether another owner could be tried."""
         name = call.request.names[0]
-        owners = self._state.peers.up.intersection(owners_in_order(self._state, name))
+        owners = self._state.peers.up.intersection(owners_in_order(self._state.ring, name))
         return bool(owners.difference(call.tried, [member]))
 
     def _is_final(self, call: PendingPublish, failed: m.Failed) -> bool:

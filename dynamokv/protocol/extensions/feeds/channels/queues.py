@@ -10,12 +10,12 @@ Rules:
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from typing import Final, TypeVar
 
 from dynamokv import limits
+from dynamokv.ports import Clock
 from dynamokv.protocol.extensions.feeds.sessions import FeedSession, FeedSessions, is_full
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages.channels import GAP, is_message
 
 T = TypeVar("T")
@@ -53,8 +53,9 @@ class _SessionQueue:
 class QueuedSessions(FeedSessions[T]):
     """The sessions of one feed, each with a queue."""
 
-    def __init__(self, state: NodeState) -> None:
-        super().__init__(state)
+    def __init__(self, clock: Clock, counters: Counter[str]) -> None:
+        super().__init__(clock)
+        self._counters = counters
         self._queues: dict[FeedSession[T], _SessionQueue] = {}
         self._bytes = 0
 
@@ -96,7 +97,7 @@ class QueuedSessions(FeedSessions[T]):
     def _drop_oldest(self, queue: _SessionQueue) -> None:
         handle, record = self._pop(queue)
         if is_message(record):
-            self.state.counters["messages_dropped"] += 1
+            self._counters["messages_dropped"] += 1
             record = GAP
         if record == GAP:
             queue.marks.pop((handle, GAP), None)  # it has to follow a ``SUBSCRIBED`` before it

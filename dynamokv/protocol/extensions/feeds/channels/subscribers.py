@@ -63,8 +63,8 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     """The sessions of ``Feed.CHANNELS``."""
 
     def __init__(self, state: NodeState, reach: Reachability) -> None:
-        super().__init__(state)
-        self._reach = reach
+        super().__init__(state.clock, state.counters)
+        self.state, self._reach = state, reach
         self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, self)
         self._epoch = state.ring.epoch
         self._by_name: dict[bytes, SubscribedChannel] = {}
@@ -198,7 +198,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
         """Find the owners of a channel, and subscribe at those that are new."""
         state, before = self.state, channel.owners
         channel.groups = state.ring.groups(partition_of(state.ring.locate(channel.name)[0]))
-        channel.owners = owners_in_order(state, channel.name)
+        channel.owners = owners_in_order(state.ring, channel.name)
         for owner in before:
             if owner not in channel.owners:
                 self.polls.drop(owner, channel.handle)

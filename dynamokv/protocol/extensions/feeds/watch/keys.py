@@ -97,7 +97,8 @@ class KeySessions(FeedSessions[KeyWatch]):
     """The sessions of ``Feed.KEYS``."""
 
     def __init__(self, state: NodeState) -> None:
-        super().__init__(state)
+        super().__init__(state.clock)
+        self.state = state
         self.polls = OwnerPolls(state, Feed.REPLICAS, self)
         self._version = state.ring.version
         self._bytes = 0

@@ -28,8 +28,8 @@ class WatchedReplicas(FeedSessions[bytes]):
     """The sessions of ``Feed.REPLICAS``. The subject of a subscription is a row key."""
 
     def __init__(self, state: NodeState) -> None:
-        super().__init__(state)
-        self._watchers = state.store.watched
+        super().__init__(state.clock)
+        self.state, self._watchers = state, state.store.watched
         self._unread: dict[FeedSession[bytes], list[int]] = {}
 
     def on_changed(self, keys: Iterable[bytes]) -> None:

@@ -32,7 +32,7 @@ class Member(SingleNode):
     def __init__(self, *owners):
         self.levels, self.out = {}, []
         super().__init__(topology=owned_by(with_all_voters(ring_record(5, partitions=8)), *owners))
-        assert owners_in_order(self.state, NAME) == list(owners)
+        assert owners_in_order(self.state.ring, NAME) == list(owners)
 
     def step(self, event):
         effects = super().step(event)

@@ -199,6 +199,10 @@ def test_an_owner_that_a_move_replaces_is_tried_last():
     """A member that left took its own message when the subscribers had just given it up."""
     node = Member(ME, A, B)
     node.learn(joint_with(node.topology, A, C, D))
-    assert publisher.owners_in_order(node.state, NAME) == [A, *sorted([C, D]), *sorted([ME, B])]
+    assert publisher.owners_in_order(node.state.ring, NAME) == [
+        A,
+        *sorted([C, D]),
+        *sorted([ME, B]),
+    ]
     node.step(e.Request(1, publish()))
     assert len(node.take(m.Publish, A)) == 1
