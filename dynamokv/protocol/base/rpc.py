@@ -46,6 +46,7 @@ class NoAnswer(Enum):
 
 
 RpcResult = Message | NoAnswer
+"""The outcome of a call."""
 
 
 @dataclass(slots=True, eq=False)

@@ -3,27 +3,23 @@
 Rows are ordered by partition, then by name. That order never changes, so a position in it stays
 valid whatever happens to the members.
 
-Rules:
-    - Each page asks a quorum of the owners of its partitions, because one owner may have missed
-      writes. It ends where the shortest answer ends.
-    - An owner first compares the roots of its Merkle trees with those of the quorum. As far as they
-      are equal, its own rows are the page, and no other owner reads anything
-      (``agreed_pages.py``). Only the first attempt does so, because a member that cannot store the
-      topology answers scans, but no comparisons.
-    - If an owner refuses or is late, or the owners change, the page begins again. A page has no
-      effects, so nothing is lost by that.
-    - Pages are background work. They are not among the pending requests: a page that waits for the
-      background rate would count as a slow request, and lower the rate.
-    - Pages with values queue for the background rate, and pages of keys have a share beside them.
-      Otherwise an application's listing would time out behind the large pages of a backup.
-    - This node reads its own rows last. They show what it has deleted and collected, and that is
-      left out of the other answers, as in a read (``get.py``).
+One owner may have missed writes, so each *attempt* at a page asks a quorum, in one of two ways:
+
+    - It compares the Merkle roots of this member with theirs. As far as they are equal, its own
+      rows are the page, and no other owner reads anything (``_show_own``).
+    - Otherwise each owner sends its rows, and these are merged (``_merge``).
+
+If an owner refuses, is late or is lost, or the owners change, another attempt begins. A page
+changes nothing, so that is always safe.
+
+Pages are paid from the *background rate*, the token bucket that protects gets and puts. They are
+not among the pending requests, where one that waits for the rate would count as slow, and lower it.
 """
 
 from __future__ import annotations
 
 import math
-from typing import Final, TypeGuard
+from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
@@ -100,6 +96,8 @@ class _Page:
 
 
 class Scans(Mechanism):
+    """The pages that one member gathers."""
+
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._pages: list[_Page] = []
@@ -193,6 +191,8 @@ class Scans(Mechanism):
         if self._state.ring.clears and self._state.leases.has_outdated_copies:
             return False  # It would leave out keys that a holder of a read lease still shows.
         rate = self._state.load.background_rate
+        # Pages with values queue for the rate, and pages of keys have a share beside them.
+        # Otherwise an application's listing would time out behind the large pages of a backup.
         if page.content != Content.RECORDS:
             return rate.take(now, PAGE_BYTES)
         if not rate.turn(now, "pages with values"):
@@ -204,6 +204,8 @@ class Scans(Mechanism):
         """What an attempt sends to the other owners that it waits for."""
         state, scan = self._state, page.scan
         peers = [peer for peer in page.waiting if peer != state.node_id]
+        # Only the first attempt compares, because a member that cannot store the topology answers
+        # scans, but no comparisons.
         compares = page.may_compare and state.node_id in page.waiting
         page.may_compare, page.comparison = False, None
         roots = agreed_pages.roots_of(state, scan.partitions) if compares else {}
@@ -242,7 +244,9 @@ class Scans(Mechanism):
             return self._ask(page, self._state.clock.monotonic())
         if page.comparison and type(message) is SameRoots:
             page.comparison.on_answer(owner, message)
-        elif not page.comparison and _goes_on(page.scan, message):
+        elif (
+            not page.comparison and type(message) is Scanned and message.following > page.scan.start
+        ):
             page.answers[owner] = message
         else:
             self._retry(page, owner)
@@ -297,7 +301,10 @@ class Scans(Mechanism):
         """Add this node's own rows to those of the others, and reply."""
         state, me, rows = self._state, self._state.node_id, dict[bytes, bytes]()
         here = me in page.waiting
+        # The page ends where the shortest answer ends.
         following = min([it.following for it in page.answers.values()], default=b"\xff")
+        # The own rows are read last. They show what this member has deleted and collected, which
+        # ``believe`` leaves out of the other answers, as in a get.
         if here:
             try:
                 own = read_rows(state, page.scan)
@@ -350,11 +357,6 @@ class Scans(Mechanism):
         self._end(page)
         failure = page.quorum.failed_as(page.origin.id, code, detail)
         return [answer(page.origin, with_advice(self._state, page.scan, failure))]
-
-
-def _goes_on(scan: Scan, message: RpcResult) -> TypeGuard[Scanned]:
-    """Whether this is an answer to the scan that brings the listing further."""
-    return type(message) is Scanned and message.following > scan.start
 
 
 def _cost_of(steps: int) -> int:

@@ -82,6 +82,7 @@ class Manager:
         self._restarted_at = -math.inf
         self._join_server = join_server
         self._recovery = recovery
+        # Requests by the callers that wait for them. ``tick`` sends each to the present leader.
         self._waiting: RpcCaller[Origin] = RpcCaller(state.calls, self._on_answer)
         # Requests that no caller waits for, by the member that they are about.
         self._background: RpcCaller[bytes] = RpcCaller(state.calls, self._on_answer)

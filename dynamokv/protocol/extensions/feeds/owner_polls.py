@@ -1,11 +1,10 @@
-"""A member's sessions at the owners of what its applications have subscribed to, one for each
-owner.
+"""Long polling between members: keeps a poll waiting at each owner of a watched key or channel.
 
-Rules:
-    - A session that fails is begun again after a pause, for as long as it has names. That heals
-      restarts, lost messages and cuts.
-    - When any partition has new owners, all sessions begin again. An owner ends those that began
-      under an earlier version of the topology.
+A *session* is the series of polls at one owner. It carries this member's subscriptions there, each
+a name with a number, its *handle*. The owner answers when it has news, and the next poll follows.
+
+When any partition has new owners, all sessions begin again (``clear``), because an owner ends those
+that began under an earlier version of the topology.
 """
 
 from __future__ import annotations
@@ -126,6 +125,7 @@ class OwnerPolls:
         return []
 
     def _fail(self, owner: NodeId) -> None:
+        """Begin the session again after a pause. That heals restarts, lost messages and cuts."""
         link, self._all_wait = self._links[owner], False
         link.calls.cancel_all()
         link.poller.restart()

@@ -1,21 +1,16 @@
-"""Merkle tree exchange, initiating side: find the keys that differ from one peer, fetch the peer's
-records, and push the local ones.
+"""Anti-entropy of one partition with one peer, on the side that starts it (Dynamo, section 4.7).
 
-``merkle.exchange.Exchange`` decides the next step, and this module carries it out.
+The two compare their Merkle trees from the root down, and list the keys under the leaves that
+differ. This side then fetches the peer's records of those keys, merges them, and pushes its own.
+``merkle.exchange.Exchange`` decides the next step, and this module carries it out:
 
-Rules:
-    - Flow control: one message is outstanding at a time. The next page begins when the last one is
-      durable on both sides.
-    - The rows of a page are taken from the background rate when they are requested, and its bytes
-      when it arrives. Otherwise all exchanges would fetch at once, and hold up both event loops.
-    - During a hand-over, pages are small in bytes too. The votes that end it share their links, and
-      would wait behind a full page of every exchange.
-    - Rows that are only compared count too, because the peer reads as many.
-    - If an answer does not arrive, the same question is sent again, a few times. Then the exchange
-      is given up, which costs only the differences that it would have found.
-    - A fetched record is merged like any other record from a peer (``state.store.merge``). A pushed
-      record counts as repaired when the peer reports that it is durable.
-    - A key that cannot be fetched or pushed is skipped, so that it does not block the others.
+    - ``Ask``: send a question about the tree.
+    - ``Settle``: pause, because a difference may be only a write that is still on its way.
+    - ``Read``: read the next local rows.
+    - ``Repair``: fetch and push a page of records. The next begins when it is durable on both
+      sides.
+
+Reads and repairs are paid from the *background rate*, the token bucket that protects requests.
 """
 
 from __future__ import annotations
@@ -38,18 +33,8 @@ from dynamokv.protocol.replica.damage import PartitionDamage
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages import (
-    REPAIR,
-    Fetch,
-    Fetched,
-    Message,
-    Refused,
-    RefusedReason,
-    Replicate,
-    Replicated,
-    Siblings,
-)
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 
@@ -115,7 +100,7 @@ class ExchangeSession:
         repaired: number of keys repaired on either side.
         skipped: number of keys that could not be fetched or pushed.
         unpushed: those of them that the peer refused to store.
-        damage: as above.
+        salt: tells this session from others with the same peer about the same partition.
         version: of the requests of this session.
     """
 
@@ -146,18 +131,17 @@ class ExchangeSession:
             settles=damage is not None
             or (state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)),
         )
+        self.salt = self._exchange.salt
         self._reader = PartitionReader(state.reader, partition, damaged=damage is not None)
+        # The keys that are left to fetch and to push, and the most in one message.
         self._fetch: list[bytes] = []
         self._push: list[bytes] = []
         self._chunk = limits.EXCHANGE_KEYS
         self._hurried_keys = HURRIED_FIRST_KEYS
+        # Fetched keys whose merged record equals the peer's, so they need no push.
         self._equal: set[bytes] = set()
+        # Of the page under way: its keys, and how many of them changed the store.
         self._taken = self._new = 0
-
-    @property
-    def salt(self) -> int:
-        """Distinguishes this session from others with the same peer about the same partition."""
-        return self._exchange.salt
 
     @property
     def at_the_root(self) -> bool:
@@ -193,20 +177,21 @@ class ExchangeSession:
 
     # --- what comes back --------------------------------------------------------------------------
 
-    def on_outcome(self, sent: Message, message: RpcResult, now: float) -> list[Effect]:
+    def on_outcome(self, sent: m.Message, message: RpcResult, now: float) -> list[Effect]:
         """Handle the peer's answer to the request ``sent``, or the lack of one."""
         match sent, message:
-            case Fetch(), Fetched():
+            case m.Fetch(), m.Fetched():
                 return self._on_fetched(sent, message, now)
             case (
-                Replicate(),
-                Replicated() | Siblings() | Refused(reason=RefusedReason.OUTDATED),
+                m.Replicate(),
+                m.Replicated() | m.Siblings() | m.Refused(reason=m.RefusedReason.OUTDATED),
             ):
+                # The peer has the records durably, or knows that they were deleted.
                 del self._push[: self._taken]
                 self._state.counters["repaired_by_exchange_pushed"] += len(sent.keys)
                 self.repaired += len(sent.keys)
                 return self._grow_batch(now)
-            case _, Refused():
+            case _, m.Refused():
                 return self._on_refused(sent, message, now)
             case _, Branches() | Differing() | Compared():
                 try:
@@ -215,6 +200,7 @@ class ExchangeSession:
                     self._state.counters["poison_answers"] += 1
                     return self.give_up()
                 return self._prepare_next(now)
+        # No usable answer, after all tries. A later exchange finds the same differences.
         return self.give_up()
 
     def on_stored(self, *, stored: bool, now: float) -> list[Effect]:
@@ -228,27 +214,28 @@ class ExchangeSession:
         self.repaired += self._new
         return self._grow_batch(now)
 
-    def _on_refused(self, sent: Message, message: Refused, now: float) -> list[Effect]:
+    def _on_refused(self, sent: m.Message, message: m.Refused, now: float) -> list[Effect]:
         """If one key is the reason, halve the batch until that key is alone, then skip it."""
-        about_keys = message.reason in (RefusedReason.STORAGE, RefusedReason.CLOCK_DRIFT)
-        if not about_keys or not isinstance(sent, (Fetch, Replicate)):
-            self.refused = message.reason == RefusedReason.NOT_READY
+        about_keys = message.reason in (m.RefusedReason.STORAGE, m.RefusedReason.CLOCK_DRIFT)
+        if not about_keys or not isinstance(sent, (m.Fetch, m.Replicate)):
+            self.refused = message.reason == m.RefusedReason.NOT_READY
             return self.give_up()
         if self._chunk > 1:
             self._chunk = max(1, len(sent.keys) // 2)
         else:
-            wanted = self._fetch if type(sent) is Fetch else self._push
+            wanted = self._fetch if type(sent) is m.Fetch else self._push
             del wanted[: self._taken]
-            self.unpushed += type(sent) is Replicate
+            self.unpushed += type(sent) is m.Replicate
             self._skip()
         self.due = now
         return []
 
     def _skip(self) -> None:
+        """Count a key that cannot be fetched or pushed. It must not block the others."""
         self.skipped += 1
         self._state.counters["exchange_keys_skipped"] += 1
 
-    def _on_fetched(self, sent: Fetch, message: Fetched, now: float) -> list[Effect]:
+    def _on_fetched(self, sent: m.Fetch, message: m.Fetched, now: float) -> list[Effect]:
         """Merge the records that arrived. The remaining keys are fetched when these are durable."""
         state, found = self._state, message.records
         if not 0 < len(found) <= len(sent.keys):
@@ -266,6 +253,7 @@ class ExchangeSession:
                 state.counters["poison_records"] += not isinstance(error, ClockDrift)
                 self._skip()
                 continue
+            # A round of tombstone collection refuses such old versions for the moment.
             if taken is KeptOut.FENCED:
                 self._skip()
                 continue
@@ -309,6 +297,7 @@ class ExchangeSession:
         except StorageError:
             self._state.health.on_failed_read([self.partition])
             return self.give_up()
+        # Rows that are only compared cost something too, because the peer reads as many.
         self._state.load.background_rate.spend(now, len(rows) * COMPARED_ROW_BYTES)
         self._exchange.on_rows(rows, following)
         return self._prepare_next(now)
@@ -319,13 +308,17 @@ class ExchangeSession:
         background_rate, version = self._state.load.background_rate, self.version
         if self._fetch:
             keys = self._fetch[: min(self._chunk, background_rate.part_of(limits.TREE_STEP_ROWS))]
+            # While a stopping member hands its data over, pages are small in bytes too. The votes
+            # that end the hand-over share their links, and would wait behind every full page.
             keys = keys[: self._hurried_keys] if background_rate.has_deadline else keys
             self._taken = len(keys)
+            # Pay for the rows in advance, and for their bytes on arrival. Otherwise all exchanges
+            # would fetch at once, and hold up both event loops.
             background_rate.spend(now, 0, len(keys))
-            return self._send(Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], REPAIR))
+            return self._send(m.Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], m.REPAIR))
         keys, shown = self._to_push()
         if keys:
-            message = Replicate(self._state.new_id(), version, BUDGET_MS, keys, shown, REPAIR)
+            message = m.Replicate(self._state.new_id(), version, BUDGET_MS, keys, shown, m.REPAIR)
             background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message)
         self._exchange.on_repaired()
@@ -360,11 +353,11 @@ class ExchangeSession:
         self.due = now
         return []
 
-    def _send(self, request: Question | Fetch | Replicate) -> list[Effect]:
+    def _send(self, request: Question | m.Fetch | m.Replicate) -> list[Effect]:
         # Flow control: the session does nothing else until this request has an outcome.
         self.due = math.inf
         crossing = message_bytes(request) / limits.LINK_BYTES_PER_SECOND
-        if type(request) is Fetch:
+        if type(request) is m.Fetch:
             crossing += ANSWER_SECONDS
         seconds = limits.EXCHANGE_RETRY_SECONDS + crossing
         return self._calls.send(self, self.peer, request, seconds, limits.EXCHANGE_TRIES)

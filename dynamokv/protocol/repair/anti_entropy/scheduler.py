@@ -1,35 +1,19 @@
-"""Anti-entropy scheduler: chooses which partition is compared with which of its other owners, and
-when.
+"""Anti-entropy scheduler: chooses when each partition is compared with each of its other owners.
 
-Rules:
-    - At once: when its tree becomes known, as after a start, a partition is compared with all its
-      other owners. The same happens when the topology changes.
-    - Soon: when an owner is up again, the shared partitions are compared with it. If that owner was
-      down, it starts at once itself. It gets all that it missed from one peer, and the others then
-      find it equal.
-    - Slowly: each partition is compared with each other owner once a round. One side of a pair
-      drives the round; the side alternates by partition, so that both do half of the work.
-      While this node sees no writes, the roots are almost certainly equal. The round then takes as
-      long, but goes in a few large steps of one message each.
-    - Only one exchange about a partition runs at a time, so that no record is fetched twice.
-    - If both sides start the same comparison, the exchange of the lower node id continues and the
-      other ends. One exchange repairs both sides.
-    - If an exchange repaired a key or was given up, another one follows a little later. So a
-      difference that remains for any reason is found soon. The series ends when both roots are
-      equal.
-    - If the store cannot read a whole partition, the exchange treats the readable rows as all there
-      is. The partition answers no healthy peer meanwhile, and the quarantine keeps reads away from
-      it.
-    - The quarantine is lifted only after an exchange with every other owner since the last damage
-      (``damage``). Any one of them may hold the only other copy of an acknowledged write. Rows that
-      no owner could restore stay lost.
-    - A next owner compares its copy with all owners. That is how it gets the data that no
-      stream has brought (``range_transfer``).
-    - A partition in doubt is compared with all its other owners, until each comparison has
-      succeeded (``repair/recovery/``).
-    - If many partitions are due with one peer, their roots are compared in one message first.
-    - A comparison with a distant owner waits for those with near owners, which may bring the same
-      records. Owners in other regions are compared less often (``abroad``).
+A comparison of Merkle trees, with the repair of what differs, is an *exchange*. One is due:
+
+    - at once, with all other owners, when a partition's tree has been built, as after a start, or
+      its owners change. That also gives a future owner the data that no bulk copy has brought;
+    - until one has succeeded with each owner, if the partition is *in doubt*: this member may have
+      lost writes of it;
+    - soon, with an owner that is up again. If that one was down, it starts at once itself, and gets
+      all that it missed from one peer. The others then find it equal;
+    - soon, after one that repaired a key or was given up, until both roots are equal;
+    - once in each slow round, without any cause. Owners *abroad*, in other regions, are compared
+      less often, by one *delegate* of each region.
+
+A pair of peer and partition moves from ``_later`` (waits for its time) to ``_scheduled`` (waits for
+room) to ``sessions`` (in progress).
 """
 
 from __future__ import annotations
@@ -75,6 +59,8 @@ class SlowRounds:
         partitions: dict[NodeId, list[int]] = {}
         for partition, peers in others.items():
             for peer in peers:
+                # One side of a pair drives. It alternates by partition, so both do half of the
+                # work.
                 if (node_id < peer) ^ bool(partition & 1) or peer in abroad:
                     partitions.setdefault(peer, []).append(partition)
         self._rounds = {peer: _Round(mine) for peer, mine in partitions.items()}
@@ -360,6 +346,8 @@ class AntiEntropyScheduler(Mechanism):
         self.schedule_doubted()
         # Each write advances the hybrid clock.
         before, self._written_at = self._written_at, self.state.hybrid.last
+        # Without writes, the roots are almost certainly equal. The round then takes as long, but
+        # goes in a few large steps of one message each.
         least = ROOTS_MAX if before == self._written_at else 1
         for peer, partition in self.rounds.next(self.state.peers.up, now, least):
             if self._abroad.is_routine(peer, partition):
@@ -375,11 +363,13 @@ class AntiEntropyScheduler(Mechanism):
             self._start_at = now + background_rate.pause(now)
             return effects
         self._startable = False
+        # One exchange for each partition at a time, so that no record is fetched twice.
         busy = {partition for _, partition in self.sessions}
         window = background_rate.part_of(limits.EXCHANGES_PER_PEER)
         for peer, scheduled in self._scheduled.items():
             if peer not in state.peers.up or peer in state.peers.unheard:
                 continue
+            # If many partitions are due, their roots are compared in one message first.
             effects += self._roots.ask(peer, scheduled)
             waits = self._waiting_with(peer, now)
             for partition in list(scheduled):
@@ -398,6 +388,8 @@ class AntiEntropyScheduler(Mechanism):
                 tree: Sums | None = state.trees.tree(partition)
                 damage = state.trees.unreadable.now(partition)
                 if damage is not None:
+                    # Treat the readable rows as all there is. Meanwhile the partition answers no
+                    # healthy peer, and its quarantine keeps reads away.
                     tree = UnreadableTree(state.trees.seed)
                 if tree is None:
                     # ``trees.fresh`` schedules the partition again once its tree is built.
@@ -441,6 +433,7 @@ class AntiEntropyScheduler(Mechanism):
         ):
             self._scheduled.get(peer, {}).pop(question.partition, None)
             session = self.sessions.get((peer, question.partition))
+            # Both sides have started. One exchange repairs both: that of the lower id goes on.
             if session is not None and session.at_the_root and peer < state.node_id:
                 self._drop(session)
         return self.responder.on_question(peer, question)
@@ -500,6 +493,9 @@ class AntiEntropyScheduler(Mechanism):
         if not failed and not session.skipped:
             others = self.state.ring.other_owners(partition)
             unreadable = self.state.trees.unreadable
+            # A damaged partition's quarantine ends only after an exchange with every other owner
+            # since the damage: any of them may hold the only other copy of an acknowledged write.
+            # Rows that none could restore stay lost.
             mended = unreadable.given_by(peer, partition, session.damage, others)
             if mended is not None:
                 self.state.counters["partitions_mended"] += 1
@@ -510,6 +506,12 @@ class AntiEntropyScheduler(Mechanism):
             self.state.health.doubt.on_equal(peer, partition)
         self._drop(session)
         self.state.counters["exchanges_given_up" if failed else "exchanges"] += 1
+        self._follow_up(session)
+        return effects
+
+    def _follow_up(self, session: ExchangeSession) -> None:
+        """Schedule the exchanges that are due because of how this one has ended."""
+        peer, partition, failed = session.peer, session.partition, session.failed
         now = self.state.clock.monotonic()
         # An owner without a tree starts an exchange when it has one. But in a move that proves
         # nothing of this node's copy, and for a damaged partition this node would refuse it. So
@@ -530,7 +532,6 @@ class AntiEntropyScheduler(Mechanism):
             # As often as the tree builder retries the partition. The slow round takes a minute, and
             # no owner drives one with a next owner.
             self._compare_later(peer, partition, now + limits.TREE_RETRY_SECONDS_MAX)
-        return effects
 
     def _on_equal_root(self, peer: NodeId, partition: int) -> None:
         self.state.counters["trees_compared"] += 1

@@ -1,20 +1,16 @@
-"""Hinted handoff: selects fallback replicas for unreachable owners, and delivers the hints when the
-owners are up again.
+"""Hinted handoff (Dynamo, section 4.6): keeps writes for unreachable owners, and delivers them.
 
-Rules:
-    - A fallback replica creates no versions: it stores the record of a coordinator that owns the
-      key (decision record 19). It acknowledges when the hint is durable.
-    - Fallback replicas are owners of the partitions that follow in the table. Next owners of the
-      partition are none, because they will need copies of their own.
-    - A fallback replica is in the region of the owner that it replaces, because it counts there.
-    - A target gets its hints in pages. The next page is sent when the last one is acknowledged, so
-      that a returning member is not overloaded.
-    - Only an acknowledgement deletes hints. If a page is refused or lost, it is sent again after a
-      pause. After a refusal the pages shrink, so that a bad record does not block the others.
-    - After a topology change, all hints are checked before any is delivered. A hint for a member
-      that no longer owns the key is reassigned to the current owners.
-    - A region that is cut off gets one hint for each write, which names its first owner of the key.
-      That owner passes the record on (``nearby``), so it crosses between the regions once.
+A *hint* is a stored note that an owner, its *target*, has missed a write. On a *fallback replica*,
+which stands in for that owner, it has the record itself (*with data*). On another owner it only
+names the key (*by reference*).
+
+    - ``fallback_replicas`` and ``hint_targets`` tell a coordinator where hints go.
+    - ``serve_hint`` stores them on a fallback replica. That creates no versions: the record comes
+      from a coordinator that owns the key (decision record 19).
+    - ``HintDelivery`` sends them in pages when the target is up, and deletes those acknowledged.
+
+To *count* the hints is to scan them all, as after a start or a change of owners. That rebuilds the
+totals, and reassigns hints whose target does not own the key. None is delivered meanwhile.
 """
 
 from __future__ import annotations
@@ -60,14 +56,17 @@ def fallback_replicas(
     assert state.ring.topology is not None
     partition, table = row_keys.partition_of(row), state.ring.owners
     move = state.ring.topology.moves[partition]
+    # Future owners of the partition are no fallbacks: they will need copies of their own.
     taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
     # A member without credit (``overload``) cannot be asked.
     able = {node for node in state.peers.up if not state.why_not(node)} - taking - {state.node_id}
     if not able:
         return {}
+    # The preference list goes on with the owners of the following partitions.
     following = chain.from_iterable(table[partition + 1 :] + table[:partition])
     down = [owner for owner in state.ring.replicas(partition) if owner in unreachable]
     down.sort(key=state.ring.is_member, reverse=True)  # lost owners last
+    # A fallback is in the region of the owner that it replaces, because it counts there.
     region_of = state.ring.topology.region_of
     down = [owner for owner in down if region_of[owner] in map(region_of.get, able)]
     fallbacks: dict[NodeId, NodeId] = {}
@@ -91,6 +90,7 @@ def hint_targets(
     for in_region in state.ring.topology.by_region(filter(state.ring.is_member, owners)).values():
         missing = [owner for owner in in_region if owner in unreachable]
         is_cut_off = len(missing) == len(in_region) and state.ring.abroad.issuperset(missing)
+        # That first owner passes the record on, so it crosses between the regions only once.
         targets += missing[:1] if is_cut_off else missing
     return targets
 
@@ -212,6 +212,7 @@ class HintDelivery(Mechanism):
             return []
         now = state.clock.monotonic()
         progress = self.progress.setdefault(target, DeliveryProgress())
+        # One page at a time, so that a returning member is not overloaded.
         if target in self.calls.open or now < progress.wait_until or target not in state.peers.up:
             return []
         background_rate = state.load.background_rate

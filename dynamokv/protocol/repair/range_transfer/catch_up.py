@@ -1,13 +1,11 @@
-"""Catching up: when a move becomes joint, the next owner fetches the rows that were written at the
-source of its stream since that began.
+"""Catch-up after a bulk copy: fetches the rows that were written while a partition was streamed.
 
-The comparisons of the joint move would find these rows too, but only by reading the whole partition
-on both sides. After catching up, they mostly find equal roots.
+A partition moves in two phases. First its future owner copies it from one *source*, which notes the
+keys that change meanwhile. Then the move becomes *joint*: writes go to the old and the new owners.
+At that point this module fetches the noted rows from the source, page by page.
 
-Rules:
-    - It proves nothing, so any failure just ends it.
-    - A fetched record is merged like any other record from a peer (``state.store.merge``).
-    - One page is under way at a time. The next one is asked for when the last one is durable.
+It only saves work. Anti-entropy verifies the copy afterwards, and would find these rows too, but by
+reading the whole partition on both sides. After a catch-up it mostly finds equal Merkle roots.
 """
 
 from __future__ import annotations
@@ -74,6 +72,7 @@ class CatchUp(Mechanism):
             return []
         source = next(iter(self.behind.values()))
         partitions = sorted(p for p, its in self.behind.items() if its == source)
+        # A row key begins with the two bytes of its partition.
         start = self._start if self._start[:2] == partitions[0].to_bytes(2) else b""
         self._page = FetchChanges(state.new_id(), state.ring.version, partitions, start)
         return self._calls.send(source, source, self._page, limits.EXCHANGE_RETRY_SECONDS)

@@ -1,11 +1,12 @@
-"""Offers: which owners would send which partitions as streams.
+"""Asks the owners of partitions which of them they can stream to this member.
 
-An owner of an earlier release, or with another storage engine, offers none. So does one that does
-not answer in time: the exchange can wait for it as well as a stream can.
+A member that is to own a partition first copies it, preferably as a *stream* of the storage
+engine's blocks. An owner's *offer* lists the partitions that it would send so. An owner of an
+earlier release, or with another engine, offers none. So does one that does not answer in time.
+Anti-entropy then copies the partition row by row, and can wait for that owner just as well.
 
-In a region that has no owner of a partition yet, one next owner is its *importer*. It copies from
-another region, and offers its copy to the others. The importer follows from the topology alone, so
-no two members wait for each other. Waiting for it delays no move, which needs its copy anyway.
+If a region has no owner of a partition yet, one of its future owners is the *importer*. It copies
+from another region, and offers its copy to its neighbours, so the data crosses only once.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ def importer_of(state: NodeState, partition: int) -> NodeId | None:
     if move is None or not state.ring.abroad.issuperset(state.ring.owners[partition]):
         return None
     at_home = sorted(set(move.next_owners) - state.ring.abroad)
+    # The choice follows from the topology alone, so no two members wait for each other. Waiting for
+    # the importer delays no move, which needs its copy anyway.
     return at_home[partition % len(at_home)]
 
 

@@ -1,26 +1,18 @@
-"""Streams, receiving side: a next owner fetches its first copies as blocks, in key order.
+"""Range streaming, receiving side: a member copies the partitions that it is to own, in bulk.
 
-Several blocks become one table. The store checks them and builds the table with its Merkle trees
-while the next blocks arrive, and then installs it. This module never looks at a row.
+A *stream* fetches one partition in key order, as blocks in the storage engine's format::
 
-Rules:
-    - A stream runs only while its move is copying. No tombstone of the partition is collected then,
-      and the copy counts for nothing. Any change of the move ends the stream, and discards its
-      blocks.
-    - A stream proves nothing. Its blocks are read at different times, and what was written
-      meanwhile comes in the joint move: by ``catch_up``, or else by its comparisons.
-    - A stream continues behind the last row that the store has. So it needs no record of its own,
-      and resumes after a restart, after a damaged block, and at another owner.
-    - A write that is staged while a table is installed has not seen the table's row. The two
-      records are merged before that write reaches the store.
-    - Timestamps count as in any record from a peer. They advance the clock, and are refused if they
-      are too far ahead. A write of this node's actor proves that it has lost data.
-    - It comes from one of the nearest owners that are up. In a new region it comes from the
-      partition's importer (``offers``), so that it crosses between regions once.
-    - After a few failures in a row, or if no owner offers it, the exchange copies the partition.
+    _fetch, _on_block        ask an owner for the next block, and keep it
+    _build, on_built         the store checks several blocks, and makes one table (SSTable) of them
+    _install, on_installed   the store takes the table in, with the Merkle hashes of its rows
 
-The sender notes up to 4,096 keys that are written during a stream, and comparisons find any others.
-A killed receiver repeats at most 32 MiB.
+The next blocks arrive meanwhile. They come from one of the nearest owners that are up. In a new
+region they come from the *importer*, the one member there that fetches the partition from abroad.
+
+A stream is no snapshot, because its blocks are read at different times. That is safe, since it runs
+only in the first phase of a move, in which the copy counts in no quorum, and no tombstone of the
+partition is collected. In the second, *joint* phase, ``catch_up`` fetches up to 4,096 keys that
+were written meanwhile, and anti-entropy (the *exchange*) finds any others.
 
 Anti-entropy copies a partition instead if it has fewer than 64 rows and a near owner, after six
 failures in a row, or unless both sides have the default engine.
@@ -256,6 +248,7 @@ class StreamReceiver(Mechanism):
                 break
             equal = self._copies.moving[partition].equal
             if equal or not sources or partition in state.trees.unreadable:
+                # The copy already equals that of an owner, or cannot be streamed.
                 self._end(stream, min(equal, default=None))
             elif partition in state.trees.by_partition:
                 source = self._choose_source(stream, sources)
@@ -288,6 +281,9 @@ class StreamReceiver(Mechanism):
             self._fetch_at = now + rate.pause(now)
             return []
         if stream.start is None:
+            # Continue behind the last row that the store has. So a stream stores no progress, and
+            # resumes after a restart, a damaged block, or a change of source. A killed receiver
+            # repeats at most 32 MiB.
             first, end = partition_range(stream.partition)
             try:
                 last = state.trees.rows(stream.partition) and state.reader.last_key(first, end)
@@ -318,6 +314,7 @@ class StreamReceiver(Mechanism):
             stream.start = block.following
             self._window.adapt(source, now - call.began, now)
         elif source != stream.owner and message == BlockFetched(asked.id, asked.start, b""):
+            # The importer's own copy has not arrived yet, which is no failure.
             self._paused[source] = now + IMPORTER_SECONDS
         elif message is not NoAnswer.PEER_DOWN:  # then another owner takes over at once
             self._failed(stream, now)
@@ -362,6 +359,7 @@ class StreamReceiver(Mechanism):
         state, summaries = self.state, table.summaries
         if not all(self._runs(piece.stream) for piece in table.pieces):
             return [e.DiscardTable(), *self._give_up(table, "", now)]
+        # As in any record from a peer, timestamps advance the clock, unless they are too far ahead.
         if not state.hybrid.observe(max(it.latest for it in summaries), state.clock.wall_ms()):
             state.counters["clock_drift_refused"] += 1
             reason = "it has a timestamp that is too far ahead of this member's clock"
@@ -396,7 +394,11 @@ class StreamReceiver(Mechanism):
                 self.catch_up.sources[stream.partition] = stream.owner or source
                 self._end(stream, source)
         if any(summary.has_own for summary in table.summaries):
+            # The table has a write of this node's own, so the node has lost data. Under the same
+            # actor id it could reuse a version.
             state.dots.take_new_actor()
+        # A write that was queued during the installation has not seen the table's row, and would
+        # replace it. Merge the two before that write reaches the store.
         rows = [row for key in staged for row in self._merged(key)]
         return [e.Write(state.reader.stage(rows))] if rows else []
 

@@ -1,20 +1,15 @@
-"""Tombstone garbage collector: starts rounds, answers the rounds of others, and deletes what is
-dead below the agreed horizons.
+"""Tombstone garbage collection: starts rounds, answers those of others, and deletes dead rows.
 
-Rules:
-    - The first owner of a partition drives its rounds. It starts one only while all members are up
-      and the partition has something to collect, or a long context that needs a higher floor.
-    - A partition with rows also gets a round after each move. Its new owners need a horizon to
-      raise floors, and a deploy may replace all owners before they can pass theirs on.
-    - A member also drives rounds while its disk refuses writes. A disk that is full of expired
-      values may still take the small rows of a round, and nothing else would ever free it.
-    - A partition takes part in no round while it moves. Otherwise a copy could bring back what was
-      deleted. Rounds end when the members change, because each member has to agree.
-    - If a partition has left a plain round, and is written before the next, that one is a
-      ``busy_round``, provided that the releases of all members know it. The two kinds take turns,
-      because a plain round may succeed between two bursts that are too large for a busy one.
-    - A step of a round (``round``) is answered only when its promise is durable and all earlier
-      writes are applied. Otherwise a power cut could break a promise that others rely on.
+A tombstone may go only when no replica can bring its value back. In a *round*, which a partition's
+first owner drives, the members agree on a time below which that holds:
+
+    - ``SETTLE``: each member promises to create no write below the time.
+    - ``CONFIRM``: each owner sets a *fence*, which refuses unknown writes below it, and checks that
+      its Merkle root equals the driver's. ``ABANDON`` removes the fence of a failed round.
+    - ``ADOPT``: each owner stores the time as the partition's *horizon*, a permanent fence.
+    - ``COLLECT``: each owner deletes what is dead below it.
+
+A horizon also shortens long version vectors (*contexts*): one *floor* replaces their old entries.
 """
 
 from __future__ import annotations
@@ -112,6 +107,7 @@ class TombstoneCollector(Mechanism):
         """End the round if one of its partitions has changed. Every member removes the fences of
         those on the same change, so no message is needed."""
         driver = self._driver
+        # A change of the members ends it too, because each member has to agree.
         if driver is not None and (
             driver.left & changed or driver.epoch < self.state.ring.members_epoch
         ):
@@ -125,13 +121,19 @@ class TombstoneCollector(Mechanism):
         self._moving = (
             set(filter(state.ring.is_moving, changed | moved)) if state.ring.owners else set()
         )
+        # A partition with rows gets a round after each move. Its new owners need a horizon to raise
+        # floors, and a deploy may replace all owners before they can pass theirs on.
         for partition in filter(state.trees.rows, moved - self._moving):
             state.horizons.wanted.setdefault(partition, time_at(state.clock.wall_ms()))
 
     # --- driving rounds ---------------------------------------------------------------------------
 
     def _begin(self, now: float) -> list[Effect]:
-        """Start a round, if there is something to collect and all members are up."""
+        """Start a round, if there is something to collect and all members are up.
+
+        It does so even while the disk refuses writes. A disk that is full of expired values may
+        still take the small rows of a round, and nothing else would ever free it.
+        """
         state, topology = self.state, self.state.ring.topology
         if self._driver is not None or topology is None:
             return []
@@ -153,7 +155,11 @@ class TombstoneCollector(Mechanism):
         return self._after(self._driver.start())
 
     def _is_busy(self, partitions: list[int]) -> bool:
-        """Whether one of these has left a plain round, and has been written since."""
+        """Whether one of these has left a plain round, and has been written since.
+
+        Then the next is a busy round, which tolerates writes. The two kinds take turns, because a
+        plain round may succeed between two bursts that are too large for a busy one.
+        """
         earlier = {p: self._dropped.pop(p) for p in partitions if p in self._dropped}
         return any(self.state.trees.root(p) != root for p, root in earlier.items())
 
@@ -204,7 +210,11 @@ class TombstoneCollector(Mechanism):
     # --- answering rounds -------------------------------------------------------------------------
 
     def serve_round(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
-        """Perform one step of a round of the current epoch."""
+        """Perform one step of a round of the current epoch.
+
+        The answer waits until the step's promise is durable, and all earlier writes are applied.
+        Otherwise a power cut could break a promise that others rely on.
+        """
         state = self.state
         if not state.ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
@@ -212,6 +222,7 @@ class TombstoneCollector(Mechanism):
         if message.epoch < state.ring.members_epoch:
             # The driver does not know all members yet.
             return [Send(peer, Agreed(message.id, []))] if message.id else []
+        # A partition that moves takes no part: its new copy could bring back what was deleted.
         mine = [
             p
             for p in message.partitions

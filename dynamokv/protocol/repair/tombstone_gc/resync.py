@@ -1,22 +1,16 @@
-"""Resync: if a member's horizon is behind, a peer with a newer horizon brings the partition up to
-date. The two copies are not simply merged.
+"""Removes deleted values from a replica that has missed the collection of their tombstones.
 
-The member may have been down, restored from a backup, or have lost its horizon. Then it still holds
-deleted writes whose tombstones are gone, and a merge would bring these back to life. So the member
-sends the peer its keys with versions below the peer's horizon. If the peer does not know such a
-version, it was deleted, and is deleted here too.
+A partition's *horizon* is the time below which its owners have agreed on all writes, and may have
+dropped the tombstones. A member's horizon is behind if it was down, was restored from a backup, or
+has lost it. It may then hold deleted values, which an ordinary merge would bring back to life. So
+it checks its rows against a peer with a newer horizon, one page of one partition at a time::
 
-Rules:
-    - A version is deleted only if the peer still has its horizon afterwards (``HOLD``). A peer that
-      has lost data meanwhile has dropped its horizon, and its answer proves nothing.
-    - Versions above the horizon are merged as usual.
-    - Resync only deletes and updates local rows. Anti-entropy and hints bring missing rows. When
-      both members are equal, the horizon is adopted (``horizon_gossip``).
-    - One page of one partition is outstanding at a time. Any failure ends the resync of that
-      partition; the next horizons from a peer that is ahead start it again.
-    - Partitions are resynchronized in the order in which they were requested. If one is requested
-      again while it is in progress, it is queued behind the others, so that it does not starve
-      them.
+    Fetch   ->   the peer's records of the keys that have versions below its horizon here
+    HOLD    ->   does the peer still have that horizon?
+    delete the versions below the horizon that the peer does not know; merge the others as usual
+
+This only deletes and updates local rows. Anti-entropy and hints bring the missing ones. When both
+members are equal, the horizon is adopted (``horizon_gossip``).
 """
 
 from __future__ import annotations
@@ -71,6 +65,7 @@ class Resync:
     def begin(self, peer: bytes, partition: int, horizon: int) -> None:
         """Queue a partition for which this peer has a newer horizon and other records; start if
         idle."""
+        # One that is in progress is queued behind the others, so that it does not starve them.
         self._waiting[partition] = peer, horizon
         if not self.is_busy:
             self._next()
@@ -150,6 +145,8 @@ class Resync:
                 self.state.load.background_rate.spend(now, message_bytes(message), len(found))
                 if len(found) < len(self._keys):
                     self._cursor = self._keys[len(found)]
+                # A peer that has lost data meanwhile has dropped its horizon. Then a version that
+                # it lacks need not have been deleted.
                 time, partitions = self._horizon, [self._partition]
                 step = RoundStep.HOLD
                 return self._ask(
@@ -159,6 +156,7 @@ class Resync:
                 self.due = now
                 return self._rebuild()
             case _:
+                # Any failure ends it. The next gossip of a newer horizon begins it again.
                 return self._end()
         return []
 

@@ -1,6 +1,9 @@
 """Tombstone collection round: all owners prove that they hold the same writes below a time C, so
 that tombstones below C can be dropped.
 
+The *driver* is the member that leads the round. A *root* is that of a partition's Merkle tree. An
+owner's *fence* refuses unknown writes below C during the round, and its *horizon* does so for good.
+
 ::
 
     driver                                 other members
@@ -22,17 +25,9 @@ Why it is safe:
       read merges a deleted value with an answer from after its tombstone was dropped. Every member
       coordinates reads, so every member is asked (``read_barrier``).
 
-Rules:
-    - Any missing condition removes partitions from the round, or ends it: a missing answer or
-      member, a different root, an undelivered hint, a clock too far behind C. A later round tries
-      again.
-    - A fence is set only where the owners are equal already, and is removed when the round fails.
-      It would refuse the very repair that makes the owners equal.
-    - Owners of a partition that is written all the time are never equal. It needs a
-      ``busy_round``.
-    - The driver performs every step itself as well, with the same code (``collector``).
-    - The driver settles after all other members have accepted C. If its own clock is wrong, the
-      others refuse, and it is not left with a watermark in the future.
+Any missing condition removes partitions from the round, or ends it: a missing answer or member, a
+different root, an undelivered hint, a clock too far behind C. A later round tries again. Owners of
+a partition that is written all the time are never equal, and need a ``busy_round``.
 
 Sources: Scylla's repair-based tombstone collection, and its bugs: issues 23712 (hints), 24415
 (failures that counted as success), 24332 (collected data came back by repair).
@@ -128,6 +123,8 @@ class RoundDriver:
     def _drop(self, partitions: set[int]) -> list[Effect]:
         """Remove partitions from the round, and let their owners remove the fences."""
         dropped = partitions & self.left
+        # A fence would refuse the very repair that makes the owners equal. So it is set only where
+        # they are equal already, and removed on any failure.
         fenced = self.step in (RoundStep.CONFIRM, RoundStep.ADOPT)
         effects: list[Effect] = []
         for owner in self._owners(dropped) if fenced else ():
@@ -141,6 +138,8 @@ class RoundDriver:
     def _finish_step(self, last: bytes) -> list[Effect]:
         match self.step:
             case RoundStep.SETTLE if last != self.state.node_id:
+                # The driver settles last. If its own clock is wrong, the others refuse C, and it
+                # is not left with a promise about a time in the future.
                 return self._settle()
             case RoundStep.SETTLE:
                 return self._settled()
@@ -181,6 +180,7 @@ class RoundDriver:
         for target in targets:
             message = self._round(id, step, target, self.left)
             sent = self.calls.send(target, target, message, limits.ROUND_STEP_SECONDS)
+            # The driver performs each step itself too, with the same code as the others.
             effects += self._serve(target, message) if target == state.node_id else sent
         return effects
 
