@@ -97,15 +97,15 @@ LOST_WRITES = (
         "a hint goes before it is acknowledged",
         Edit(
             "dynamokv.protocol.repair.hinted_handoff.delivery:HintDelivery.deliver",
-            "return [*effects, Send(target, message)]",
-            "return [*effects, Write(hints.forget(page.rows)), Send(target, message)]",
+            "return effects + self.calls",
+            "return [*effects, Write(hints.forget(page.rows))] + self.calls",
         ),
         "protocol/repair/hinted_handoff/test_delivery.py::test_only_the_target_acknowledges",
     ),
     Mutant(
         "a page that is refused counts as delivered",
         Edit(
-            "dynamokv.protocol.repair.hinted_handoff.delivery:HintDelivery.on_reply",
+            "dynamokv.protocol.repair.hinted_handoff.delivery:HintDelivery._on_outcome",
             "m.Refused(reason=m.RefusedReason.OUTDATED)",
             "m.Refused()",
         ),
