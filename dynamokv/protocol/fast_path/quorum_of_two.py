@@ -133,7 +133,7 @@ class FastQuorums:
             # A light operation, such as a forwarded request, causes no background work. So it can
             # have its answer without the router's checks for that.
             return self.pending.reply(id, peer, answer) if operation.is_light else None
-
+        elif (id, peer) in state.calls.open:
             return None  # a background task has asked
         else:
             # The third owner answers after the quorum.
