@@ -1,8 +1,8 @@
 """The protocol core: a state machine that takes events and returns effects. It does no I/O.
 
 No socket, file, thread, clock or random source is imported here, so tests and simulations can
-replay every decision. ``node`` is the core of a member. ``client`` and ``worker`` are those of
-processes that own no data.
+replay every decision. ``node`` is the core of a member, and ``router`` chooses the path of each
+request. ``client`` and ``worker`` are the cores of processes that own no data.
 
 Four folders are the Dynamo. The sections are those of DeCandia et al., "Dynamo", SOSP 2007:
 

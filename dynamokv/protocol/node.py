@@ -1,14 +1,12 @@
-"""The protocol core of a member: wires the mechanisms together and dispatches events to them.
+"""The protocol core of a member: wires its parts together, and dispatches events to them.
 
-Each mechanism has the interface of ``mechanism.py``, and its decisions are in the packages beside
-this file. The node itself chooses the path of a request, and refuses, forwards or retries those
-that it cannot serve now. It also handles the events that concern several mechanisms.
+The core is a state machine. It takes an event (a request, a message, a finished write, a timer's
+tick) and returns effects (send, write, reply), which the runtime carries out. The same events on
+the same store, clock and random source give the same effects, so a simulation can replay every run.
 
-Rules:
-    - Deterministic: the same events on the same store, clock and random source give the same
-      effects. So a simulation can replay every run.
-    - Requests whose partitions have changed owners since are refused, and those of a newer topology
-      wait until this node has it (``membership/request_gate.py``).
+Requests and messages go to the router (``router.py``). Background work is done by mechanisms, such
+as the failure detector or hinted handoff, which name the messages and events that they handle.
+Only those that concern several mechanisms have a handler here.
 """
 
 from __future__ import annotations
@@ -20,34 +18,24 @@ from operator import attrgetter
 from typing import Any, Final, get_args
 
 from dynamokv import limits
-from dynamokv.merkle.messages import Answer, SameRoots
 from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.deadlines import UNKNOWN
 from dynamokv.protocol.base.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.base.mechanism import Mechanism, MessageHandler
 from dynamokv.protocol.base.pings import Pings
-from dynamokv.protocol.coordinator.get import GetOp
-from dynamokv.protocol.coordinator.inspection import inspect
-from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.pending import PendingRequests
-from dynamokv.protocol.coordinator.put import PutOp
-from dynamokv.protocol.coordinator.relay import RELAYS, pass_on
 from dynamokv.protocol.coordinator.request_drain import RequestDrain
 from dynamokv.protocol.coordinator.retransmission import Retransmission
-from dynamokv.protocol.coordinator.retries import FailedCall
 from dynamokv.protocol.coordinator.scan import Scans
-from dynamokv.protocol.coordinator.touch import TouchOp
-from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.clearing.dispatch import Clearing
 from dynamokv.protocol.extensions.eviction.dispatch import Eviction
 from dynamokv.protocol.extensions.eviction.removal import Remover
 from dynamokv.protocol.extensions.feeds.server import FeedServer
-from dynamokv.protocol.extensions.leases import confirmations
 from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
-from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.protocol.extensions.paxos.acceptor import on_promise_stored
-from dynamokv.protocol.extensions.paxos.dispatch import REQUESTS, AtomicCoordinator
+from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
 from dynamokv.protocol.extensions.paxos.operation import AtomicState
-from dynamokv.protocol.fast_path.dispatch import FastHandler, FastPath
+from dynamokv.protocol.fast_path.dispatch import FastPath
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
@@ -55,7 +43,7 @@ from dynamokv.protocol.membership.health import readiness
 from dynamokv.protocol.membership.health.health_log import HealthLog
 from dynamokv.protocol.membership.leaving import shutdown
 from dynamokv.protocol.membership.lifecycle import Lifecycle
-from dynamokv.protocol.membership.phase import ENDED, SERVING, Phase
+from dynamokv.protocol.membership.phase import ENDED, SERVING
 from dynamokv.protocol.membership.request_gate import RequestGate, take_due
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
@@ -69,42 +57,22 @@ from dynamokv.protocol.repair.recovery.marks import MarkTable
 from dynamokv.protocol.repair.recovery.witnesses import Witnesses
 from dynamokv.protocol.repair.tombstone_gc.collector import TombstoneCollector
 from dynamokv.protocol.replica.doubt import Cause
-from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
+from dynamokv.protocol.router import Router
 from dynamokv.ring.record import RingRecord
-from dynamokv.types import REGIONAL, NodeId
+from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages import blocks, marks
-from dynamokv.wire.messages.atomic import READ
-from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages import marks
 from dynamokv.wire.messages.features import ASKS_FEATURES
 from dynamokv.wire.messages.inspection import Inspect, ReadSample, SlowCall
-from dynamokv.wire.messages.probes import PROBES
-from dynamokv.wire.messages.regions import AnyRelay, write_of
-from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
 from dynamokv.wire.messages.votes import VoteRequest
-from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
-
-ANSWERED: Final = having(Trait.ANSWERED_AT_CLOSE)
-"""Requests whose senders must be told if they were never sent or served."""
-
-_OPERATIONS: Final[dict[type[Any], type[PendingOperation[NodeState]]]] = {
-    m.GetRequest: GetOp,
-    m.PutRequest: PutOp,
-    m.Touch: TouchOp,
-}
 
 _new: Final = tuple.__new__
 
 _DUE: Final = attrgetter("due")
 
-_REPAIR_ANSWERS: Final = frozenset(
-    {SameRoots, blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched}
-).union(get_args(Answer))
-
-_OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
-
 
 def _observe(peer: bytes, message: Any) -> list[Effect]:
+    """Leave a diagnostic message to the runtime."""
     return [e.Observe(Origin(peer, getattr(message, "id", 0)), message)]
 
 
@@ -112,11 +80,19 @@ class MemberNode:
     """The core of one member. Pass it events, and carry out the effects that it returns.
 
     Attributes:
-        mechanisms: in the order in which they get each event.
+        request, receive: ``step`` for a ``Request`` and for ``Received``, without the event object.
+        pending: the requests that this member coordinates or has forwarded.
+        atomic: runs Paxos for atomic keys.
+        gate: holds back or refuses requests whose senders have another topology.
+        life: founds, joins and leaves the ring, and agrees on its topology.
+        reach: the failure detector.
+        ring_level: keeps out releases that are too old for the ring.
+        witnesses: detects a stale disk, by asking peers what they remember of this member.
+        catching_up: lets a replica that has lost writes count again, once it is repaired.
+        feeds: watches of keys, and publish/subscribe channels.
+        request_drain: sends clients to other members before a clean shutdown.
         why_not_ready: what this member waits for, for error texts.
-        gate: holds back requests that name other owners.
-        request_drain: what comes before a clean shutdown.
-        forwards: whether the runtime carries out ``Forward``.
+        forwards: whether the runtime can forward requests after the member has left its ring.
     """
 
     def __init__(
@@ -125,13 +101,12 @@ class MemberNode:
         stored_topology: RingRecord | None,
         votes: AcceptorState | None = None,
     ) -> None:
-        self.state = state
+        self.state, self.forwards, self._next_upkeep = state, False, 0.0
         self.pending = pending = PendingRequests(state)
         self.retransmission = Retransmission(pending)
         self.atomic = AtomicCoordinator(pending, AtomicState(state))
         self.fast_path = FastPath(pending, self.atomic)
         self._pings = Pings(state)
-        self._served: dict[type[Any], FastHandler] = {}
         self.reach = reach = Reachability(state)
         self.collector = collector = TombstoneCollector(state, pending)
         mark_table, greet = MarkTable(state.reader), collector.gossip.greet
@@ -158,38 +133,41 @@ class MemberNode:
         )
         self.catching_up = CatchingUp(state, collector.resync.is_open)
         self.witnesses = Witnesses(state, mark_table, self._on_loss, anti_entropy.wake)
-        self.read_leases = read_leases = ReadLeases(state, state.deadlines.report)
-        self.fast_path.messages |= read_leases.fast_handlers
-        self._guarded = confirmations.guarded(state, self.fast_path.messages)
-        self._reads = read_leases.reads
+        self.read_leases = ReadLeases(state)
         remover = partial(Remover, state, pending, self._coordinate, self._may_write)
-        self.eviction = Eviction(
-            state, pending, remover, state.deadlines.report, life.hand_over.leaving_since
-        )
+        self.eviction = Eviction(state, pending, remover, life.hand_over.leaving_since)
         self.clearing = Clearing(
             state, pending, self.gate, life.changes, self._coordinate, self._may_write
         )
         self.mechanisms = self._in_order()
         state.topology_listeners.append(pending.on_topology_changed)
         state.topology_listeners.extend(part.on_topology_changed for part in self.mechanisms)
-        self._steady, self._next_upkeep = False, 0.0
-        self.forwards = False
+        self.router = router = Router(self, self._message_handlers())
+        self.request, self.receive = router.request, router.receive
         self._handlers = self._event_handlers()
-        self._messages = confirmations.guarded(state, self._message_handlers())
-        handlers = self.fast_path.messages, self._guarded, self._messages
         self.request_drain = RequestDrain(
-            state, pending, shutdown.refuse, read_leases.close, *handlers
+            state, pending, shutdown.refuse, self.read_leases.close, *router.tables
         )
 
     def _in_order(self) -> tuple[Mechanism, ...]:
-        """Who is up, and which partitions move, is settled before repair builds on it. A doubt
-        that has ended is announced to the witnesses in the same tick."""
+        """The mechanisms, in the order in which they get each event. Who is up, and which
+        partitions move, is settled before repair builds on it. A recovery that has ended is
+        announced to the peers in the same tick."""
         ring = self.gate, self.reach, self.reach.vitals, self.builder, self.life, self.health_log
         repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
         moves = self.stream_source, self.streams, self.streams.catch_up
-        doubt = self.catching_up, self.witnesses
+        recovery = self.catching_up, self.witnesses
         calls = self.scans, self.feeds, self.retransmission, self.read_leases
-        return *ring, *repair, *moves, *doubt, *calls, self.eviction, self.clearing, self.ring_level
+        return (
+            *ring,
+            *repair,
+            *moves,
+            *recovery,
+            *calls,
+            self.eviction,
+            self.clearing,
+            self.ring_level,
+        )
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
         state, pending, parts = self.state, self.pending, self.mechanisms
@@ -201,10 +179,9 @@ class MemberNode:
             ),
             e.PeerUp: self._on_peer_up,
             e.PeerDown: self._on_peer_down,
-            e.Undelivered: self._on_undelivered,
-            e.Written: lambda event: pending.reply(event.id, state.node_id, m.Replicated(event.id)),
+            e.Undelivered: lambda it: self.router.on_undelivered(NodeId(it.peer), it.message),
             e.WriteFailed: self._on_write_failed,
-            e.PromiseStored: lambda event: on_promise_stored(state, event, self._on_reply),
+            e.PromiseStored: lambda event: on_promise_stored(state, event, self.router.on_answer),
             e.Tick: self._on_tick,
             e.Stop: lambda _: shutdown.begin(state, parts),
         }
@@ -214,14 +191,6 @@ class MemberNode:
         return {
             **{kind: handler for part in parts for kind, handler in part.handlers.items()},
             **{kind: serve(handler) for part in parts for kind, handler in part.gated.items()},
-            m.Replicate: serve(serve_replicate),
-            m.Fetch: serve(serve_fetch),
-            **dict.fromkeys((*_OPERATIONS, *REQUESTS), serve(self._coordinate_for)),
-            **{kind: serve(handler) for kind, handler in self.atomic.questions.items()},
-            **dict.fromkeys(CALL_ANSWERS | REPLICA_ANSWERS | _REPAIR_ANSWERS, self._on_reply),
-            Submit: lambda peer, submit: self._on_received(peer, request_of(submit)),
-            m.Refused: self._on_reply,
-            m.Refresh: self._on_refresh,
             m.SlowDown: partial(on_slow_down, self.state),
             m.TopologyRequest: self._on_topology_request,
             m.TopologyReply: self._on_topology_reply,
@@ -261,139 +230,70 @@ class MemberNode:
         return effects + self.catching_up.tick(state.clock.monotonic())
 
     def step(self, event: Event) -> list[Effect]:
+        """Handle one event."""
+        router = self.router
         if type(event) is e.Written:
+            # The own disk's write counts like the acknowledgement of any other replica.
             me, stored = self.state.node_id, _new(m.Replicated, event)
-            if self._steady and (effects := self.fast_path.on_stored(me, stored)) is not None:
-                return effects
-        elif type(event) is e.Received:
+            if router.uses_fast_path and (done := self.fast_path.on_stored(me, stored)) is not None:
+                return done
+            return router.after_request(self.pending.reply(event.id, me, stored))
+        if type(event) is e.Received:
             return self.receive(*event)
-        elif type(event) is e.Request:
+        if type(event) is e.Request:
             return self.request(*event)
-        elif type(event) is e.Changed:
-            return self._after_feed_event(self._on_changed(event))
-        return self._after_event(self._handlers[type(event)](event))
+        if type(event) is e.Changed:
+            self.feeds.replicas.on_changed(event.keys)
+            return router.after_feed([])
+        return self.review(self._handlers[type(event)](event))
 
-    def request(self, ticket: int, message: Any) -> list[Effect]:
-        """``step`` for a ``Request``, without the event object."""
-        state, kind, origin = self.state, type(message), _new(Origin, (e.LOCAL, ticket))
-        if state.store.note_reads is not None:
-            effects = self.eviction.see(e.LOCAL, ticket, message)
-            if effects is not None:
-                return effects
-        is_read = kind in self._reads and (kind is not m.AtomicRequest or message.action == READ)
-        if is_read and (effects := self.read_leases.read(origin, message)):
-            return effects
-        begin = self.fast_path.requests.get(kind)
-        if self._steady and begin and (effects := begin(origin, message)):
-            is_plain = not (state.dots.has_new_actor or state.hybrid.needs_ceiling)
-            return effects if is_plain else self._after_event(effects)
-        effects = self._coordinate(origin, message)
-        if (
-            self._steady
-            and kind in REQUESTS
-            and not (state.dots.has_new_actor or state.hybrid.needs_ceiling)
-        ):
-            return effects
-        return self._after_feed_event(effects) if kind in _OF_FEEDS else self._after_event(effects)
-
-    def receive(self, peer: bytes, message: Any) -> list[Effect]:
-        """``step`` for ``Received``, without the event object."""
-        state, kind = self.state, type(message)
-        if state.store.note_reads is not None:
-            effects = self.eviction.see(peer, None, message)
-            if effects is not None:
-                return effects
-        if kind in self._reads and (kind is not m.AtomicRequest or message.action == READ):
-            effects = self.read_leases.read(_new(Origin, (peer, message.id)), message)
-            if effects:
-                return effects
-        if kind in self._served and (effects := self._served[kind](peer, message)) is not None:
-            if state.dots.has_new_actor or state.horizons.doubtful or state.hybrid.needs_ceiling:
-                return self._after_event(effects)
-            return effects
-        if kind is SubmittedAccept:
-            return self._on_proposal(peer, message)
-        if kind in RELAYS:
-            return self._on_relay(peer, message)
-        effects = self._on_received(peer, message)
-        return self._after_feed_event(effects) if kind in _OF_FEEDS else self._after_event(effects)
-
-    def _on_proposal(self, peer: bytes, proposal: SubmittedAccept) -> list[Effect]:
-        """Serve it as if the caller's member had sent it, which may be this one."""
-        state, propose = self.state, accept_of(proposal)
-        if state.peers.unheard and self.witnesses.holds_back(peer, proposal):
-            return self._after_event([])
-        if proposal.caller != state.node_id:
-            state.load.queue_delay.passed_on(peer, proposal.caller)
-        else:
-            self.fast_path.on_proposal(proposal, propose)
-        return self.receive(proposal.caller, propose)
-
-    def _on_relay(self, peer: bytes, relay: AnyRelay) -> list[Effect]:
-        """Pass a write on, and serve it as if its coordinator had sent it."""
-        state = self.state
-        if state.peers.unheard and self.witnesses.holds_back(peer, relay):
-            return self._after_event([])
-        state.load.queue_delay.passed_on(peer, relay.coordinator)
-        return pass_on(state, relay) + self.receive(relay.coordinator, write_of(relay))
-
-    def _after_feed_event(self, effects: list[Effect]) -> list[Effect]:
-        """``_after_event`` for an event that concerns only watches and channels. Unless it has met
-        with trouble, the fast path and the other background deadlines stay as they are."""
-        state = self.state
-        if not self._steady or self.gate.parked:
-            return self._after_event(effects)
-        effects = self.feeds.flush(effects)
-        if state.dots.has_new_actor or state.horizons.doubtful:
-            return self._after_event(effects)
-        state.deadlines.report(self.feeds.due)
-        return effects
-
-    def _after_event(self, effects: list[Effect]) -> list[Effect]:
-        """Add what follows from the node's new state, and decide whether the fast path may be
-        used."""
+    def review(self, effects: list[Effect]) -> list[Effect]:
+        """Finish an event that may have changed anything: add to its effects what follows from the
+        member's new state."""
         state, life = self.state, self.life
+        # Watermarks of tombstone collection that no longer hold leave the disk before other writes.
         effects = state.horizons.before(effects)
         if state.dots.has_new_actor:
+            # The member has taken a new id for version vectors, which has to be stored.
             effects += life.identity.on_amnesia()
         if state.hybrid.needs_ceiling:
+            # A stored upper bound keeps the hybrid clock from going back after a restart.
             state.hybrid.needs_ceiling = False
             effects += [] if life.identity.is_written else [life.identity.write()]
+        # Requests of this member, and of others, may have waited for a newer topology.
         if self.pending.outdated:
             effects += self.pending.restart_outdated()
         if self.gate.parked:
             effects += take_due(state, self.gate.parked)
         if state.health.refusal and life.phase in ENDED and self.pending.operations:
+            # A former member lacks the ring's secret, with which the replies to reads are sealed.
             effects += self.pending.give_up_reads()
         if self.feeds.active:
             effects = self.feeds.flush(effects)
         if state.health.closing or not life.identity.is_durable:
+            # A write invalidates the Merkle trees that a clean shutdown has stored.
             effects += state.trees.while_clean(effects, stopping=state.health.closing)
-        self.fast_path.healthy_others.clear()
-        # Requests on the fast path leave the background deadlines as they are.
         state.deadlines.report()
-        doubts = state.dots.has_new_actor or state.horizons.doubtful or self.gate.parked
-        settled = life.phase is SERVING and not (doubts or self.witnesses.awaited)
-        self._steady = settled and state.health.is_fully_eligible and state.settings.fast_path
-        served = self._guarded if confirmations.is_needed(state) else self.fast_path.messages
-        self._served = served if self._steady else {}
+        self.router.choose_paths()
         return effects
+
+    # --- time -------------------------------------------------------------------------------------
 
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
-        state = self.state
-        if state.deadlines.background == -inf or state.trees.unknown:
-            if state.health.closing:
-                return inf
-            state.deadlines.background = min(
+        state, deadlines = self.state, self.state.deadlines
+        if state.health.closing:
+            return inf
+        if deadlines.background == UNKNOWN:
+            deadlines.background = min(
                 self._next_upkeep, state.load.background_rate.due, *map(_DUE, self.mechanisms)
             )
-        due = min(state.deadlines.background, self.pending.next_deadline(), state.leases.due)
-        state.deadlines.idle_until = -inf if state.trees.unknown else due
+        elif state.trees.unknown:
+            # The store may drop a Merkle tree between two events, when it applies a write.
+            deadlines.report(self.builder.due)
+        due = min(deadlines.background, self.pending.next_deadline(), state.leases.due)
+        deadlines.idle_until = due
         return due
-
-    def _is_streamed(self, partition: int) -> bool:
-        return self.streams.holds_back(partition)
 
     def _on_tick(self, tick: e.Tick) -> list[Effect]:
         if self.state.health.closing:
@@ -404,6 +304,7 @@ class MemberNode:
             effects += part.tick(now)
         if now < self._next_upkeep:
             return effects
+        # The periodic work: once a second, and more often until the member serves.
         ready = self.ready
         self._next_upkeep = (
             self.state.deadlines.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
@@ -417,87 +318,46 @@ class MemberNode:
                 effects += part.upkeep(now)
         return effects
 
-    # --- requests of the application and of clients -----------------------------------------------
+    # --- what mechanisms ask of each other --------------------------------------------------------
 
-    def _coordinate_for(self, state: NodeState, peer: bytes, message: Any) -> list[Effect]:
-        can_write = type(message) is m.GetRequest or state.health.writable
-        if not (self.ready or self.life.could_serve) or not can_write:
-            return [Send(peer, m.Refused(message.id, m.RefusedReason.NOT_READY, "not ready yet"))]
-        return self._coordinate(Origin(peer, message.id), message)
+    def _coordinate(self, origin: Origin, request: m.Message) -> list[Effect]:
+        return self.router.coordinate(origin, request)
 
-    def _coordinate(self, origin: Origin, request: Any) -> list[Effect]:
-        state = self.state
-        if state.health.refusal or state.health.closing:
-            phase = self.life.phase
-            if phase is Phase.LEFT and self.forwards and origin.peer == e.LOCAL:
-                return [e.Forward(origin.id, request)]
-            text = state.health.refusal or m.CLOSING
-            failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
-            is_rejoining = phase is Phase.OUT and self.life.rejoins
-            serves_soon = (is_rejoining or phase not in ENDED) and not state.health.closing
-            if serves_soon and origin.peer == e.LOCAL and type(request) not in _OF_FEEDS:
-                deadline = state.clock.monotonic() + request.budget_ms / 1000
-                call = FailedCall(state.new_id(), request, deadline, failed)
-                return self.pending.retries.on_failed(origin.id, call)
-            return [e.answer(origin, failed)]
-        if type(request) in REQUESTS:
-            return self.atomic.begin(
-                origin, request, self.fast_path.submit_for if self._steady else None
-            )
-        if type(request) in (m.Scan, m.ReadPage):
-            return self.scans.begin(origin, request)
-        if type(request) is ClearRequest:
-            return self.clearing.calls.begin(origin, request)
-        if type(request) is Inspect:
-            return inspect(self.pending, origin, request)
-        if type(request) is m.Poll:
-            return self.feeds.on_poll(origin, request)
-        if type(request) is m.Publish:
-            return self.feeds.on_publish(origin, request)
-        assert state.ring.topology is not None
-        if state.ring.topology.n < request.level < min(REGIONAL) and (
-            (copies := state.ring.topology.copies) < request.level
-        ):
-            text = (
-                f"consistency {request.level} cannot be met, because the ring keeps only "
-                f"n={copies} copies of each key: use a lower level"
-            )
-            return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.USAGE, text))]
-        now = state.clock.monotonic()
-        kind: Any = _OPERATIONS[type(request)]
-        if kind is TouchOp and not state.ring.owns(request.name):
-            # Only an owner knows who holds read leases.
-            return self.pending.forward(origin, request)
-        if state.round_trips.distances and origin.peer == e.LOCAL and is_nearer(state, request):
-            return self.pending.forward(origin, request)
-        if kind is PutOp:
-            if (effects := admit(self.pending, origin, request)) is not None:
-                return effects
-            self.witnesses.distrust_actor()
-        return self.pending.start(kind(state.new_id(), origin, request, now), now)
+    def _is_streamed(self, partition: int) -> bool:
+        return self.streams.holds_back(partition)
+
+    def _why_no_feeds(self) -> str:
+        if self.state.health.closing:
+            return m.CLOSING
+        return self.state.health.refusal or ("" if self.state.ring.topology else "no ring here yet")
 
     def _may_write(self) -> bool:
-        """Whether this member may make versions of its own accord."""
+        """Whether this member may write of its own accord, as eviction does."""
         if self.ready:
             self.witnesses.distrust_actor()
         return self.ready
 
+    # --- the store fails --------------------------------------------------------------------------
+
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:
-        counted = self.hint_delivery.on_write_failed()
+        """The disk has refused a write. Leave writes to other owners, and tell the request."""
+        effects = self.hint_delivery.on_write_failed()
         self.state.ballots.end_own()
-        counted += self.reach.set_passed_over(self.eviction.is_passed_over)
+        effects += self.reach.set_passed_over(self.eviction.is_passed_over)
         if not self.life.identity.has_failed_write:
             self.life.identity.has_failed_write = True
             self.state.health.on_disk(takes_writes=False)
+            # Peers may hold the refused version. A later one under the same id would erase it.
             self.state.dots.take_new_actor()
         # The engine's error text must fit into the answer to a client.
         reason = event.reason[: limits.TEXT_BYTES_MAX // 2]
-        return counted + self.pending.fail(
+        return effects + self.pending.fail(
             event.id, self.state.node_id, reason, untouched=False, no_room=event.no_room
         )
 
     def _on_loss(self, cause: Cause) -> list[Effect]:
-        """A witness remembers more of this member than its store does."""
+        """A peer remembers writes of this member that its store lacks. Nothing that relies on the
+        store holds: its votes in quorums, its version counter, its Paxos promises, its leases."""
         state = self.state
         state.health.on_lost_writes(range(len(state.ring.owners)), cause)
         state.dots.take_new_actor(regained=True)
@@ -506,19 +366,11 @@ class MemberNode:
         self.anti_entropy.schedule_doubted()
         return self.pending.restart_coordinated()
 
-    # --- watches and channels ---------------------------------------------------------------------
-
-    def _why_no_feeds(self) -> str:
-        if self.state.health.closing:
-            return m.CLOSING
-        return self.state.health.refusal or ("" if self.state.ring.topology else "no ring here yet")
-
-    def _on_changed(self, event: e.Changed) -> list[Effect]:
-        self.feeds.replicas.on_changed(event.keys)
-        return []
+    # --- peers ------------------------------------------------------------------------------------
 
     def _on_topology_request(self, peer: bytes, message: m.TopologyRequest) -> list[Effect]:
         if message.id == ASKS_FEATURES:
+            # The question for the feature level has this form so that every release can read it.
             return [Send(peer, m.Features(self.state.named_level))]
         return self.life.on_topology_request(peer, message)
 
@@ -526,6 +378,7 @@ class MemberNode:
         return self._on_features(peer, message) + self.life.adopt(message.topology, peer)
 
     def _on_features(self, peer: bytes, message: m.Features | m.TopologyReply) -> list[Effect]:
+        """A peer may have named its feature level, which says what messages its release knows."""
         is_answer = isinstance(message, m.Features) or message.id == ASKS_FEATURES
         ping = self._pings.on_answer(peer) if is_answer else []
         if not self.state.features.receive(peer, message):
@@ -544,42 +397,10 @@ class MemberNode:
         return effects + self.witnesses.on_link(NodeId(peer))
 
     def _on_mark(self, peer: bytes, message: marks.Mark) -> list[Effect]:
+        """A peer says how far it has written, so that it can detect a stale disk later. The answer
+        may have to wait until copies that this member has lent are recalled."""
         waits = self.read_leases.on_mark(NodeId(peer), message)
         return self.witnesses.on_mark(peer, message) if waits is None else waits
-
-    # --- messages ---------------------------------------------------------------------------------
-
-    def _on_received(self, peer: bytes, message: Any) -> list[Effect]:
-        if self.state.health.closing:
-            return shutdown.refuse(peer, message) if type(message) in ANSWERED else []
-        handler: MessageHandler | None = self._messages.get(type(message))
-        if handler is None:
-            self.state.counters["unexpected_messages"] += 1
-            return []
-        if self.state.peers.unheard and self.witnesses.holds_back(peer, message):
-            return []
-        return handler(peer, message)
-
-    def _on_reply(self, peer: bytes, message: Any) -> list[Effect]:
-        if (effects := self.state.calls.on_answer(peer, message)) is not None:
-            return effects
-        if message.id in self.feeds.publisher.calls:
-            return self.feeds.publisher.receive(peer, message)
-        effects = self.read_leases.on_reply(peer, message)
-        if type(message) is m.Refused:
-            return effects + self.pending.fail(
-                message.id, peer, message.detail, untouched=True, no_room=message.no_room
-            )
-        return effects + self.pending.reply(message.id, peer, message)
-
-    def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
-        if message.id in self.feeds.publisher.calls:
-            return self.feeds.publisher.receive(peer, message)
-        effects = self.state.calls.on_answer(peer, message) or []
-        effects += self.pending.refresh(message.id, peer, message.epoch)
-        return effects + self.gate.fetch(peer, message.epoch)
-
-    # --- peers ------------------------------------------------------------------------------------
 
     def _on_peer_up(self, event: e.PeerUp) -> list[Effect]:
         state, peer = self.state, NodeId(event.peer)
@@ -605,25 +426,6 @@ class MemberNode:
         return effects + self.pending.on_peer_down(peer)
 
     def _on_other_ring(self, peer: bytes, message: m.WrongCluster) -> list[Effect]:
+        """A process of another ring has answered. If a member was expected there, it is down."""
         effects = [] if peer in self.life.meetings.asked else self._on_peer_down(e.PeerDown(peer))
         return effects + self.life.on_other_ring(peer, message)
-
-    def _on_undelivered(self, event: e.Undelivered) -> list[Effect]:
-        message: Any = event.message
-        if isinstance(message, PROBES):
-            return self.reach.on_undelivered(NodeId(event.peer), message)
-        self.state.counters["undelivered"] += 1
-        if type(message) in RELAYS:
-            return self._on_relay_undelivered(NodeId(event.peer), message)
-        if type(message) in ANSWERED:
-            refused = m.Refused(message.id, m.RefusedReason.NOT_READY, "unreachable")
-            return self._on_reply(event.peer, refused)
-        return []
-
-    def _on_relay_undelivered(self, peer: NodeId, relay: AnyRelay) -> list[Effect]:
-        if relay.coordinator != self.state.node_id:
-            self.state.hints.add_unhinted([peer], relay.keys)
-            return []
-        write = write_of(relay)
-        direct: list[Effect] = [Send(owner, write) for owner in relay.onward]
-        return direct + self._on_undelivered(e.Undelivered(peer, write))

@@ -7,7 +7,6 @@ What a client has too is in ``base/process_state.py``. What only one mechanism n
 from __future__ import annotations
 
 from collections.abc import Callable
-from math import inf
 from typing import Any, TypeAlias
 
 from dynamokv.causality.hlc import HybridClock
@@ -159,4 +158,4 @@ class NodeState(ProcessState):
             # The other owners may restore an older record than this node has accepted.
             self.ballots.doubt(self.dots.next_ceiling())
         self.leases.on_damage(partitions, is_new=is_new)
-        self.deadlines.idle_until = -inf  # their trees are built again
+        self.deadlines.report()  # their trees are built again

@@ -313,7 +313,8 @@ def test_a_get_goes_back_only_behind_a_write_without_a_majority(is_acknowledged,
             monkeypatch.setattr(f"dynamokv.protocol.{module}.repair", lambda *_: [])
         for node in [reader] if is_acknowledged else [reader, third]:
             core = session_of(node).process.core
-            core._messages[Replicate] = core.fast_path.messages[Replicate] = lambda *_: []
+            for handlers in core.router.tables:
+                handlers[Replicate] = lambda *_: []
         with contextlib.nullcontext() if is_acknowledged else pytest.raises(dynamokv.Indeterminate):
             writer.bucket("flags").put("k", "new", timeout=0.05)
         flags = reader.bucket("flags", max_stale=1.0)

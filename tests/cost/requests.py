@@ -32,6 +32,7 @@ from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of, row_key
 from tests.cost.counting import Cost, cost_of
+from tests.cost.general_path import general_get, put_with_context
 from tests.cost.member import Loop, Member, Still, Writes
 from tests.cost.ring import Ring
 
@@ -211,6 +212,8 @@ def _in_store(*, at_once: bool) -> Cost:
 REQUESTS: Final[dict[str, Callable[[], Cost]]] = {
     "core: get": partial(_in_core, 0, lambda core, _: partial(_get, core)),
     "core: put": partial(_in_core, 0, lambda core, _: partial(_put, core)),
+    "core: get on the general path": lambda: _of(general_get()),
+    "core: put with a context": lambda: _of(put_with_context()),
     "core: fetch": partial(
         _in_core, 1, lambda core, key: lambda: core.receive(HERE, samples.fetch(key))
     ),

@@ -11,6 +11,8 @@ from tests.cost.requests import REQUESTS
 CALLS_MAX = {
     "core: get": 25,
     "core: put": 40,
+    "core: get on the general path": 95,
+    "core: put with a context": 165,
     "core: fetch": 7,
     "core: replicate": 9,
     "core: get for a client": 29,

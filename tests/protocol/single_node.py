@@ -32,6 +32,7 @@ from tests.protocol.fakes import Store
 from tests.ring import rings
 from tests.ring.records import ring_record, with_all_voters
 from tests.support import records as made
+from tests.support.deadlines import assert_deadlines_reported
 
 T = TypeVar("T", bound=Effect)
 M = TypeVar("M", bound=Message)
@@ -98,7 +99,12 @@ class Bench:
         self._perform(self.node.start())
 
     def step(self, event: Event) -> list[Effect]:
-        return self._perform(self.node.step(event))
+        # Collect all deadlines first, because tests change the state between events.
+        self.state.deadlines.report()
+        self.node.next_deadline()
+        effects = self.node.step(event)
+        assert_deadlines_reported(self.node, event)
+        return self._perform(effects)
 
     def durable(self, *, failing: str = "") -> list[Effect]:
         """Everything written so far becomes durable, or fails; what comes of it."""

@@ -6,7 +6,7 @@ import pytest
 
 from dynamokv.protocol.extensions.eviction.backpressure import WaitingWrites
 from dynamokv.protocol.extensions.eviction.evictor import Evictor
-from dynamokv.protocol.node import MemberNode
+from dynamokv.protocol.extensions.feeds.watch.replicas import WatchedReplicas
 from dynamokv.testing.simulation.bound import SimulatedBound
 from tests.simulation.campaign.plan import Plan, draw_bounded
 from tests.simulation.campaign.run import play, replay
@@ -53,7 +53,7 @@ def test_a_store_that_passes_its_bound_is_found(monkeypatch):
 
 
 def test_a_watcher_that_misses_an_eviction_is_found(monkeypatch):
-    monkeypatch.setattr(MemberNode, "_on_changed", lambda *_: [])
+    monkeypatch.setattr(WatchedReplicas, "on_changed", lambda *_: [])
     assert "a watcher of an evicted key shows [True]" in found_in(CALM)
 
 

@@ -25,7 +25,8 @@ class Mechanism:
             handlers also get the node's state, as their first argument.
         events: the handlers of the outcomes of its own effects, by their types.
         due: when ``tick`` has something to do, in the clock's monotonic seconds. It is a float, and
-            may be an attribute or a property.
+            may be an attribute or a property. The node reads it after ticks and background events.
+            If a read or write of keys brings it forward, call ``state.deadlines.report``.
         upkeep_needs_ready: ``upkeep`` is called only while the member serves.
     """
 

@@ -194,12 +194,12 @@ def test_it_is_taken() -> None:
 
 def test_a_deadline_on_the_fast_path_ends_the_idle_time() -> None:
     """Otherwise the runtime leaves its timer as it is, and the call outlasts its timeout."""
-    for call, kind in ((SingleNode.get, FastGet), (SingleNode.put, FastPut)):
+    for request, kind in ((get_request, FastGet), (put_request, FastPut)):
         lone = SingleNode(fast_path=True)
         lone.state.peers.slow.clear()
         lone.state.peers.returned.clear()
         lone.state.deadlines.idle_until = lone.state.clock.monotonic() + 1
-        call(lone, budget_ms=500)
+        lone.node.request(1, request(budget_ms=500))
         [operation] = lone.node.pending.operations.values()
         assert type(operation) is kind
         assert lone.state.deadlines.idle_until == operation.turn

@@ -254,7 +254,7 @@ def test_a_batch_for_an_earlier_release_takes_the_general_path():
 
 def test_a_coordinator_that_is_not_steady_answers_itself():
     trio = Trio()
-    trio.coordinator.node._served = {}
+    trio.coordinator.node.router.uses_fast_path = False
     assert trio.call(requests.write(names=trio.names[:1])).applied
     assert trio.delivered[m.AtomicDone] == 1
 

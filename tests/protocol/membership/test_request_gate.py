@@ -205,7 +205,7 @@ def test_a_read_that_began_before_it_heard_of_a_move_misses_no_write() -> None:
     ring = ChangingRing(3)
     leader = ring.leader()
     reader, former = (member for member in ring.members if member is not leader)
-    handlers = core_of(reader)._messages
+    handlers = core_of(reader).router.messages
     told = {kind: handlers[kind] for kind in (m.Announce, m.TopologyReply)}
     handlers.update(dict.fromkeys(told, lambda *_: []))
     newcomer = ring.start("n4", wait=False)

@@ -50,8 +50,8 @@ def test_each_cell(event):
     }
     assert unfit == {row[0]: meaning[row[HEAD.index(event)]] for row in ROWS}
     assert list(lone.state.health.status()) == [name for name in unfit if unfit[name]]
-    lone.node._after_event([])
-    assert not (unfit["count"] and lone.node._steady), "the fast path does not ask"
+    lone.node.review([])
+    assert not (unfit["count"] and lone.node.router.is_steady), "the fast path does not ask"
 
 
 def test_an_only_owner_waits_for_no_repair():

@@ -34,7 +34,7 @@ def make_earlier(member: Process, report: Callable[[str], None], level: int = 2)
     """Turn a member that has just started into one of that release. Its settings have switched off
     what that lacks."""
     core, grants = member.core, member.state.leases.grants
-    on_topology_request = core._messages[m.TopologyRequest]
+    on_topology_request = core.router.messages[m.TopologyRequest]
 
     def name_level(peer: bytes, message: m.TopologyRequest) -> list[Effect]:
         if message.id == ASKS_FEATURES:
@@ -50,12 +50,12 @@ def make_earlier(member: Process, report: Callable[[str], None], level: int = 2)
         for holder in [*grants.leases]:
             grants.end(holder)
     else:
-        unknown, on_features = _SINCE_LOANS, core._messages[m.Features]
-        core._messages[m.Features] = lambda peer, it: on_features(
+        unknown, on_features = _SINCE_LOANS, core.router.messages[m.Features]
+        core.router.messages[m.Features] = lambda peer, it: on_features(
             peer, m.Features(min(it.level, level))
         )
         for lease in grants.leases.values():
             lease.without = grants.left_out = frozenset()
-    core._messages[m.TopologyRequest] = name_level
-    for handlers in (core._messages, core._guarded, core.fast_path.messages):
+    core.router.messages[m.TopologyRequest] = name_level
+    for handlers in core.router.tables:
         handlers.update(dict.fromkeys((*unknown, *_messages_of(loans)), on_unknown))

@@ -15,11 +15,13 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from itertools import count
 from typing import TypeAlias
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Event
+from dynamokv.protocol.node import MemberNode
 from dynamokv.testing.simulation.process import Process
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -43,6 +45,7 @@ from tests.simulation.campaign.touches import begin_touches
 from tests.simulation.campaign.trees import differing_owners, wrong_trees
 from tests.simulation.campaign.world import World
 from tests.simulation.campaign.writes import Writes
+from tests.support.deadlines import assert_deadlines_reported
 from tests.support.fingerprint import Fingerprint
 
 Watcher: TypeAlias = Callable[[Process, Event | None, list[Effect]], None]
@@ -86,6 +89,17 @@ def replay(plan: Plan) -> None:
     assert not outcome.findings, "\n".join(map(str, outcome.findings))
 
 
+def _deadline_check(every: int = 1) -> Watcher:
+    """Looks for unreported deadlines, after only some steps because it asks every mechanism."""
+    steps = count()
+
+    def watch(process, event, _effects) -> None:
+        if next(steps) % every == 0 and isinstance(process.core, MemberNode):
+            assert_deadlines_reported(process.core, event)
+
+    return watch
+
+
 class _Run:
     """One world from beginning to end."""
 
@@ -118,7 +132,7 @@ class _Run:
         wrong_clocks = any(kind.wrong_clocks for kind in plan.kinds)
         changes = ChangeChecks(lambda text: self._report(Rule.MEMBERSHIP, text))
         writes = Writes(history, wrong_clocks=wrong_clocks)
-        world.cluster.watchers += [writes.watch, members.watch, changes.watch]
+        world.cluster.watchers += [writes.watch, members.watch, changes.watch, _deadline_check()]
         world.cluster.watchers += [Coverage(world.happened).watch, detector_checks.watch]
         if plan.remove_after:
             removals = RemovalChecks(

@@ -44,7 +44,6 @@ class Eviction(Mechanism):
 
     Args:
         remover: makes a new ``Remover``.
-        on_due: called when a message has changed ``due``.
         leaving_since: when this member's hand-over began; None without one.
 
     Attributes:
@@ -56,10 +55,9 @@ class Eviction(Mechanism):
         state: NodeState,
         pending: PendingRequests[NodeState],
         remover: Callable[[], Remover],
-        on_due: Callable[[], None],
         leaving_since: Callable[[], float | None],
     ) -> None:
-        self._state, self._pending, self._remover, self._on_due = state, pending, remover, on_due
+        self._state, self._pending, self._remover = state, pending, remover
         self._sweep = ExpirySweep(state, remover())
         self._shedding = Shedding(state, remover(), leaving_since)
         bounded = state.store.bounded
@@ -176,7 +174,7 @@ class Eviction(Mechanism):
             return None
         due, effects = evictor.due, waiting.hold(origin, write)
         if effects is not None or due != evictor.due:
-            self._on_due()
+            self._state.deadlines.report(self.due)
         return effects
 
     def _on_ask(self, peer: bytes, question: AskUses) -> list[Effect]:

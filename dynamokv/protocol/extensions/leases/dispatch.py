@@ -3,7 +3,6 @@ or a borrower."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from math import inf
 from typing import Any
@@ -38,9 +37,6 @@ from dynamokv.wire.stored.keys import partition_of
 class ReadLeases(Mechanism):
     """The read leases of one member.
 
-    Args:
-        on_due: called when a read or a message has changed ``due``.
-
     Attributes:
         holder: ``None`` if this member has no table, or leases are switched off.
         borrower: ``None`` also if loans are.
@@ -51,15 +47,14 @@ class ReadLeases(Mechanism):
         fast_handlers: the handlers that leave the choice of the node's handlers as it is.
     """
 
-    def __init__(self, state: NodeState, on_due: Callable[[], None]) -> None:
-        self._state = state
-        self._on_due, leases = on_due, state.leases
+    def __init__(self, state: NodeState) -> None:
+        self._state, leases = state, state.leases
         self._grants, self._copies = leases.grants, leases.copies
         self._loans, self._answers = leases.loans, leases.answers
         self._run = state.load.queue_delay.life
         table = self._copies.table if state.settings.read_lease else None
         self._gate = gate = None if table is None else TableGate(table)
-        self.holder = holder = LeaseHolder(state, gate, self._run, on_due) if gate else None
+        self.holder = holder = LeaseHolder(state, gate, self._run) if gate else None
         self.borrower = Borrower(state, gate) if gate and state.settings.read_loans else None
         self.lender = Lender(state, holder)
         self.reads = frozenset() if holder is None else READS
@@ -219,7 +214,7 @@ class ReadLeases(Mechanism):
         if self._answers.is_overdue(holder, now):
             return []
         if holder in self._grants.outdated:
-            self._on_due()
+            state.deadlines.report()
         lease, effects = self._grants.leases.get(holder), list[Effect]()
         if lease is not None and lease.run != request.run:
             if lease.until > now:
@@ -232,7 +227,7 @@ class ReadLeases(Mechanism):
         if not self._grants.is_returned(holder, message):
             return []
         if holder in self._grants.outdated:
-            self._on_due()
+            state.deadlines.report()
         return self._answers.on_lease_ended(holder, state.clock.monotonic())
 
     def on_reply(self, peer: bytes, message: Any) -> list[Effect]:

@@ -19,7 +19,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from math import ceil, inf
 from operator import sub
 from typing import Final
@@ -93,9 +93,7 @@ class LeaseHolder:
         why_not: why some or all of its partitions have no leases; empty if all have.
     """
 
-    def __init__(
-        self, state: NodeState, gate: TableGate, run: int, on_due: Callable[[], None]
-    ) -> None:
+    def __init__(self, state: NodeState, gate: TableGate, run: int) -> None:
         self.due = inf
         self.misses = 0
         self.why_not = NOT_READ
@@ -103,7 +101,6 @@ class LeaseHolder:
         self._state = state
         self._gate, self._table = gate, gate.table
         self._run = run
-        self._on_due = on_due
         self._lease_seconds = state.settings.read_lease
         self._balance = Balance(state.settings.lease_reads_min)
         self._copies_per_renewal = ceil(COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
@@ -133,7 +130,7 @@ class LeaseHolder:
         if self.due == inf and not self._is_closed:
             self._last_read = self.due = self._state.clock.monotonic()
             self._state.leases.copies.follow_writes(follows=True)
-            self._on_due()
+            self._state.deadlines.report(self.due)
 
     def on_borrowed(self, count: int) -> None:
         """Count reads that its loans have saved, or might save."""
@@ -317,7 +314,7 @@ class LeaseHolder:
             now = self.due = self._state.clock.monotonic()
             text = _REFUSALS.get(message.reason, "refuses")
             self._refusals[NodeId(peer)] = now + message.pause_ms / 1000, text
-            self._on_due()
+            self._state.deadlines.report(self.due)
         return []
 
     def on_features(self, peer: NodeId) -> None:

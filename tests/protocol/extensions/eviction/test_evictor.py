@@ -99,7 +99,7 @@ def test_expired_values_go_first(is_atomic, evict):
 def test_reads_of_all_values_do_not_keep_a_store_full():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     for member in cache.members[1:]:
-        member.core._messages[AskUses] = _reading_all
+        member.core.router.messages[AskUses] = _reading_all
     cache.run(2.0)
     old = cache.fill_to_start()
     cache.run(2.0)
@@ -117,7 +117,7 @@ def test_an_owner_that_does_not_answer_delays_no_write_for_long():
     cache = Cache(bounds=(BYTES_MAX, None, None))
     cache.fill_to_start()
     cache.run(2.0)
-    cache.members[1].core._messages[AskUses] = lambda *_: []
+    cache.members[1].core.router.messages[AskUses] = lambda *_: []
     began = cache.cluster.now_ns
     cache.fill(range(10))
     assert cache.count("waited_for_room")

@@ -151,9 +151,9 @@ class Loans:
         effects, self.unsent[:] = self.unsent[:], ()
         self._note_own_stall(now := self._state.clock.monotonic())
         ends = [recall.loan.until for recall in self.recalls.values()]
-        self.due = (
-            max(now, min(now + self._lease_seconds * QUICK_SHARE / 2, *ends)) if ends else inf
-        )
+        look_at = now + self._lease_seconds * QUICK_SHARE / 2
+        self.due = max(now, min(look_at, *ends)) if ends else inf
+        self._state.deadlines.idle_until = min(self._state.deadlines.idle_until, self.due)
         return effects
 
     def _note_own_stall(self, now: float) -> None:

@@ -1,0 +1,337 @@
+"""The router of a member: decides which code serves a request or a message, by its type.
+
+A request takes the first of three paths that can serve it:
+
+1. A read is answered from a local copy, if a read lease guarantees that the copy is current.
+2. The fast path serves the usual requests of a healthy ring in few steps. Its handlers return
+   ``None`` for all others.
+3. The general path serves everything. It starts an operation, such as ``PutOp``, which collects
+   the answers of the key's owners (its replicas) until it has a quorum.
+
+Every handler returns effects: messages to send, rows to write and replies to the application.
+
+After most events, the node reviews its whole state (``MemberNode.review``). That costs nearly as
+much as a request, so the events of requests skip it unless they have met with trouble.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, get_args
+
+from dynamokv.merkle.messages import Answer, SameRoots
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send
+from dynamokv.protocol.base.mechanism import MessageHandler
+from dynamokv.protocol.coordinator.get import GetOp
+from dynamokv.protocol.coordinator.inspection import inspect
+from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.relay import RELAYS, pass_on
+from dynamokv.protocol.coordinator.retries import FailedCall
+from dynamokv.protocol.coordinator.touch import TouchOp
+from dynamokv.protocol.coordinator.write_path import admit
+from dynamokv.protocol.extensions.leases import confirmations
+from dynamokv.protocol.extensions.leases.replies import is_nearer
+from dynamokv.protocol.membership.leaving import shutdown
+from dynamokv.protocol.membership.phase import ENDED, SERVING, Phase
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
+from dynamokv.types import REGIONAL, NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import blocks
+from dynamokv.wire.messages.atomic import READ
+from dynamokv.wire.messages.clears import ClearRequest
+from dynamokv.wire.messages.inspection import Inspect
+from dynamokv.wire.messages.probes import PROBES
+from dynamokv.wire.messages.regions import write_of
+from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
+from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
+
+if TYPE_CHECKING:
+    from dynamokv.protocol.node import MemberNode
+
+_new: Final = tuple.__new__
+"""Makes a named tuple without the cost of calling its constructor."""
+
+_QUORUM_REQUESTS: Final = frozenset({m.GetRequest, m.PutRequest, m.Touch})
+_KEY_REQUESTS: Final = _QUORUM_REQUESTS | having(Trait.ATOMIC)
+_MOVE_ANSWERS: Final = blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched
+_ANSWERS: Final = *CALL_ANSWERS, *REPLICA_ANSWERS, *_MOVE_ANSWERS, *get_args(Answer), SameRoots
+
+_OF_KEYS: Final = _KEY_REQUESTS | REPLICA_ANSWERS | {m.Fetch, m.Replicate, m.GetDone, m.PutDone}
+"""Reads and writes of keys, and the messages that they usually cause."""
+
+_OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
+"""The messages of feeds, which are watches of keys and publish/subscribe channels."""
+
+_NEED_AN_ANSWER: Final = having(Trait.ANSWERED_AT_CLOSE)
+"""Requests whose senders must be told if they were never sent or served."""
+
+
+class Router:
+    """The routing tables of one member. ``handlers`` are those of its background messages.
+
+    Attributes:
+        messages: the handlers of the general path, by the type of message.
+        tables: all tables of messages, for whoever replaces a handler on every path.
+        is_steady: the member serves, its replica counts in all quorums, and nothing waits for it.
+        uses_fast_path: it is steady, and the fast path is not switched off.
+    """
+
+    def __init__(self, node: MemberNode, handlers: dict[type[Any], MessageHandler]) -> None:
+        self._node, self._state, self._pending = node, node.state, node.pending
+        self._requests: dict[type[Any], Callable[[Origin, Any], list[Effect]]] = {
+            m.GetRequest: self._begin_get,
+            m.PutRequest: self._begin_put,
+            m.Touch: self._begin_touch,
+            m.AtomicRequest: self._begin_atomic,
+            m.AtomicBatch: self._begin_atomic,
+            m.Scan: node.scans.begin,
+            m.ReadPage: node.scans.begin,
+            m.Poll: node.feeds.on_poll,
+            m.Publish: node.feeds.on_publish,
+            ClearRequest: node.clearing.calls.begin,
+            Inspect: partial(inspect, node.pending),
+        }
+        # The gate lets a request pass only if its sender and this member agree on the owners.
+        gated = node.gate.serve
+        handlers |= {
+            **dict.fromkeys(_KEY_REQUESTS, gated(self._coordinate_for)),
+            Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
+            m.Replicate: gated(serve_replicate),
+            m.Fetch: gated(serve_fetch),
+            **{kind: gated(handler) for kind, handler in node.atomic.questions.items()},
+            **dict.fromkeys((*_ANSWERS, m.Refused), self.on_answer),
+            m.Refresh: self._on_refresh,
+        }
+        # A guarded handler acknowledges a write only when no leased copy can be older.
+        self.messages = confirmations.guarded(node.state, handlers)
+        self._fast = self._unguarded = node.fast_path.messages | node.read_leases.fast_handlers
+        self._guarded = confirmations.guarded(node.state, self._unguarded)
+        self.tables = self.messages, self._unguarded, self._guarded
+        self._fast_requests, self._leased = node.fast_path.requests, node.read_leases.reads
+        self.is_steady = self.uses_fast_path = False
+
+    # --- the choice of a path ---------------------------------------------------------------------
+    # ``request`` and ``receive`` repeat some lines, to save every request a function call.
+
+    def request(self, ticket: int, message: Any) -> list[Effect]:
+        """Route a request of this process. Its reply will carry the ticket."""
+        node, state, kind = self._node, self._state, type(message)
+        origin = _new(Origin, (LOCAL, ticket))
+        # A store that is nearly full notes which keys are read, and lets writes wait for room.
+        if (
+            state.store.note_reads
+            and (held := node.eviction.see(LOCAL, ticket, message)) is not None
+        ):
+            return held
+        is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
+        if is_read and (effects := node.read_leases.read(origin, message)):
+            return effects
+        fast = self.uses_fast_path and self._fast_requests.get(kind)
+        if fast and (effects := fast(origin, message)):
+            has_to_store = state.dots.has_new_actor or state.hybrid.needs_ceiling
+            return node.review(effects) if has_to_store else effects
+        effects = self.coordinate(origin, message)
+        if kind in _OF_KEYS:
+            return self.after_request(effects)
+        return self.after_feed(effects) if kind in _OF_FEEDS else node.review(effects)
+
+    def receive(self, peer: bytes, message: Any) -> list[Effect]:
+        """Route a message from another member or a client."""
+        node, state, kind = self._node, self._state, type(message)
+        if state.store.note_reads and (held := node.eviction.see(peer, None, message)) is not None:
+            return held
+        is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
+        if is_read and (
+            effects := node.read_leases.read(_new(Origin, (peer, message.id)), message)
+        ):
+            return effects
+        fast = self.uses_fast_path and self._fast.get(kind)
+        if fast and (effects := fast(peer, message)) is not None:
+            has_to_store = state.dots.has_new_actor or state.hybrid.needs_ceiling
+            return node.review(effects) if has_to_store or state.horizons.doubtful else effects
+        # Repair gets answers of the same types. Its requests are in ``state.calls``.
+        if kind in _OF_KEYS and (message.id, peer) not in state.calls.open:
+            return self.after_request(self._dispatch(peer, message))
+        if kind is SubmittedAccept or kind in RELAYS:
+            return self._on_indirect_write(peer, message)
+        effects = self._dispatch(peer, message)
+        return self.after_feed(effects) if kind in _OF_FEEDS else node.review(effects)
+
+    def after_request(self, effects: list[Effect]) -> list[Effect]:
+        """Finish an event of a request. Only in case of trouble does the node review its state."""
+        state = self._state
+        needs_review = (
+            not self.is_steady
+            or self._has_trouble()
+            or state.hybrid.needs_ceiling  # a new upper bound of the clock has to be stored
+            or state.load.credit.short  # flow control changes which peers the fast path may ask
+        )
+        return self._node.review(effects) if needs_review else effects
+
+    def after_feed(self, effects: list[Effect]) -> list[Effect]:
+        """Finish an event of a feed: send subscribers their news."""
+        if self.is_steady:
+            effects = self._node.feeds.flush(effects)
+            self._state.deadlines.report(self._node.feeds.due)
+        return self.after_request(effects)
+
+    def choose_paths(self) -> None:
+        """Decide whether the next requests may take the fast path. Each review ends with this."""
+        self.is_steady = self._node.life.phase is SERVING and not self._has_trouble()
+        self.uses_fast_path = self.is_steady and self._state.settings.fast_path
+        self._fast = self._guarded if confirmations.is_needed(self._state) else self._unguarded
+        self._node.fast_path.healthy_others.clear()
+
+    def _has_trouble(self) -> bool:
+        state = self._state
+        return not state.health.is_fully_eligible or bool(
+            state.dots.has_new_actor  # its new id in version vectors has to be stored
+            or state.horizons.doubtful  # watermarks of tombstone collection have to be deleted
+            or self._node.gate.parked  # requests wait for a newer topology
+            or self._node.witnesses.awaited  # a peer has yet to confirm that this disk is current
+        )
+
+    # --- requests on the general path -------------------------------------------------------------
+
+    def coordinate(self, origin: Origin, request: Any) -> list[Effect]:
+        """Start the operation that serves a request. ``origin`` says who gets the reply."""
+        state, kind = self._state, type(request)
+        if state.health.refusal or state.health.closing:
+            return self._refuse(origin, request)
+        if kind in _QUORUM_REQUESTS:
+            topology = state.ring.topology
+            assert topology is not None
+            # A level below the regional ones is a number of replicas.
+            if topology.n < request.level < min(REGIONAL) and topology.copies < request.level:
+                text = (
+                    f"consistency {request.level} cannot be met, because the ring keeps only "
+                    f"n={topology.copies} copies of each key: use a lower level"
+                )
+                return [e.answer(origin, m.Failed.because(origin.id, m.FailedCode.USAGE, text))]
+        return self._requests[kind](origin, request)
+
+    def _coordinate_for(self, state: NodeState, peer: bytes, request: Any) -> list[Effect]:
+        """Coordinate a request that a client or another member has forwarded."""
+        is_able = type(request) is m.GetRequest or state.health.writable
+        if is_able and (self._node.ready or self._node.life.could_serve):
+            return self.coordinate(Origin(peer, request.id), request)
+        return [Send(peer, m.Refused(request.id, m.RefusedReason.NOT_READY, "not ready yet"))]
+
+    def _begin_get(self, origin: Origin, request: m.GetRequest) -> list[Effect]:
+        state, now = self._state, self._state.clock.monotonic()
+        if state.round_trips.distances and origin.peer == LOCAL and is_nearer(state, request):
+            # A quorum is far away, and a nearby owner may have a leased copy.
+            return self._pending.forward(origin, request)
+        return self._pending.start(GetOp(state.new_id(), origin, request, now), now)
+
+    def _begin_put(self, origin: Origin, request: m.PutRequest) -> list[Effect]:
+        if (forwarded_or_refused := admit(self._pending, origin, request)) is not None:
+            return forwarded_or_refused
+        # If this disk may be an old copy, new versions need a new id in version vectors.
+        self._node.witnesses.distrust_actor()
+        now = self._state.clock.monotonic()
+        return self._pending.start(PutOp(self._state.new_id(), origin, request, now), now)
+
+    def _begin_touch(self, origin: Origin, request: m.Touch) -> list[Effect]:
+        state, now = self._state, self._state.clock.monotonic()
+        if not state.ring.owns(request.name):
+            # Only an owner knows who holds read leases.
+            return self._pending.forward(origin, request)
+        return self._pending.start(TouchOp(state.new_id(), origin, request, now), now)
+
+    def _begin_atomic(self, origin: Origin, request: Any) -> list[Effect]:
+        # If the key's proposer is far away, the fast path can still save a round trip to it.
+        submit = self._node.fast_path.submit_for if self.uses_fast_path else None
+        return self._node.atomic.begin(origin, request, submit)
+
+    def _refuse(self, origin: Origin, request: Any) -> list[Effect]:
+        """Deal with a request while this member is closing, or has no place in a ring."""
+        state, life, is_own = self._state, self._node.life, origin.peer == LOCAL
+        if is_own and life.phase is Phase.LEFT and self._node.forwards:
+            # The application goes on as a client of the ring that its member has left.
+            return [e.Forward(origin.id, request)]
+        text = state.health.refusal or m.CLOSING
+        failed = m.Failed.because(origin.id, m.FailedCode.UNAVAILABLE, text)
+        may_return = life.phase not in ENDED or (life.phase is Phase.OUT and life.rejoins)
+        if is_own and may_return and not state.health.closing and type(request) not in _OF_FEEDS:
+            # The member may serve again before the request's time is over, so retry it.
+            deadline = state.clock.monotonic() + request.budget_ms / 1000
+            call = FailedCall(state.new_id(), request, deadline, failed)
+            return self._pending.retries.on_failed(origin.id, call)
+        return [e.answer(origin, failed)]
+
+    # --- messages on the general path -------------------------------------------------------------
+
+    def _dispatch(self, peer: bytes, message: Any) -> list[Effect]:
+        state = self._state
+        if state.health.closing:
+            return shutdown.refuse(peer, message) if type(message) in _NEED_AN_ANSWER else []
+        handler: MessageHandler | None = self.messages.get(type(message))
+        if handler is None:
+            state.counters["unexpected_messages"] += 1
+            return []
+        if state.peers.unheard and self._node.witnesses.holds_back(peer, message):
+            # It comes again when its sender has said whether this member's disk is current.
+            return []
+        return handler(peer, message)
+
+    def _on_indirect_write(self, peer: bytes, message: Any) -> list[Effect]:
+        """Serve a write that one member sends for another, which gets the acknowledgement."""
+        node, state = self._node, self._state
+        if state.peers.unheard and node.witnesses.holds_back(peer, message):
+            return node.review([])
+        if type(message) in RELAYS:
+            # It has crossed to this region once, for all the owners here.
+            state.load.queue_delay.passed_on(peer, message.coordinator)
+            return pass_on(state, message) + node.receive(message.coordinator, write_of(message))
+        # A Paxos proposer lets the caller's member count the votes, which saves one hop.
+        accept = accept_of(message)
+        if message.caller == state.node_id:
+            node.fast_path.on_proposal(message, accept)
+        else:
+            state.load.queue_delay.passed_on(peer, message.caller)
+        return node.receive(message.caller, accept)
+
+    def on_answer(self, peer: bytes, message: Any) -> list[Effect]:
+        """Pass an answer or a refusal to whoever has sent the request with its id."""
+        if (effects := self._state.calls.on_answer(peer, message)) is not None:
+            return effects
+        if message.id in self._node.feeds.publisher.calls:
+            return self._node.feeds.publisher.receive(peer, message)
+        # A write that has its quorum may still wait for this peer, if that holds a read lease.
+        effects = self._node.read_leases.on_reply(peer, message)
+        if type(message) is m.Refused:
+            return effects + self._pending.fail(
+                message.id, peer, message.detail, untouched=True, no_room=message.no_room
+            )
+        return effects + self._pending.reply(message.id, peer, message)
+
+    def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
+        """A peer has refused a request, because it knows a newer topology. Fetch it, and retry."""
+        node = self._node
+        if message.id in node.feeds.publisher.calls:
+            return node.feeds.publisher.receive(peer, message)
+        effects = self._state.calls.on_answer(peer, message) or []
+        effects += self._pending.refresh(message.id, peer, message.epoch)
+        return effects + node.gate.fetch(peer, message.epoch)
+
+    def on_undelivered(self, peer: NodeId, message: Any) -> list[Effect]:
+        """A message could not be sent. A request counts as refused, so nobody waits for it."""
+        if isinstance(message, PROBES):
+            return self._node.reach.on_undelivered(peer, message)
+        self._state.counters["undelivered"] += 1
+        if type(message) in RELAYS:
+            if message.coordinator == self._state.node_id:
+                # Write directly to the owners to which the peer would have passed it on.
+                write = write_of(message)
+                direct: list[Effect] = [Send(owner, write) for owner in message.onward]
+                return direct + self.on_undelivered(peer, write)
+            # Anti-entropy brings the peer what it has missed.
+            self._state.hints.add_unhinted([peer], message.keys)
+        elif type(message) in _NEED_AN_ANSWER:
+            refused = m.Refused(message.id, m.RefusedReason.NOT_READY, "unreachable")
+            return self.on_answer(peer, refused)
+        return []
