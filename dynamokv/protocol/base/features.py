@@ -1,14 +1,13 @@
-"""The feature levels of members. A ring is upgraded one member at a time, so they may differ.
+"""Version negotiation: learns which messages each member understands.
 
-A process asks each member once for each connection: it may have been restarted with another
-release. Features only look the level up.
+A ring is upgraded one member at a time, so releases may differ. A *feature level* is a protocol
+version, and each ``Feature`` is the level that introduced it. A process asks a member once for each
+connection, because the member may have been restarted with another release.
 
-Rules:
-    - A client or a worker uses a connection only once it knows the level. The answer comes on the
-      same connection, so this costs a client one round trip, and a worker none.
-    - A member does not wait, because a peer answers on its own connection, which may never come.
-      A member that has moved must still reach the others, to tell them its address. Until the
-      answer, the peer supports no feature, like one that is down. A start waits for the answers.
+A client or a worker uses a connection only once it knows the level. That costs a client one round
+trip, and a worker none. A member waits only at its start, because a peer answers on its own
+connection, which may never come: a member that has moved must first tell the others its address.
+Until the answer, the peer supports no feature, like one that is down.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ class PeerFeatures:
         levels: the feature level of each member that has answered.
         last_levels: the same, also after its connection has broken.
         awaited: the members that have not answered on their present connection.
-        earlier: the connected members that are not known to have regions.
+        earlier: the connected members that are not known to support regions.
         refused: the connected members that are too old for the ring, and why. They count as down.
         question: the message that asks for a level.
         topology_request: the message that asks for the topology, and names this process's level.
@@ -67,6 +66,7 @@ class PeerFeatures:
         if not is_answer or member not in self.awaited:
             return False
         self.awaited.remove(member)
+        # A release without levels takes the question for an ordinary request for the topology.
         level = message.level if isinstance(message, Features) else 0
         self.levels[member] = self.last_levels[member] = level
         if level >= Feature.REGIONS:

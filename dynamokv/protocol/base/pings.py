@@ -1,13 +1,8 @@
-"""Pings: how a process without probes measures its round trips (``overload/round_trips.py``).
+"""Measures round trips to members, in a process that runs no failure detector: a client, or a
+member that is still joining.
 
-A client has no failure detector, and a member does not probe while it joins. They time the question
-for the feature level, which every release answers at once, and which begins each connection anyway.
-
-Rules:
-    - An answer names no question, but a connection keeps their order. So it is timed against the
-      oldest open question. If that one was lost, the time is too long, which does no harm.
-    - After a second with calls, a client asks one member in turn, and those whose round trips
-      seem to rise. An idle client sends nothing.
+The ping is the question for a member's feature level (its protocol version). Every release answers
+it at once, and each connection begins with it anyway.
 """
 
 from __future__ import annotations
@@ -40,6 +35,8 @@ class Pings:
         state, asked = self._state, self._asked.get(member)
         if not asked:
             return []
+        # An answer names no question, but a connection keeps their order, so take the oldest. If
+        # that one was lost, the time is too long, which does no harm.
         is_unsure = state.round_trips.measure(member, state.clock.monotonic() - asked.pop(0))
         return self.time([Send(member, state.features.question)]) if is_unsure else []
 
@@ -48,10 +45,11 @@ class Pings:
         self._asked.pop(member, None)
 
     def upkeep(self, calls: int) -> list[Effect]:
-        """Ask the members whose turn it is. ``calls``: a number that changes with each call."""
+        """Once a second, ping one member in turn, and those whose round trips seem to rise.
+        ``calls``: a number that changes with each call of the application."""
         state, before, self._calls = self._state, self._calls, calls
         if calls == before:
-            return []
+            return []  # an idle client sends nothing
         up = [member for member in state.ring.member_ids if member in state.peers.up]
         self._turn += 1
         due = [

@@ -1,6 +1,8 @@
-"""Process state: the topology, links and load, which clients have as well as members.
+"""The state that clients have as well as members: settings, the ring, the peers and their load. Its
+methods combine these to choose whom a request asks.
 
-The store is not part of it, so that a client never imports what only a member needs.
+The store is not part of it, so that a client never imports what only a member needs. ``NodeState``
+adds it, and overrides the methods that do nothing here.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ class Settings(NamedTuple):
     region: str = ""
     weight: int = 1
     durable: bool = True
-    has_witnesses: bool = True
+    has_witnesses: bool = True  # peers help to detect a start from a stale disk
     replace: str = ""
     wait: bool = True
     remove_after: float = 0.0  # never
@@ -156,8 +158,8 @@ class ProcessState:
 
     @property
     def named_level(self) -> int:
-        """The feature level that this member names. ``rollback_to`` lowers it, but not below what
-        the ring needs."""
+        """The feature level (protocol version) that this member announces. ``rollback_to`` lowers
+        it, but not below what the ring needs."""
         release = self.settings.rollback_to
         if not release:
             return FEATURE_LEVEL
@@ -179,7 +181,9 @@ class ProcessState:
         self.settings = self.settings._replace(**changes)
 
     def needs(self, level: int, owners: tuple[NodeId, ...]) -> list[Group]:
-        """The groups of these owners that a request has to reach now, each with its number."""
+        """The quorums of a request at this consistency level: groups of owners, each with the
+        number that has to answer. While a partition moves, both its old and its next owners
+        count."""
         record = self.ring.topology
         stages = (owners,) if type(owners) is not JointOwners else (owners[:], owners.next_owners)
         if not (self.ring.regional and record):
@@ -188,8 +192,8 @@ class ProcessState:
         return [group for it in stages for group in groups_at(level, record, it, region, up)]
 
     def for_any_release(self, request: Any) -> Any:
-        """A request with ``QUORUM`` in place of a level that means the same in this ring. Earlier
-        releases would take that for a number of owners."""
+        """Replace a regional consistency level by ``QUORUM`` in a ring without regions, where they
+        mean the same. Earlier releases would take it for a number of owners."""
         is_plain = is_regional(request) and not (self.ring.topology and self.ring.topology.regions)
         return request._replace(level=int(Consistency.QUORUM)) if is_plain else request
 

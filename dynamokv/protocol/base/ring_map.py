@@ -23,9 +23,9 @@ class RingMap:
 
     Attributes:
         epoch: of the topology; 0 before there is one.
-        version: the latest version of a partition. Requests carry it
-            (``membership/request_gate.py``).
-        clears: the marks of cleared caches (``cleared.py``).
+        version: the latest epoch at which the members that count for some partition have changed.
+            Requests carry it, so that an owner can refuse those of an outdated topology.
+        clears: the caches that were cleared, and whose keys are still being deleted.
         owners: those of each partition, the primary first; none before there is a ring.
         member_ids: the members, without lost ones.
         members_epoch: since this epoch, they are the same.
@@ -103,9 +103,7 @@ class RingMap:
         self.seed = topology.seed
         self.shift = partition_shift(topology.partitions)
         if len(self.prefixes) != topology.partitions:
-            self.prefixes = tuple(
-                row_keys.row_key(partition, b"") for partition in range(topology.partitions)
-            )
+            self.prefixes = tuple(row_keys.row_key(it, b"") for it in range(topology.partitions))
         return changed
 
     def set_place(self, topology: RingRecord, zone: str, named: str) -> None:
@@ -150,9 +148,8 @@ class RingMap:
             return [self.prefixes[partition] + names[0]], self.requested[partition]
         if self.shared_owners is not None:
             seed, shift, prefixes = self.seed, self.shift, self.prefixes
-            return [
-                prefixes[position_of(name, seed) >> shift] + name for name in names
-            ], self.shared_owners
+            keys = [prefixes[position_of(name, seed) >> shift] + name for name in names]
+            return keys, self.shared_owners
         found = [self.locate(name) for name in names]
         shared = {owners for _, owners in found}
         return [key for key, _ in found], shared.pop() if len(shared) == 1 else None
@@ -234,10 +231,8 @@ def _requested_owners(record: RingRecord) -> tuple[tuple[NodeId, ...], ...]:
     """The owners that requests ask, for each partition. Those in the same state share a tuple."""
     found: dict[tuple[int, int], tuple[NodeId, ...]] = {}
     rows = []
-    for partition, state in enumerate(
-        zip(map(id, record.owners), map(id, record.moves), strict=True)
-    ):
-        if state not in found:
+    for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):
+        if (state := (id(owners), id(move))) not in found:
             found[state] = record.owners_of(partition)
         rows.append(found[state])
     return tuple(rows)

@@ -4,11 +4,9 @@ A write at ``LOCAL_QUORUM`` is answered before it reaches the other regions, and
 are known to be unreachable get hints. So nothing else remembers a write that waits on a slow link,
 or is lost with it. Only rings with several regions keep this account, and only in memory.
 
-Rules:
-    - An owner lacks a write from when it is sent until the owner acknowledges it.
-    - A write is *lost* if it is refused, its link breaks, or its acknowledgement is overdue. The
-      owner then lacks it until anti-entropy has compared the partition with that owner.
-    - Only a comparison that began after the loss counts. An earlier one may have passed the key.
+A write is *sent* until the owner acknowledges it. It is *lost* if it is refused, its link breaks,
+or its acknowledgement is overdue. Anti-entropy is then asked to compare the partition with that
+owner, and the write is *repairing* until that has succeeded.
 """
 
 from __future__ import annotations
@@ -70,6 +68,7 @@ class UnacknowledgedWrites:
         has to end first."""
         self._lose([it for it, (at, _) in self._sent.items() if at + OVERDUE_SECONDS <= now])
         if now >= self._retry_at:
+            # A comparison that has neither succeeded nor is running is scheduled again.
             self._retry_at = now + OVERDUE_SECONDS
             for replica in [it for it in self._repairing if it not in running]:
                 _keep_oldest(self._lost, replica, self._repairing.pop(replica))
@@ -79,6 +78,8 @@ class UnacknowledgedWrites:
             if owner not in self._ring.other_owners(partition):
                 del self._lost[replica]  # The partition moves, and the move compares the copies.
             elif owner in ready and replica not in running:
+                # Only a comparison that begins after the loss counts. A running one may have passed
+                # the key.
                 _keep_oldest(self._repairing, replica, self._lost.pop(replica))
                 due.append(replica)
         return due

@@ -178,11 +178,9 @@ class Manager:
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """A member may be gone now, or this one may learn that it is still leaving."""
-        state, now = self.state, self.state.clock.monotonic()
+        state, ring, now = self.state, self.state.ring, self.state.clock.monotonic()
         self.hand_over.on_topology_changed(changed)
-        mine = (
-            state.ring.topology.member(state.node_id) if state.ring.topology is not None else None
-        )
+        mine = ring.topology.member(state.node_id) if ring.topology is not None else None
         is_leaving = mine is not None and mine.state is MemberState.LEAVING
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
             stay = ChangeRequest(state.new_id(), state.node_id, MemberState.UP)

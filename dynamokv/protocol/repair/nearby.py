@@ -16,29 +16,32 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.peers import Peers
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.overload.round_trips import RoundTrips
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import REPAIR, Replicate
 from dynamokv.wire.stored.keys import partition_of
 
 
-def is_far(state: NodeState, peer: bytes) -> bool:
+def is_far(ring: RingMap, round_trips: RoundTrips, peer: bytes) -> bool:
     """Whether a member is in another region, or outside this one's local network."""
-    return peer in state.ring.abroad or peer in state.round_trips.distances
+    return peer in ring.abroad or peer in round_trips.distances
 
 
-def nearest(state: NodeState, peers: Sequence[NodeId]) -> list[NodeId]:
+def nearest(ring: RingMap, round_trips: RoundTrips, peers: Sequence[NodeId]) -> list[NodeId]:
     """The nearest of these peers, in their order; in a local network, all."""
-    at_home = [peer for peer in peers if peer not in state.ring.abroad] or peers
-    return [peer for peer, rank in state.round_trips.ranks(at_home, {}).items() if not rank]
+    at_home = [peer for peer in peers if peer not in ring.abroad] or peers
+    return [peer for peer, rank in round_trips.ranks(at_home, {}).items() if not rank]
 
 
-def delegates(state: NodeState, partition: int) -> dict[str, NodeId]:
+def delegates(ring: RingMap, peers: Peers, partition: int) -> dict[str, NodeId]:
     """The delegate of each region that has a live owner. One with a full disk is the last resort,
     because it takes no repair."""
-    up = [owner for owner in state.ring.owners_of(partition) if owner in state.peers.up]
-    by_region = state.ring.record.by_region(up).items()
-    return {name: min(its, key=state.peers.full.__contains__) for name, its in by_region if its}
+    up = [owner for owner in ring.owners_of(partition) if owner in peers.up]
+    by_region = ring.record.by_region(up).items()
+    return {name: min(its, key=peers.full.__contains__) for name, its in by_region if its}
 
 
 def pass_on(

@@ -1,15 +1,9 @@
-"""Repair of unreadable data: which key ranges of a partition the store has quarantined, and which
-owners have sent their copies since.
+"""Tracks the repair of partitions that have unreadable rows.
 
-Rules:
-    - If more ranges are lost, a new damage begins and all owners are asked again. What an owner
-      sent before cannot include what was lost later.
-    - Only new quarantined ranges count as new damage. A failed read or tree build inside a known
-      range does not. Otherwise the repair of a partition that is read often would never end.
-    - The quarantine is checked again even if no read failed: the store also quarantines ranges that
-      the protocol has never read.
-    - When all owners have sent their copies, only the recorded ranges are released for reading. The
-      store may lose more before it handles the release.
+The storage engine *quarantines* a key range whose file is corrupt: reads of it fail. Anti-entropy
+then fetches the copies of all other owners. This module records the lost ranges, and who has sent a
+copy since. When all have, those ranges may be read again. Only the recorded ones are released,
+because the store may lose more in the meantime.
 """
 
 from __future__ import annotations
@@ -27,7 +21,7 @@ UNREADABLE: Final = b"\xff" * SUM_BYTES
 
 
 class UnreadableTree(Tree):
-    """An empty tree, so that both sides of an exchange list all rows that they can read."""
+    """An empty tree, so that both sides of a comparison list all rows that they can read."""
 
     def root(self) -> bytes:
         return UNREADABLE
@@ -79,9 +73,13 @@ class DamagedPartitions(dict[int, PartitionDamage]):
         damage = self.get(partition)
         if damage is None:
             return None
+        # Ask the store even if no read has failed: it also quarantines ranges that nobody read.
         lost = self._lost(partition)
         if not damage.covers(lost):
+            # All owners are asked again: what they have sent cannot include what was lost later.
             return self.begin(partition)
+        # A failed read inside a known range is no new damage. Otherwise the repair of a partition
+        # that is read often would never end.
         damage.lost = lost
         return damage
 

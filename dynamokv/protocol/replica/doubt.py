@@ -1,15 +1,9 @@
-"""The partitions in which this member may lack writes that it has acknowledged.
+"""Keeps the partitions *in doubt*: those in which this member may lack writes that it has
+acknowledged. Its copy of them counts in no quorum until it has fetched those of all other owners.
 
-::
+The list survives a restart, after which the comparisons begin again::
 
     doubt row = version u8 = 1 | cause u8 | *partition u16      no row: no doubt
-
-Rules:
-    - A loss of unknown keys puts all partitions in doubt, also those of other owners. The stored
-      topology may be as old as the data.
-    - The row is written with the identity row, so it is durable before the store is told that its
-      loss is handled. After a restart, the comparisons begin again.
-    - A row that cannot be read may have said anything, so all partitions are in doubt.
 """
 
 from __future__ import annotations
@@ -61,6 +55,8 @@ class PartitionsInDoubt:
         """Resume the doubt of an earlier run. ``damaged``: the store has lost unknown writes."""
         row = self._stored()
         if damaged or (row is not None and not _is_valid(row)):
+            # Any key may be affected, and a damaged row may have said anything. Partitions of other
+            # owners are included, because the stored topology may be as old as the data.
             self.begin(range(partitions), Cause.DAMAGE)
         elif row is not None:
             self.begin([number for (number,) in iter_unpack(">H", row[2:])], Cause(row[1]))
@@ -77,7 +73,11 @@ class PartitionsInDoubt:
             self.has_news = True
 
     def rows(self) -> list[Row]:
-        """What has to be written so that the store has the present doubt."""
+        """What has to be written so that the store has the present doubt.
+
+        The caller writes it with the member's identity, so it is durable before the store is told
+        that its loss is handled.
+        """
         numbers = b"".join(partition.to_bytes(2) for partition in sorted(self.partitions))
         row = bytes((DOUBT_VERSION, self.cause)) + numbers if numbers else None
         return [] if row == self._stored() else [(DOUBT_ROW, row)]

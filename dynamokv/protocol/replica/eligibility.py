@@ -36,7 +36,7 @@ READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT, REFUSING)
 
 COUNT: Final[Use] = (UNPREPARED, IN_DOUBT)
 """Count in the quorum of a get, a put or a watch. Damage matters only for the key itself: its read
-fails, and its write begins a doubt."""
+fails, and its write makes the partition ``IN_DOUBT``."""
 
 LIST: Final[Use] = (UNPREPARED, IN_DOUBT, UNREADABLE)
 """Count for a listing, which reads whole partitions."""
@@ -45,19 +45,20 @@ COORDINATE: Final[Use] = (READ_ONLY, IN_DOUBT)
 """Make new versions of ordinary keys, as their owner."""
 
 PROMISE: Final[Use] = (UNPREPARED, IN_DOUBT, DAMAGED)
-"""Show an atomic key under a promise. A readable record may be an older one that repair brought."""
+"""Answer a Paxos Prepare. After damage, a readable record may be an older one that repair
+brought."""
 
 PROPOSE: Final[Use] = (READ_ONLY, *PROMISE)
-"""Coordinate an atomic key."""
+"""Be the Paxos proposer of an atomic key."""
 
 HOLD_LEASE: Final[Use] = (MOVING, ANY_DOUBT, READ_ONLY, REFUSING)
 """Hold read leases. A lease covers many partitions, and leaves out only those that move."""
 
 STREAM: Final[Use] = (UNREADABLE,)
-"""Give a next owner its first copy. That may lack writes, because comparisons follow."""
+"""Send a new owner its first copy. That may lack writes, because comparisons follow."""
 
 COMPARE: Final[Use] = (IN_DOUBT,)
-"""Conclude from a comparison that a copy is complete. A damaged partition has no root."""
+"""Conclude from a comparison that a copy is complete. A damaged partition has no Merkle root."""
 
 SOURCE: Final[Use] = (DAMAGED,)
 """Count as one of the owners that the own copy has to equal in a move, before ``COMPARE``."""

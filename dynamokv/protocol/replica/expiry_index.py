@@ -1,17 +1,16 @@
-"""Expiry index: which rows of a partition can be collected next, and at which horizon. It is kept
-in memory beside the partition's Merkle tree, so a write stores no further row for it.
+"""An index of the tombstones and expiring values of one partition, by the time from which each can
+be collected. It is kept in memory, so a write stores no further row for it.
 
-It *lists* the keys of the tombstones and expiring values that can be collected first, as many as it
-has room for. Of the others it keeps one *span* for each bucket, as a zone map does: a key range,
+Such a time is a *horizon*: the collection watermark that the owners have to agree on before the row
+is dropped. The index *lists* the keys with the lowest horizons, as many as it has room for. Of the
+others it keeps one *span* for each bucket (a namespace of keys), as a zone map does: a key range,
 and the lowest horizon of its rows. A span is scanned when the horizon reaches it, and that scan
 lists the next rows. So a trickle of expiries causes no scan, however much else the store holds, and
 a flood causes one scan of its own key range for each full list.
 
-Rules:
-    - Each visible row that can ever be collected is listed, or lies in a span.
-    - A horizon in the index may be too low, which costs a read. It is never too high, which would
-      keep a dead row.
-    - The index only says where to look. What is deleted is decided from the row itself.
+Each durable row that can ever be collected is listed, or lies in a span. The index only says where
+to look, and the row itself decides. So a horizon here may be too low, which costs a read. It is
+never too high, which would keep a dead row.
 """
 
 from __future__ import annotations

@@ -1,5 +1,9 @@
 """The health of this member's replica, and what it may be used for.
 
+A copy that may lack acknowledged writes is *in doubt*, and must not count in a quorum. A full disk,
+unreadable rows or an unfinished move rule out other uses. A ``Use`` is the tuple of the conditions
+that forbid it.
+
 Other parts report what has happened by the ``on_...`` methods, and assign no attribute. Before they
 use the copy, they ask ``why_not``. The fast path tests only ``is_fully_eligible``.
 """
@@ -98,36 +102,37 @@ class ReplicaHealth:
     def on_start(self, partitions: int) -> None:
         """Resume the doubt of an earlier run, in a ring with this many partitions."""
         self.doubt.load(partitions, damaged=self.store_damaged)
-        self._review()
+        self._update_eligibility()
 
     def on_grace(self, *, begins: bool) -> None:
         self.in_grace = begins
-        self._review()
+        self._update_eligibility()
 
     def on_refusal(self, why: str) -> None:
         """The member has to stop serving for this reason. Without one, it may serve again."""
         self.refusal = why
-        self._review()
+        self._update_eligibility()
 
     def on_closing(self) -> None:
         self.closing = True
-        self._review()
+        self._update_eligibility()
 
     # --- partitions move --------------------------------------------------------------------------
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
-        """These partitions have other owners, so their earlier comparisons end no doubt."""
+        """These partitions have other owners, so their recovery begins again: a write may have
+        moved to an owner that was compared before."""
         doubt, count = self.doubt, len(self._ring.owners)
         if count and doubt.partitions:
             # Without a topology, the number of partitions was not known.
             doubt.partitions = {p: peers for p, peers in doubt.partitions.items() if p < count}
             doubt.begin(doubt.partitions.keys() & changed, doubt.cause)
-        self._review()
+        self._update_eligibility()
 
     def on_prepared(self, partition: int) -> None:
         """The rows of an earlier copy are deleted, so the partition may take writes."""
         self._ring.unprepared.discard(partition)
-        self._review()
+        self._update_eligibility()
 
     # --- the store fails and recovers -------------------------------------------------------------
 
@@ -152,7 +157,7 @@ class ReplicaHealth:
 
     def on_lost_writes(self, partitions: Iterable[int], cause: Cause) -> None:
         self.doubt.begin(partitions, cause)
-        self._review()
+        self._update_eligibility()
 
     def on_loss_handled(self) -> None:
         """A new actor id is durable, so the store need not report its loss again."""
@@ -162,9 +167,9 @@ class ReplicaHealth:
         """This member has fetched all that the other owners hold of these partitions."""
         for partition in partitions:
             del self.doubt.partitions[partition]
-        self._review()
+        self._update_eligibility()
 
-    def _review(self) -> None:
+    def _update_eligibility(self) -> None:
         is_in_service = not (self.in_grace or self.refusal or self.closing)
         may_lack_writes = self.doubt.partitions or self._ring.unprepared
         self.is_fully_eligible = is_in_service and not may_lack_writes

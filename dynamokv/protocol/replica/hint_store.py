@@ -1,4 +1,4 @@
-"""Hinted handoff, storage: the hints that this member holds for others, and how many there are.
+"""Stores the hints of hinted handoff, counts them, and reads them in pages for delivery.
 
 A hint records that a member, its target, missed a write of one row. There are two kinds:
 
@@ -11,20 +11,8 @@ The row of a hint::
     key   = HINTS | target id | row key of the missed write
     value = kind u8 | since u64, wall time in ms | content
 
-Rules:
-    - A hint is stored in the same batch as the write that it belongs to. Memory holds only totals,
-      which are counted again after a start, in slices (``count``). So no hint is lost in a restart.
-    - Each row has at most one hint for each target. A later write is merged into it.
-    - A hint is deleted when its target has acknowledged the record, and only if the hint has not
-      changed since it was sent (``forget``). Otherwise a newer write would be lost.
-    - Hints are bounded, for each target and in total. A hint with data that does not fit is refused
-      before a coordinator counts it. A hint by reference that does not fit is dropped and counted,
-      and its partition is scheduled for anti-entropy.
-    - A stored hint is never dropped for lack of room: it may be the last copy (decision record 19).
-    - An unreadable hint blocks no others, except those that the store has quarantined with it.
-      ``holds`` reports its partition as pending until a later count can read every row.
-    - An unreadable hint may become readable again, and then be subtracted from totals that never
-      included it. So totals alone do not prove that a target has no hints left; only a scan does.
+Each row has at most one hint for each target, which is stored in the same batch as its write, and
+so survives a restart. Memory holds only totals, which ``count`` rebuilds in slices after a start.
 
 Sources: Dynamo (DeCandia et al., SOSP 2007), section 4.6.
 """
@@ -73,8 +61,8 @@ class StoredHint(NamedTuple):
     content: bytes
 
     @classmethod
-    def read(cls, at: bytes, value: bytes) -> StoredHint:
-        target, key = row_keys.split_hint_row(at)
+    def read(cls, hint_key: bytes, value: bytes) -> StoredHint:
+        target, key = row_keys.split_hint_row(hint_key)
         kind, since_ms = _HEAD.unpack_from(value)
         return cls(target, key, HintKind(kind), since_ms, value[_HEAD.size :])
 
@@ -87,15 +75,15 @@ class StoredHint(NamedTuple):
         return row_keys.partition_of(self.key)
 
 
-def partitions_of(at: bytes) -> list[int]:
+def partitions_of(hint_key: bytes) -> list[int]:
     """The partition of a hint's key, as a list; empty if the key is too short to name one."""
-    row = row_keys.split_hint_row(at)[1]
+    row = row_keys.split_hint_row(hint_key)[1]
     return [row_keys.partition_of(row)] if len(row) >= row_keys.ROW_PREFIX_BYTES - 1 else []
 
 
-def after_partition(at: bytes) -> bytes:
+def after_partition(hint_key: bytes) -> bytes:
     """The first key of the next partition of the same target."""
-    target, row = row_keys.split_hint_row(at)
+    target, row = row_keys.split_hint_row(hint_key)
     return row_keys.HINTS + target + (row_keys.partition_of(row) + 1).to_bytes(2)
 
 
@@ -222,6 +210,7 @@ class HintStore:
         is no room for them."""
         rows = self._add_hints(target, keys, new, HintKind.REFERENCE)
         if rows is None:
+            # The record itself is stored here, so anti-entropy can deliver it.
             self._counters["hints_dropped"] += len(keys)
             self.add_unhinted([target], keys)
             return []
@@ -235,6 +224,7 @@ class HintStore:
         validated the records."""
         rows = self._add_hints(target, keys, new, HintKind.DATA, bounded=bounded)
         if rows is None:
+            # Refused before the coordinator counts this member as a replica.
             self._counters["hints_refused"] += len(keys)
         else:
             self._counters["hints_kept"] += len(rows)
@@ -249,27 +239,30 @@ class HintStore:
         *,
         bounded: bool = True,
     ) -> list[Row] | None:
-        taken: list[tuple[bytes, bytes | None, bytes]] = []
+        changes: list[tuple[bytes, bytes | None, bytes]] = []
         grown = 0
         for key, record in zip(keys, new, strict=True):
-            at = row_keys.hint_row(target, key)
-            before = self._read(at)
-            value = self._value(at, before, kind, record)
-            taken.append((at, before, value))
-            grown += len(value) - len(before) if before else len(at) + len(value)
+            hint_key = row_keys.hint_row(target, key)
+            before = self._read(hint_key)
+            value = self._merged(hint_key, before, kind, record)
+            changes.append((hint_key, before, value))
+            grown += len(value) - len(before) if before else len(hint_key) + len(value)
+        # No stored hint makes room for a new one: it may be the last copy of a write.
         if bounded and not self._has_room(target, grown):
             return None
-        for at, before, value in taken:
+        for hint_key, before, value in changes:
             if before is not None:
-                self._add(at, before, -1)
-            self._add(at, value, 1)
-        return [(at, value) for at, _, value in taken]
+                self._update_totals(hint_key, before, -1)
+            self._update_totals(hint_key, value, 1)
+        return [(hint_key, value) for hint_key, _, value in changes]
 
-    def _value(self, at: bytes, before: bytes | None, kind: HintKind, record: bytes) -> bytes:
+    def _merged(
+        self, hint_key: bytes, before: bytes | None, kind: HintKind, record: bytes
+    ) -> bytes:
         """The new value of a hint, merged with the record that it stood for before."""
         since_ms = self._clock.wall_ms()
         if before is not None:
-            held = StoredHint.read(at, before)
+            held = StoredHint.read(hint_key, before)
             since_ms = held.since_ms
             if kind is HintKind.DATA or held.kind is HintKind.DATA:
                 # The ownership of the row changed between the two writes.
@@ -324,7 +317,7 @@ class HintStore:
                 break
             if page.rows or page.gone:
                 break
-        seen = [at for at, _ in page.rows[-1:] + page.gone[-1:]]
+        seen = [hint_key for hint_key, _ in page.rows[-1:] + page.gone[-1:]]
         if damage is not None:
             if not seen:
                 raise damage
@@ -333,13 +326,13 @@ class HintStore:
 
     def _fill(self, page: HintPage, found: Iterable[tuple[bytes, bytes]], items: int) -> None:
         size = 0
-        for at, value in found:
-            hint = StoredHint.read(at, value)
+        for hint_key, value in found:
+            hint = StoredHint.read(hint_key, value)
             record = self._record(hint)
             if record is None:
-                page.gone.append((at, value))
+                page.gone.append((hint_key, value))
                 continue
-            page.rows.append((at, value))
+            page.rows.append((hint_key, value))
             page.keys.append(hint.key)
             page.records.append(record)
             size += len(record)
@@ -353,12 +346,13 @@ class HintStore:
         return self._read(hint.key)
 
     def forget(self, rows: Sequence[tuple[bytes, bytes]]) -> list[Row]:
-        """Rows that delete these hints, without those that have changed since."""
-        same = [at for at, value in rows if self._read(at) == value]
+        """Rows that delete these hints, which their target has acknowledged. A hint that has
+        changed since it was sent stays, or the newer write would be lost."""
+        same = [hint_key for hint_key, value in rows if self._read(hint_key) == value]
         values = dict(rows)
-        for at in same:
-            self._add(at, values[at], -1)
-        return [(at, None) for at in same]
+        for hint_key in same:
+            self._update_totals(hint_key, values[hint_key], -1)
+        return [(hint_key, None) for hint_key in same]
 
     # --- counting ---------------------------------------------------------------------------------
 
@@ -376,8 +370,8 @@ class HintStore:
     def count(
         self, owners: Sequence[Sequence[NodeId]], items: int = limits.HINT_COUNT_ITEMS
     ) -> list[tuple[bytes, bytes]]:
-        """Count up to ``items`` more rows, or skip one unreadable partition. Returns the hints
-        whose target does not own the row."""
+        """Count up to ``items`` more rows, or skip one unreadable partition. Returns the strays:
+        hints whose target does not own the row."""
         strays: list[tuple[bytes, bytes]] = []
         try:
             end = after_window(self._cursor, len(owners))
@@ -404,13 +398,13 @@ class HintStore:
         strays: list[tuple[bytes, bytes]],
         items: float = math.inf,
     ) -> bool:
-        """Returns whether the iterator was exhausted."""
-        for at, value in found:
-            self._cursor = at + b"\x00"
-            self._add(at, value, 1)
-            hint = StoredHint.read(at, value)
+        """Add these hints to the totals. Returns whether the iterator was exhausted."""
+        for hint_key, value in found:
+            self._cursor = hint_key + b"\x00"
+            self._update_totals(hint_key, value, 1)
+            hint = StoredHint.read(hint_key, value)
             if hint.target not in owners[hint.partition]:
-                strays.append((at, value))
+                strays.append((hint_key, value))
                 items -= STRAY_ITEMS
             items -= 1
             if items <= 0:
@@ -434,6 +428,7 @@ class HintStore:
             self._count(self._reader.scan(self._cursor, end), owners, strays)
         except StorageError:
             self._counters["damaged_reads"] += 1
+            # These count as having hints, until a later count can read every row.
             self.doubtful.update(partitions)
             self._unreadable_targets.add(row_keys.split_hint_row(self._cursor)[0])
             self.unhinted.update(partitions)
@@ -441,10 +436,10 @@ class HintStore:
                 self._count(self._reader.scan_readable(self._cursor, end), owners, strays)
         self._cursor = end
 
-    def _add(self, at: bytes, value: bytes, sign: int) -> None:
-        hint = StoredHint.read(at, value)
+    def _update_totals(self, hint_key: bytes, value: bytes, sign: int) -> None:
+        hint = StoredHint.read(hint_key, value)
         stats = self.by_target.get(hint.target)
-        if at >= self._cursor:
+        if hint_key >= self._cursor:
             # The count will reach this row later. List its target already.
             if stats is None and sign > 0:
                 self.by_target[hint.target] = HintStats(hint.since_ms)
@@ -452,11 +447,13 @@ class HintStore:
         if stats is None:
             stats = self.by_target[hint.target] = HintStats(hint.since_ms)
         stats.keys += sign
-        size = sign * (len(at) + len(value))
+        size = sign * (len(hint_key) + len(value))
         stats.size += size
         self.size += size
         stats.oldest_ms = min(stats.oldest_ms, hint.since_ms)
         stats.partitions[hint.partition] += sign
+        # An unreadable hint may become readable, and be subtracted from totals that never included
+        # it. For such a target, only a scan proves that no hints are left.
         if self.counted and not stats.keys and hint.target not in self._unreadable_targets:
             del self.by_target[hint.target]
 

@@ -1,38 +1,19 @@
-"""Horizons: for each partition, the time below which every owner knows all writes. They decide
-which tombstones may be dropped, which old versions are refused, and how high the floor of a
-context may be.
+"""Collection watermarks: they say when a tombstone may be dropped, and keep the deleted value from
+coming back afterwards. All are times of the hybrid logical clock, and 0 means none.
 
-The *horizon* of a partition is a hybrid time; 0 means none. This node knows all writes below it
-that any owner knows, and no coordinator creates one any more. The *collected* time is at most the
-horizon. All owners have a horizon of at least that time, so rows that are dead below it may be
-deleted. The *write watermark* of a node is the highest time below which it has promised to create
-no write.
+- The *write watermark* of a member: it has promised to create no write below this time.
+- The *horizon* of a partition: this member knows all writes below it that any owner knows, and no
+  coordinator creates one any more. So an unknown version below it was deleted, and is refused.
+- The *collected* time of a partition: all owners have a horizon at least this high. So rows that
+  were dead by then may be dropped, and older entries of vector clocks pruned.
+
+The owners agree on a higher horizon in a *round*, which one of them drives. Meanwhile a *write
+fence* refuses unknown versions below the proposed time, so that the compared copies stay equal.
 
 ::
 
     horizon row   = version u8 = 1 | horizon u64 | collected u64      one for each partition
     watermark row = version u8 = 1 | watermark u64
-
-Rules:
-    - Every record from another node passes ``admit`` before ``NodeState.join`` merges it. If a
-      version is below the horizon and unknown here, it was deleted, and is left out. Otherwise it
-      would come back to life.
-    - The sender of such a write gets the answer ``OUTDATED``. A hint is then done. A new write is
-      not acknowledged: its coordinator has lost its watermark, and does not know that yet.
-    - While a horizon is being agreed upon, a *write fence* refuses unknown versions below it.
-      Nothing proves yet that they were deleted, so the whole record is refused, and not
-      acknowledged.
-    - The expiry of a version may be extended without a new write. That is refused for a record that
-      was dead below the horizon, or below a fence: other owners may have deleted it by then.
-    - A horizon row is written synced, and the log keeps the order of writes. So after a power cut,
-      a horizon never stands without a write that it covers.
-    - If this node may have lost a write below a horizon, it drops that horizon (``doubt``) before
-      it merges anything else. Otherwise it would refuse the lost write as deleted.
-    - The horizon row is deleted as well, even if it cannot be read: it may be readable at the next
-      start. Rows that the store does not have are left out, because there may be very many.
-    - If the disk refuses that deletion, each later write repeats it until one is applied. So no
-      record is stored while the store still has a dropped horizon.
-    - A watermark is durable before it is announced, so a restarted node creates no write below it.
 
 Sources: Scylla issues 3560, 23712, 29854 (data that came back after its tombstone was collected).
 """
@@ -87,11 +68,12 @@ class HorizonTable:
         watermark: this node creates no write below it.
         adopted: the horizons, by partition that has one.
         collected: by partition, the time below which all dead rows may be deleted.
-        wanted: by partition, a time above which a horizon would shorten a long context.
+        wanted: by partition, a time above which a horizon would let a long vector clock be pruned.
         heard: members whose watermarks this node knows.
         drawn: number of fences set so far.
         raised: number of horizons adopted so far.
-        doubtful: partitions whose horizon rows have to be deleted, with the number of the doubt.
+        doubtful: partitions whose horizons were dropped, and whose rows have yet to be deleted.
+            Each has the serial number of its drop.
     """
 
     def __init__(self, reader: Reader, clock: Clock, counters: Counter[str]) -> None:
@@ -130,6 +112,8 @@ class HorizonTable:
             for partition in list(self.adopted):
                 self.doubt(partition)
             self._doubts += 1
+            # An unreadable row is deleted too: it may be readable at the next start. Rows that the
+            # store does not have are left out, because there may be very many.
             there = (p for p in range(partitions) if _may_be_there(self._reader, p))
             self.doubtful |= dict.fromkeys(there, self._doubts)
 
@@ -160,17 +144,20 @@ class HorizonTable:
 
     def admit(self, key: bytes, incoming: bytes, ours: Context) -> bytes | KeptOut:
         """The part of a record from another node that may be merged, or why nothing may be.
-        ``ours`` is what this node knows of the key."""
+        Every such record has to pass here. ``ours`` is this node's vector clock of the key."""
         if not self.adopted and not self._fences:
             return incoming
         partition = row_keys.partition_of(key)
         fence = self._fence(partition)
         if fence is not None and horizon_rules.unknown_below(incoming, ours, fence.time):
+            # Nothing proves yet that the version was deleted, so the whole record is refused.
             self._counters["fenced"] += 1
             return KeptOut.FENCED
         admitted = horizon_rules.admit(incoming, ours, self.adopted.get(partition, 0))
         if admitted is incoming:
             return incoming
+        # Deleted versions were left out. If none remains, the sender is told so: a hint is then
+        # done, and a new write fails, because its coordinator has lost its write watermark.
         self._counters["below_horizon"] += 1
         return admitted if admitted and records.dots_of(admitted) else KeptOut.OUTDATED
 
@@ -212,7 +199,7 @@ class HorizonTable:
 
     def promise(self, time: int) -> list[Row]:
         """Create no write below this time from now on. Returns rows that must be durable before the
-        watermark is announced."""
+        watermark is announced, so that the promise survives a restart."""
         self.watermark = max(self.watermark, time)
         return [(row_keys.WATERMARK_ROW, _WATERMARK.pack(HORIZON_VERSION, self.watermark))]
 
@@ -253,7 +240,11 @@ class HorizonTable:
         return fence
 
     def adopt(self, partition: int, horizon: int) -> Row:
-        """Set the horizon of a partition. Returns its row, which has to be written synced."""
+        """Set the horizon of a partition. Returns its row, which has to be written synced.
+
+        The log keeps the order of writes. So after a power cut, a horizon never stands without a
+        write that it covers.
+        """
         self._fences.pop(partition, None)
         self.doubtful.pop(partition, None)
         self.adopted[partition] = max(horizon, self.adopted.get(partition, 0))
@@ -273,7 +264,8 @@ class HorizonTable:
         return [self._row(partition)]
 
     def doubt(self, partition: int) -> None:
-        """Drop the horizon of a partition, because a write below it may be lost."""
+        """Drop the horizon of a partition, because a write below it may be lost. Call this before
+        any further merge, which would refuse the lost write as deleted."""
         self._fences.pop(partition, None)
         self.collected.pop(partition, None)
         if self.adopted.pop(partition, 0):
@@ -282,8 +274,11 @@ class HorizonTable:
             self.doubtful[partition] = self._doubts
 
     def before(self, effects: list[Effect]) -> list[Effect]:
-        """Put the deletion of dropped horizon rows before these effects: at once after a doubt, and
-        then before every other write until the store has applied it."""
+        """Put the deletion of dropped horizon rows before these effects.
+
+        The disk may refuse it, so every later write repeats it until it is applied. No record may
+        be stored while the store still has a dropped horizon.
+        """
         if not self.doubtful:
             return effects
         if self._doubts == self._doubts_written and not any(type(x) is Write for x in effects):
@@ -293,14 +288,15 @@ class HorizonTable:
         return [Write(self._reader.stage(rows), HorizonsGone(self._doubts)), *effects]
 
     def on_gone(self, gone: HorizonsGone) -> list[Effect]:
-        """The store has deleted the horizon rows that were in doubt when this write was issued."""
+        """The store has deleted the horizon rows that had been dropped when this write was
+        issued."""
         self.doubtful = {p: doubt for p, doubt in self.doubtful.items() if doubt > gone.doubts}
         return []
 
 
 def has_ended(horizons: HorizonTable, key: bytes, held: bytes) -> KeptOut | None:
-    """Why a record of this node must not live longer; ``None`` if it may. All of its versions may
-    have expired this long ago that other owners delete it now, or have done so."""
+    """Why the expiry of a stored record must not be extended; ``None`` if it may. If it was dead
+    below the horizon or a fence, other owners may have dropped it already."""
     partition, ended = row_keys.partition_of(key), horizon_rules.collectable_at(held)
     if ended is None:
         return None

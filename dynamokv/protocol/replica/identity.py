@@ -1,17 +1,9 @@
-"""Node identity across restarts: the node id, and the actor id that names this node in version
-vectors.
+"""Keeps a member's identity across restarts: its node id, and the *actor* id that stands for it in
+vector clocks.
+
+::
 
     identity row = CBOR [version = 1, node id, actor, clean, clock ceiling]
-
-Rules:
-    - The node id is created once per store. The address is not part of it, so a member can move.
-    - The *actor* id is 8 random bytes. After any event that may have lost writes, the node takes a
-      new one. Under the old id, the next write's version vector would cover the lost writes, and
-      erase them on other replicas.
-    - The actor id is random and not a counter, because the counter itself could be lost.
-    - ``clean`` is true only after a clean shutdown. It is durably reset before the first write of
-      the next run.
-    - The wall clock was below the clock ceiling at each stored write, so the next run starts there.
 
 Sources: riak_kv issues 679, 1094 and 1643 (actor epochs after amnesia).
 """
@@ -28,7 +20,14 @@ IDENTITY_VERSION = 1
 
 
 class Identity(NamedTuple):
-    """The content of the identity row."""
+    """The content of the identity row.
+
+    Attributes:
+        node_id: created once for each store. The address is no part of it, so a member can move.
+        clean: the last run ended with a clean shutdown. This is durably reset before the first
+            write of the next run.
+        ceiling: the wall clock was below this at each stored write, so the next run starts there.
+    """
 
     node_id: NodeId
     actor: Actor
@@ -61,6 +60,7 @@ class Identity(NamedTuple):
 
 def new_actor(rng: Rng) -> Actor:
     """An actor id that was never used before, by this or any other store."""
+    # Random, because a counter could be lost with the data.
     return Actor(rng.randbytes(ACTOR_BYTES))
 
 
@@ -75,5 +75,7 @@ def next_life(stored: bytes | None, *, forgot: bool, rng: Rng) -> Identity:
     if stored is None:
         return Identity(NodeId(rng.randbytes(NODE_ID_BYTES)), new_actor(rng), False, 0)
     before = Identity.decode(stored)
+    # A store that may have lost writes takes a new actor id. Under the old one, the vector clock of
+    # its next write would cover the lost writes, and erase them on other replicas.
     keep = before.clean and not forgot
     return before._replace(actor=before.actor if keep else new_actor(rng), clean=False)

@@ -1,20 +1,14 @@
-"""Merkle trees: one hash tree for each partition that this node owns, updated with every write to
-the store.
+"""Merkle trees for anti-entropy: one for each partition that this node owns, updated with every
+write to the store.
 
-Rules:
-    - A tree covers the rows that are *visible* in the store, and changes when a batch is applied.
-      So it always equals a tree that is built from the store at that moment.
-    - Sums commute, so a build takes rows of its snapshot and later changes in any order. The
-      snapshot is taken between two batches: each change is either in it or reported afterwards,
-      never both.
-    - If one change of a partition could not be tracked, its tree is dropped and built again.
-    - A clean shutdown stores the trees in rows that name the actor. A restart keeps the actor only
-      after a clean stop without loss, so a stale tree is never loaded.
-    - One batch writes the trees and the mark of a clean shutdown. If a record changes while that
-      mark stands, the same batch deletes the stored trees, because they are stale.
-    - Each tree has an expiry index (``expiry_index.py``), which follows the same changes, and
-      is built and stored with it (``docs/formats/trees.md``).
-    - The seed comes from the topology and its secret: shared by all owners, unknown to others.
+A tree covers the durable (*visible*) rows, and changes when the store applies a batch. So it always
+equals a tree that is built from the store at that moment. Its hashes are sums, so rows can be added
+and subtracted in any order. Only the *head* of a record is needed for that: the part without the
+values.
+
+A missing tree is built from a snapshot of the store, in slices. A clean shutdown stores the trees,
+so that the next start need not build them (``docs/formats/trees.md``). Each tree carries an *expiry
+index* of its tombstones and expiring values, the *passing* rows.
 """
 
 from __future__ import annotations
@@ -47,12 +41,13 @@ from dynamokv.wire.stored.horizon_rules import collectable_at
 from dynamokv.wire.stored.keys import is_data_row, partition_of
 from dynamokv.wire.stored.record import head_of
 
-TOLD_MAX: Final = 8
+QUEUED_MAX: Final = 8
 """Pending changes of a tree. To count the rows of all trees, a node looks at each of these in one
 step."""
 
 WRITTEN_MAX: Final = 4096
-"""Keys that are noted for a streamed partition. Beyond that, an exchange has to find them."""
+"""Written keys that are noted while a partition is streamed to a new owner. Beyond that,
+anti-entropy has to find them."""
 
 NOTED_MAX: Final = 8192
 """Keys of a partition that are noted for a round of tombstone collection. Beyond that, the notes
@@ -107,7 +102,7 @@ class PartitionTree:
         if key not in after:
             self._before[key] = head_of(old) if old is not None else None
         after[key] = head_of(new) if new is not None else None
-        if len(after) >= TOLD_MAX:
+        if len(after) >= QUEUED_MAX:
             self._apply_pending()
 
     def take(self, key: bytes, record: bytes) -> None:
@@ -223,8 +218,8 @@ def _is_passing(record: bytes | None) -> bool:
     return record is not None and records.is_passing(record)
 
 
-KEPT_VERSION: Final = 2
-_KEPT: Final = Struct(">B8sQQ")
+STORED_VERSION: Final = 2
+_STORED_HEADER: Final = Struct(">B8sQQ")
 """Header of a stored tree: version, actor, rows, rows that are tombstones or expire."""
 
 _LENGTH_BYTES: Final = 4
@@ -268,7 +263,7 @@ class MerkleTrees:
         compared_at: when all trees were last compared with those of the other owners; None before
             that.
         kept: keys of stored trees, from the last clean shutdown or from this one.
-        was_written: a record has changed since ``repair/recovery/witnesses.py`` last reset this.
+        was_written: a record has changed since stale-disk detection last reset this.
         late: a record changed during the shutdown, so no tree is stored.
     """
 
@@ -314,6 +309,7 @@ class MerkleTrees:
     def adopt(self, topology: RingRecord, owned: Iterable[int], actor: Actor) -> None:
         """Keep trees for these partitions from now on. The first call loads the trees that the last
         clean shutdown stored under ``actor``."""
+        # All owners share this secret, and nobody else knows it.
         seed = xxh3_64_intdigest(topology.context_key, topology.seed)
         if seed != self.seed:
             self.by_partition, self.unknown, self.build = {}, {}, None
@@ -424,6 +420,7 @@ class MerkleTrees:
             except StorageError as error:
                 build.error = str(error)
 
+        # Between two batches, each change is either in the snapshot or reported afterwards.
         self._reader.at_rest(take)
         return build
 
@@ -465,7 +462,7 @@ class MerkleTrees:
         rows: dict[bytes, bytes | None] = dict.fromkeys(self._in_store or ())
         size_bytes = 0
         for partition, tree in sorted(self.by_partition.items(), key=lambda item: -item[1].rows):
-            head = _KEPT.pack(KEPT_VERSION, actor, tree.rows, tree.passing)
+            head = _STORED_HEADER.pack(STORED_VERSION, actor, tree.rows, tree.passing)
             index = tree.expiry_index().encode()
             data = b"".join((head, len(index).to_bytes(_LENGTH_BYTES), index, tree.encode()))
             size_bytes += len(data)
@@ -507,14 +504,16 @@ class MerkleTrees:
             self.kept = self._in_store
 
     def _decode(self, data: bytes, actor: Actor) -> PartitionTree | None:
-        if len(data) < _KEPT.size:
+        if len(data) < _STORED_HEADER.size:
             return None
-        version, whose, rows, passing = _KEPT.unpack_from(data)
-        if version not in (1, KEPT_VERSION) or whose != actor:
+        version, whose, rows, passing = _STORED_HEADER.unpack_from(data)
+        # A member keeps its actor id only after a clean stop without loss. So a tree that was
+        # stored under another id may be stale.
+        if version not in (1, STORED_VERSION) or whose != actor:
             return None
-        index, rest = ExpiryIndex(), data[_KEPT.size :]
+        index, rest = ExpiryIndex(), data[_STORED_HEADER.size :]
         try:
-            if version == KEPT_VERSION:
+            if version == STORED_VERSION:
                 end = _LENGTH_BYTES + int.from_bytes(rest[:_LENGTH_BYTES])
                 index.load(rest[_LENGTH_BYTES:end])
                 rest = rest[end:]

@@ -13,7 +13,7 @@ EVENTS = {
     "read-only": lambda lone, _: lone.state.health.on_disk(takes_writes=False),
     "doubt": lambda lone, at: lone.state.health.on_lost_writes([at], Cause.DAMAGE),
     "unprepared": lambda lone, at: (
-        lone.state.ring.unprepared.add(at) or lone.state.health._review()
+        lone.state.ring.unprepared.add(at) or lone.state.health._update_eligibility()
     ),
     "moving": lambda lone, at: setattr(lone.state.ring, "is_moving", at.__eq__),
     "quarantine": lambda lone, _: lone.store.disk.damaged.add(lone.row),

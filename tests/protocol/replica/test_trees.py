@@ -13,7 +13,7 @@ from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.errors import CorruptionError
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.replica.trees import TOLD_MAX, MerkleTrees, PartitionTree
+from dynamokv.protocol.replica.trees import QUEUED_MAX, MerkleTrees, PartitionTree
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.simulation.cluster import Cluster
 from dynamokv.testing.simulation.process import Process
@@ -453,7 +453,7 @@ def test_it_says_what_its_rows_say(seed: int) -> None:
     random = Random(seed)
     tree, rows = PartitionTree(Tree(SEED)), dict[bytes, bytes]()
     for number in range(500):
-        key = key_in_one_partition(random.randrange(2 * TOLD_MAX))
+        key = key_in_one_partition(random.randrange(2 * QUEUED_MAX))
         new = random.choice((record_of(number), record_of(number), deleted(number), None))
         tree.change(key, rows.pop(key, None), new)
         if new is not None:
@@ -469,19 +469,19 @@ def test_it_says_what_its_rows_say(seed: int) -> None:
 
 def test_a_key_that_is_written_again_and_again_is_worked_in_once(replaced: list[bytes]) -> None:
     tree = taken({key_in_one_partition(1): record_of(0)})
-    for number in range(10 * TOLD_MAX):
+    for number in range(10 * QUEUED_MAX):
         tree.change(key_in_one_partition(1), record_of(number), record_of(number + 1))
     assert replaced == [key_in_one_partition(1)], "when it was taken"
-    assert tree == taken({key_in_one_partition(1): record_of(10 * TOLD_MAX)})
+    assert tree == taken({key_in_one_partition(1): record_of(10 * QUEUED_MAX)})
     assert replaced == [key_in_one_partition(1)] * 3, "and once more on each side to compare"
 
 
 def test_many_changed_keys_are_hashed_before_the_next_comparison(replaced: list[bytes]) -> None:
     tree = PartitionTree(Tree(SEED))
-    for number in range(3 * TOLD_MAX + 5):
+    for number in range(3 * QUEUED_MAX + 5):
         tree.change(key_in_one_partition(number), None, record_of(number))
-        assert len(tree.after) < TOLD_MAX
-    assert len(replaced) == 3 * TOLD_MAX
+        assert len(tree.after) < QUEUED_MAX
+    assert len(replaced) == 3 * QUEUED_MAX
 
 
 def test_rows_are_counted_without_hashing_any(replaced: list[bytes]) -> None:

@@ -153,10 +153,8 @@ class VotedRecovery:
         return after
 
     def _on_answer(self, asked: Rpc[Origin], message: Any) -> list[Effect]:
-        state, origin = self.state, asked.subject
-        if state.ring.topology is not None and _is_done(
-            state.ring.topology, self._calls[origin].lost
-        ):
+        state, ring, origin = self.state, self.state.ring, asked.subject
+        if ring.topology is not None and _is_done(ring.topology, self._calls[origin].lost):
             return self._pursue(origin, state.clock.monotonic())
         is_refusal = type(message) is JoinAnswer or (
             type(message) is Failed and message.code == FailedCode.USAGE
@@ -185,10 +183,9 @@ def _is_up(name: str) -> str:
 
 
 def _no_answer(state: NodeState, silent: Set[NodeId], lost: Set[NodeId]) -> str:
-    names = ", ".join(sorted(map(state.ring.address_of, silent)))
-    command = recover_command(
-        map(state.ring.address_of, silent | (lost & set(state.ring.member_ids)))
-    )
+    ring = state.ring
+    names = ", ".join(sorted(map(ring.address_of, silent)))
+    command = recover_command(map(ring.address_of, silent | (lost & set(ring.member_ids))))
     return (
         f"the recovery got no answer from {names}: start each of these members, which may have "
         f"the only copy of a write. If they are lost too, run {command}"
@@ -246,8 +243,7 @@ class Recovery:
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
         """The application gives these members up, by address or by the start of their ids."""
-        state, topology = self.state, self.state.ring.topology
-        assert topology is not None
+        state, topology = self.state, self.state.ring.record
         if self._voted.has(origin):
             return []  # a member repeats its request until it has the record
         found, up = lost_members(topology), state.member_ids_up() - state.peers.displaced
@@ -342,8 +338,7 @@ class Recovery:
     def _ask(
         self, origins: list[Origin], lost: frozenset[NodeId], *, accept_loss: bool
     ) -> list[Effect]:
-        state, topology = self.state, self.state.ring.topology
-        assert topology is not None
+        state, topology = self.state, self.state.ring.record
         running = self._attempt
         if running is not None and (running.lost, running.accept_loss) == (lost, accept_loss):
             running.origins.extend(origins)

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.nearby import delegates
 from dynamokv.ring.record import MovePhase
@@ -49,14 +50,15 @@ class ComparisonsAbroad:
         state = self._state
         if peer not in state.ring.abroad or self.needs_all(partition):
             return True
-        return {peer, state.node_id}.issubset(delegates(state, partition).values())
+        chosen = delegates(state.ring, state.peers, partition).values()
+        return peer in chosen and state.node_id in chosen
 
     def needs_all(self, partition: int) -> bool:
         """Whether this node's copy has to be compared with all owners."""
         state = self._state
         in_doubt = state.health.doubt.partitions
         is_unsure = partition in state.trees.unreadable or partition in in_doubt
-        return is_unsure or is_proving(state, partition)
+        return is_unsure or is_proving(state.ring, partition)
 
     def awaits_hints(self, peer: NodeId, now: float) -> bool:
         """Whether comparisons with this peer wait for hints."""
@@ -65,7 +67,7 @@ class ComparisonsAbroad:
     def delegates(self, partition: int) -> list[NodeId]:
         """Those of the other regions."""
         state = self._state
-        found = delegates(state, partition).values() if state.ring.abroad else ()
+        found = delegates(state.ring, state.peers, partition).values() if state.ring.abroad else ()
         return [delegate for delegate in found if delegate in state.ring.abroad]
 
     def after_missed_write(self, partition: int) -> list[NodeId]:
@@ -82,7 +84,8 @@ class ComparisonsAbroad:
             if self.is_routine(peer, partition):
                 yield peer, partition
         for peer, partition in self._shared(self.broken, now):
-            delegate = delegates(state, partition).get(state.ring.record.region_of[peer])
+            region = state.ring.record.region_of[peer]
+            delegate = delegates(state.ring, state.peers, partition).get(region)
             if delegate is not None and delegate != state.node_id:
                 yield delegate, partition
 
@@ -96,9 +99,9 @@ class ComparisonsAbroad:
                     yield peer, partition
 
 
-def is_proving(state: NodeState, partition: int) -> bool:
+def is_proving(ring: RingMap, partition: int) -> bool:
     """Whether a partition moves to this node, and the move waits for its comparisons."""
-    move = state.ring.topology.moves[partition] if state.ring.topology is not None else None
-    if move is None or state.node_id not in move.next_owners:
+    move = ring.topology.moves[partition] if ring.topology is not None else None
+    if move is None or ring.node_id not in move.next_owners:
         return False
-    return move.phase is MovePhase.JOINT or state.node_id not in state.ring.owners[partition]
+    return move.phase is MovePhase.JOINT or ring.node_id not in ring.owners[partition]

@@ -237,18 +237,14 @@ class ExchangeSession:
 
     def _on_fetched(self, sent: m.Fetch, message: m.Fetched, now: float) -> list[Effect]:
         """Merge the records that arrived. The remaining keys are fetched when these are durable."""
-        state, found = self._state, message.records
+        state, store, found = self._state, self._state.store, message.records
         if not 0 < len(found) <= len(sent.keys):
             return self.give_up()
         rows: list[tuple[bytes, bytes]] = []
         self._taken, self._new = len(found), 0
         for key, record in zip(sent.keys, found, strict=False):
             try:
-                taken = (
-                    state.store.merge_valid(key, record, state.store.validate(record))
-                    if record
-                    else None
-                )
+                taken = store.merge_valid(key, record, store.validate(record)) if record else None
             except ValueError as error:
                 state.counters["poison_records"] += not isinstance(error, ClockDrift)
                 self._skip()
@@ -259,9 +255,9 @@ class ExchangeSession:
                 continue
             joined = taken if isinstance(taken, bytes) else None
             self._new += joined is not None
-            if record and (joined or state.store.read_for_write(key)) == record:
+            if record and (joined or store.read_for_write(key)) == record:
                 self._equal.add(key)
-            pending = joined or state.store.unsynced(key)
+            pending = joined or store.unsynced(key)
             if pending is not None:
                 rows.append((key, pending))
         state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))

@@ -29,6 +29,7 @@ from dynamokv.merkle.messages import CompareRoot, CompareRoots, Question
 from dynamokv.merkle.tree import Sums
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, LiftQuarantine, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.abroad import ComparisonsAbroad, is_proving
@@ -311,7 +312,7 @@ class AntiEntropyScheduler(Mechanism):
             if partition in state.trees.unreadable:
                 state.trees.unreadable[partition].given.clear()
             for peer in _sources(
-                state, partition, everywhere=len(changed) == len(state.ring.owners)
+                state.ring, partition, everywhere=len(changed) == len(state.ring.owners)
             ):
                 self._schedule(peer, partition)
         self.schedule_doubted()
@@ -323,13 +324,12 @@ class AntiEntropyScheduler(Mechanism):
     def _run_rounds(self, now: float) -> None:
         """Continue the slow rounds. Schedule partitions in which an owner missed a write and no
         hint for it could be stored."""
+        ring = self.state.ring
         self.forget_caught_up()
         self._rounds_at = self.state.deadlines.next_upkeep(now)
         if self._new_rounds:
-            others = {
-                p: self.state.ring.other_owners(p) for p in range(len(self.state.ring.owners))
-            }
-            self.rounds = SlowRounds(self.state.node_id, others, self.state.ring.abroad)
+            others = {p: ring.other_owners(p) for p in range(len(ring.owners))}
+            self.rounds = SlowRounds(self.state.node_id, others, ring.abroad)
             self._new_rounds = False
         for partition in sorted(self.state.hints.unhinted):
             for peer in self._abroad.after_missed_write(partition):
@@ -404,12 +404,12 @@ class AntiEntropyScheduler(Mechanism):
     def _waiting_with(self, peer: NodeId, now: float) -> Container[int]:
         """The partitions whose records may come from a near owner or as hints instead."""
         state = self.state
-        if not is_far(state, peer) or not self._scheduled[peer]:
+        if not is_far(state.ring, state.round_trips, peer) or not self._scheduled[peer]:
             return ()
         near = [
             it
             for it in state.peers.up - state.peers.slow - state.peers.unheard
-            if not is_far(state, it)
+            if not is_far(state.ring, state.round_trips, it)
         ]
         waits = {partition for it in near for partition in self._scheduled.get(it, ())}
         if self._abroad.awaits_hints(peer, now):
@@ -421,16 +421,13 @@ class AntiEntropyScheduler(Mechanism):
     def on_question(self, state: NodeState, peer: bytes, question: Question) -> list[Effect]:
         """Answer another owner that compares a partition. Its exchange makes a scheduled one
         superfluous, except in a move or in doubt, where this node has to prove its own copy."""
+        ring = state.ring
         peer = NodeId(peer)
-        if peer in state.ring.abroad:
+        if peer in ring.abroad:
             return self._on_question_from_abroad(peer, question)
         superfluous = question.partition in state.trees.by_partition
         superfluous &= question.partition not in state.health.doubt.partitions
-        if (
-            superfluous
-            and type(question) is CompareRoot
-            and not state.ring.is_moving(question.partition)
-        ):
+        if superfluous and type(question) is CompareRoot and not ring.is_moving(question.partition):
             self._scheduled.get(peer, {}).pop(question.partition, None)
             session = self.sessions.get((peer, question.partition))
             # Both sides have started. One exchange repairs both: that of the lower id goes on.
@@ -545,9 +542,9 @@ class AntiEntropyScheduler(Mechanism):
         self._startable = True
 
 
-def _sources(state: NodeState, partition: int, *, everywhere: bool) -> list[NodeId]:
+def _sources(ring: RingMap, partition: int, *, everywhere: bool) -> list[NodeId]:
     """The owners with which this node compares a partition because it has changed."""
-    move = state.ring.topology.moves[partition] if state.ring.topology is not None else None
+    move = ring.topology.moves[partition] if ring.topology is not None else None
     # A move that has ended has proved the copies. Only a recovery changes all partitions.
-    compares = everywhere if move is None else is_proving(state, partition)
-    return state.ring.other_owners(partition) if compares else []
+    compares = everywhere if move is None else is_proving(ring, partition)
+    return ring.other_owners(partition) if compares else []

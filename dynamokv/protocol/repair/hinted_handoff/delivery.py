@@ -53,9 +53,8 @@ def fallback_replicas(
 ) -> dict[NodeId, NodeId]:
     """The other members that store hints for a write of this row, each with the unreachable owner
     that it replaces. The coordinator is never one of them, even if it is no owner."""
-    assert state.ring.topology is not None
     partition, table = row_keys.partition_of(row), state.ring.owners
-    move = state.ring.topology.moves[partition]
+    move = state.ring.record.moves[partition]
     # Future owners of the partition are no fallbacks: they will need copies of their own.
     taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
     # A member without credit (``overload``) cannot be asked.
@@ -67,7 +66,7 @@ def fallback_replicas(
     down = [owner for owner in state.ring.replicas(partition) if owner in unreachable]
     down.sort(key=state.ring.is_member, reverse=True)  # lost owners last
     # A fallback is in the region of the owner that it replaces, because it counts there.
-    region_of = state.ring.topology.region_of
+    region_of = state.ring.record.region_of
     down = [owner for owner in down if region_of[owner] in map(region_of.get, able)]
     fallbacks: dict[NodeId, NodeId] = {}
     for member in filter(able.__contains__, following):
@@ -85,9 +84,8 @@ def hint_targets(
 ) -> list[NodeId]:
     """Those of these owners for which a coordinator stores a hint: the unreachable ones, but only
     the first in another region of which it reaches none."""
-    assert state.ring.topology is not None
     targets: list[NodeId] = []
-    for in_region in state.ring.topology.by_region(filter(state.ring.is_member, owners)).values():
+    for in_region in state.ring.record.by_region(filter(state.ring.is_member, owners)).values():
         missing = [owner for owner in in_region if owner in unreachable]
         is_cut_off = len(missing) == len(in_region) and state.ring.abroad.issuperset(missing)
         # That first owner passes the record on, so it crosses between the regions only once.
@@ -307,9 +305,8 @@ class HintDelivery(Mechanism):
         return self._store(state.hints.forget(page.gone))
 
     def _count_hints(self) -> list[Effect]:
-        strays = self.state.hints.count(
-            [*map(self.state.ring.replicas, range(len(self.state.ring.owners)))]
-        )
+        ring = self.state.ring
+        strays = self.state.hints.count([*map(ring.replicas, range(len(ring.owners)))])
         return self._reassign(strays) if strays else []
 
     def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:

@@ -16,6 +16,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
@@ -32,13 +33,12 @@ PATIENCE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS * limits.EXCHANGE_TRIES
 TRIES: Final = round(PATIENCE_SECONDS / ASK_AGAIN_SECONDS)
 
 
-def importer_of(state: NodeState, partition: int) -> NodeId | None:
+def importer_of(ring: RingMap, partition: int) -> NodeId | None:
     """The importer of a partition that moves to this node; ``None`` if its region has an owner."""
-    assert state.ring.topology is not None
-    move = state.ring.topology.moves[partition]
-    if move is None or not state.ring.abroad.issuperset(state.ring.owners[partition]):
+    move = ring.record.moves[partition]
+    if move is None or not ring.abroad.issuperset(ring.owners[partition]):
         return None
-    at_home = sorted(set(move.next_owners) - state.ring.abroad)
+    at_home = sorted(set(move.next_owners) - ring.abroad)
     # The choice follows from the topology alone, so no two members wait for each other. Waiting for
     # the importer delays no move, which needs its copy anyway.
     return at_home[partition % len(at_home)]

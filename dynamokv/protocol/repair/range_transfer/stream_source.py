@@ -60,7 +60,8 @@ class StreamSource(Mechanism):
 
     def offer(self, state: NodeState, peer: bytes, message: AskStreams) -> list[Effect]:
         """Name the partitions that are large enough, or whose size is not known yet."""
-        trees, least = state.trees, 1 if is_far(state, peer) else state.settings.stream_rows_min
+        trees = state.trees
+        least = 1 if is_far(state.ring, state.round_trips, peer) else state.settings.stream_rows_min
         offered = [
             partition
             for partition in range(len(state.ring.owners))
@@ -125,7 +126,9 @@ class StreamSource(Mechanism):
 
     def _imports(self, partition: int) -> bool:
         state = self.state
-        return partition in self._copies.moving and importer_of(state, partition) == state.node_id
+        return (
+            partition in self._copies.moving and importer_of(state.ring, partition) == state.node_id
+        )
 
     def _serves(self, peer: bytes, partition: int) -> bool:
         state = self.state

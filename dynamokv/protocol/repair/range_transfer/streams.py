@@ -238,7 +238,9 @@ class StreamReceiver(Mechanism):
                 break
             partition, importer = stream.partition, self._importer(stream)
             owners = nearest(
-                state, [it for it in state.ring.owners[partition] if it in state.peers.up]
+                state.ring,
+                state.round_trips,
+                [it for it in state.ring.owners[partition] if it in state.peers.up],
             )
             if not owners:
                 continue
@@ -271,7 +273,7 @@ class StreamReceiver(Mechanism):
     def _importer(self, stream: PartitionStream) -> list[NodeId]:
         """The neighbour that imports the partition, if it is up and has not failed this stream."""
         state = self.state
-        importer = importer_of(state, stream.partition)
+        importer = importer_of(state.ring, stream.partition)
         is_usable = importer != state.node_id and not stream.failures
         return [importer] if importer in state.peers.up and is_usable else []
 

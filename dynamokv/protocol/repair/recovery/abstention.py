@@ -1,13 +1,7 @@
-"""Abstention: what a member answers to requests for partitions that are in doubt.
+"""Refuses requests for partitions *in doubt*: those in which this member may have lost writes that
+it has acknowledged.
 
-Rules:
-    - It coordinates nothing, shows nothing, and promises and accepts nothing.
-    - It stores a new write, so that it does not fall behind, but does not acknowledge it. An
-      acknowledgement also says which earlier writes a put has to replace.
-    - Repair goes on between the owners. Otherwise a ring whose members are all in doubt would
-      never come back.
-    - A next owner gets no comparison, because its copy would count as complete without the lost
-      writes.
+Until it has caught up, it coordinates nothing, counts in no quorum, and is no Paxos acceptor.
 """
 
 from __future__ import annotations
@@ -23,9 +17,9 @@ from dynamokv.protocol.replica.requests import serve_replicate
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll, Prepare, PrepareAll
 
-_QUESTIONS: Final = frozenset(get_args(Question))
+_MERKLE_QUESTIONS: Final = frozenset(get_args(Question))
 
-_COUNTED: Final = frozenset(
+_ALWAYS_REFUSED: Final = frozenset(
     {
         *(m.GetRequest, m.PutRequest, m.AtomicRequest, m.AtomicBatch),
         *(Prepare, PrepareAll, Accept, AcceptAll),
@@ -35,20 +29,26 @@ _COUNTED: Final = frozenset(
 
 def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
     """The refusal of a request for partitions in doubt; ``None`` if it may be served."""
-    if not _counts(state.ring, peer, message):
+    if not _relies_on_this_copy(state.ring, peer, message):
         return None
     state.counters["abstentions"] += 1
     refusal = refuse(peer, message.id, m.RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value)
     if type(message) is m.Replicate and not state.health.memory_full:
+        # Store the write, so as not to fall further behind. Id 0 suppresses the acknowledgement,
+        # which would also vouch for the earlier versions that a put has to replace.
         return serve_replicate(state, peer, message._replace(id=0)) + refusal
     return refusal
 
 
-def _counts(ring: RingMap, peer: bytes, message: Any) -> bool:
+def _relies_on_this_copy(ring: RingMap, peer: bytes, message: Any) -> bool:
     """Whether the sender would rely on this member's memory."""
     kind = type(message)
     if kind is m.Fetch or kind is m.Replicate:
+        # Repair goes on. Otherwise a ring whose members are all in doubt would never recover.
         return message.purpose is not m.REPAIR
-    if kind in _QUESTIONS:
+    if kind in _MERKLE_QUESTIONS:
+        # Owners may compare. A member that takes the partition over may not: its copy would count
+        # as complete without the lost writes.
         return peer not in ring.owners_of(message.partition)
-    return message.own if kind is m.Scan else kind in _COUNTED
+    # A scan with ``own`` asks for the rows of this member's own copy.
+    return message.own if kind is m.Scan else kind in _ALWAYS_REFUSED

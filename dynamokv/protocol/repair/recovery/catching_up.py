@@ -1,16 +1,8 @@
-"""Catching up: decides when the doubt about a partition ends, and tells operators what it waits
-for. Anti-entropy makes the comparisons.
+"""Ends the recovery of a replica once it has caught up, and tells operators what it waits for.
 
-Rules:
-    - A partition is cleared when this member has fetched the copies of *all* its other owners. Any
-      one of them may be the only other holder of an acknowledged write. Owners that are in doubt
-      themselves count, because nothing better is left. Lost ones do not.
-    - If the owners change, the comparisons begin again: a write may have moved to an owner that
-      was compared before.
-    - It is not cleared while rows are unreadable, or while a resync still deletes what the others
-      have deleted.
-    - Partitions of other members are cleared last. By then this member has heard from the owners of
-      its own, and so has a topology that is as new as theirs.
+A partition is *in doubt* while this member may lack writes of it that it has acknowledged, and then
+counts in no quorum. Anti-entropy fetches the copies of the other owners, and notes each finished
+comparison in ``health.doubt``. This module reviews those notes.
 """
 
 from __future__ import annotations
@@ -37,7 +29,8 @@ class CatchingUp(Mechanism):
     """Reviews the doubt of one member.
 
     Args:
-        is_resyncing: whether a partition waits for a resync.
+        is_resyncing: whether a partition may still have rows that the other owners have deleted,
+            and whose tombstones they have collected.
     """
 
     def __init__(self, state: NodeState, is_resyncing: Callable[[int], bool]) -> None:
@@ -55,24 +48,28 @@ class CatchingUp(Mechanism):
         return self._reviewed_at + (REVIEW_SECONDS if doubt.has_news else limits.UPKEEP_SECONDS)
 
     def tick(self, now: float) -> list[Effect]:
-        """Clear the partitions that have caught up."""
+        """Let the partitions that have caught up count in quorums again."""
         if now < self.due:
             return []
         state, doubt = self._state, self._state.health.doubt
         self._reviewed_at, doubt.has_news = now, False
         own = _own_partitions(state)
-        cleared = [partition for partition in own if self._has_caught_up(partition)]
-        state.health.on_caught_up([*doubt.partitions] if len(cleared) == len(own) else cleared)
+        caught_up = [partition for partition in own if self._has_caught_up(partition)]
+        # Partitions that this member does not own come last. By then it has heard from the other
+        # owners of its own, and so has a topology that is as new as theirs.
+        state.health.on_caught_up([*doubt.partitions] if len(caught_up) == len(own) else caught_up)
         return self._report(now)
 
     def _has_caught_up(self, partition: int) -> bool:
         state, ring = self._state, self._state.ring
-        if not ring.holds(partition) or _missing(state, partition):
+        if not ring.holds(partition) or _owners_to_compare(state, partition):
             return False
+        # An only owner has nobody who could restore its unreadable rows.
         is_repaired = partition not in state.trees.unreadable or not ring.other_owners(partition)
         return is_repaired and not self._is_resyncing(partition)
 
     def _report(self, now: float) -> list[Effect]:
+        """Log the beginning and the end of a recovery, and reminders in between."""
         state, before = self._state, self._reported_at
         if not state.health.doubt.partitions:
             self._reported_at = None
@@ -98,8 +95,10 @@ def _own_partitions(state: NodeState) -> list[int]:
     ]
 
 
-def _missing(state: NodeState, partition: int) -> set[NodeId]:
+def _owners_to_compare(state: NodeState, partition: int) -> set[NodeId]:
     """The owners that a partition in doubt has yet to be compared with."""
+    # A quorum of them is not enough: any one may be the only other holder of a write. Owners that
+    # are in doubt themselves count, because nothing better is left. Lost ones do not.
     return set(state.ring.other_owners(partition)) - state.health.doubt.partitions[partition]
 
 
@@ -109,7 +108,7 @@ def doubt_status(state: NodeState) -> dict[str, Any] | None:
     own = _own_partitions(state)
     if not own:
         return None
-    missing = {owner for partition in own for owner in _missing(state, partition)}
+    missing = {owner for partition in own for owner in _owners_to_compare(state, partition)}
     return {
         "because": CAUSES[state.health.doubt.cause],
         "partitions": len(own),

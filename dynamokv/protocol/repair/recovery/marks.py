@@ -1,10 +1,10 @@
-"""Marks: the counters that this member and each other one keep of each other (``witnesses.py``).
+"""Stores the high-water counters by which members detect a stale disk.
 
-::
+A member keeps a rising counter for each peer, stores it, and then sends it. The peer remembers the
+highest value. If that is above what the member's store holds, the store has gone back in time.
+Messages and stored formats call a counter a *mark*::
 
     marks row = version u8 = 1 | told u64 | heard u64          one for each other member
-
-A row that cannot be read counts as none. At worst, that puts this member in doubt.
 """
 
 from __future__ import annotations
@@ -24,45 +24,47 @@ _ROW: Final = Struct(">BQQ")
 
 
 @dataclass(slots=True)
-class Marks:
+class HighWaterCounters:
     """What this member and one other know of each other.
 
     Attributes:
-        told: this member's mark for the other.
-        heard: the highest mark of the other.
-        confirmed: the mark that the other remembers; ``None`` until it has answered in this run.
-        is_stale: something has happened since ``told`` was raised.
+        told: this member's counter for the peer.
+        heard: the highest counter that the peer has sent.
+        confirmed: the value of ``told`` that the peer remembers; ``None`` until it has answered in
+            this run.
+        should_rise: the member has started or taken writes since ``told`` was raised.
         was_unreadable: the row was damaged, so a low ``told`` proves no older copy.
     """
 
     told: int = 0
     heard: int = 0
     confirmed: int | None = None
-    is_stale: bool = True
+    should_rise: bool = True
     was_unreadable: bool = False
 
 
-class MarkTable(dict[NodeId, Marks]):
-    """The marks by member. Each is read from the store when it is first needed."""
+class MarkTable(dict[NodeId, HighWaterCounters]):
+    """The counters by member. Each is read from the store when it is first needed."""
 
     def __init__(self, reader: Reader) -> None:
         super().__init__()
         self._reader = reader
 
-    def __missing__(self, peer: NodeId) -> Marks:
-        marks = self[peer] = Marks()
+    def __missing__(self, peer: NodeId) -> HighWaterCounters:
+        counters = self[peer] = HighWaterCounters()
         try:
             row = self._reader.newest(marks_row(peer)) or b""
         except StorageError:
-            marks.was_unreadable = True
-            return marks
+            # The counters begin at 0. At worst, this member then recovers without need.
+            counters.was_unreadable = True
+            return counters
         if len(row) == _ROW.size and row[0] == MARKS_VERSION:
-            _, marks.told, marks.heard = _ROW.unpack(row)
-        return marks
+            _, counters.told, counters.heard = _ROW.unpack(row)
+        return counters
 
     def row(self, peer: NodeId) -> Row:
-        marks = self[peer]
-        return marks_row(peer), _ROW.pack(MARKS_VERSION, marks.told, marks.heard)
+        counters = self[peer]
+        return marks_row(peer), _ROW.pack(MARKS_VERSION, counters.told, counters.heard)
 
     def keep_only(self, members: Collection[NodeId]) -> list[Row]:
         """Forget former members. Returns the deletions of their rows."""

@@ -1,21 +1,14 @@
-"""Witnesses: members that share partitions remember a counter of each other, and so notice a member
-that starts from an older copy of its data directory.
+"""Stale-disk detection: notices that this member has started from an older copy of its data
+directory, such as a restored snapshot.
 
-A member keeps one counter, a *mark*, for each of its witnesses. It raises the marks at each start,
-and once a second while it takes writes. A witness that remembers a higher mark than the member's
-store holds proves that the store has gone back in time.
+The store cannot know that by itself, so the members that share partitions with it serve as
+*witnesses*. The member keeps a high-water counter for each. It raises them at each start, and once
+a second while it takes writes, and sends them in ``Mark``. A witness answers with ``Marked``: the
+highest value that it has ever seen. If that is above the stored one, the store has gone back in
+time. The member is then *in doubt*, and counts in no quorum until it has caught up.
 
-Rules:
-    - A mark is sent only after it is stored, and so after all writes before it.
-    - No mark is raised before its witness has answered in this run. Otherwise an older copy could
-      count up past what the witness remembers.
-    - After a start, messages that count in a quorum wait until their sender has answered. For a
-      moment they also wait for the other witnesses, because the sender may be the one that was
-      away. So do reads that the member would answer alone (``state.health.in_grace``).
-    - A witness answers through its log. So it has applied every write that it coordinated with the
-      member's earlier run, before the member compares with it.
-    - Under ``remove_after`` the voters are witnesses too: the leader has to know of every doubt.
-    - Members of earlier releases are no witnesses. A member without files needs none.
+After a start, messages that count in a quorum are held back until the witnesses have answered.
+``peers.unheard`` are those that have yet to answer.
 
 Not noticed: a copy that lacks only the last second, or that is newer than the last contact with
 each witness that can be reached.
@@ -44,7 +37,7 @@ GRACE_SECONDS: Final = 0.5
 """How long after its start a member waits for all witnesses. One that is up answers within
 milliseconds."""
 
-_WAITING: Final = frozenset(
+_QUORUM_MESSAGES: Final = frozenset(
     {
         *having(Trait.BY_KEYS),
         *REPLICA_ANSWERS,
@@ -56,34 +49,34 @@ _WAITING: Final = frozenset(
 
 
 class Witnesses(Mechanism):
-    """The marks of one member, and the messages that wait for them.
+    """The counters of one member, and the messages that wait for them.
 
     Args:
         on_loss: called when a witness remembers more than the store holds; returns effects.
         on_heard: called when a member has left ``state.peers.unheard``.
 
     Attributes:
-        awaited: members of ``state.peers.unheard`` that are there, and so may send messages.
+        awaited: members of ``state.peers.unheard`` that are connected, and so may send messages.
         due: the end of the grace period after the start; infinity outside it.
     """
 
     def __init__(
         self,
         state: NodeState,
-        marks: MarkTable,
+        high_water: MarkTable,
         on_loss: Callable[[Cause], list[Effect]],
         on_heard: Callable[[], None],
     ) -> None:
         self.awaited: set[NodeId] = set()
-        self._state, self.marks = state, marks
+        self._state, self.high_water = state, high_water
         self._on_loss = on_loss
         self._on_heard = on_heard
-        self._run = state.load.queue_delay.life
+        self._run = state.load.queue_delay.life  # tells the answers to this run from earlier ones
         self._witnesses: list[NodeId] = []
         self._held: list[Received] = []
         self.due = inf
         self._was_in_doubt = False
-        # After any other than a clean stop, the id is new already.
+        # After any other than a clean stop, the actor id is new already.
         self._first_actor = state.dots.actor if state.health.was_clean else None
 
     def start(self) -> None:
@@ -94,11 +87,13 @@ class Witnesses(Mechanism):
             self.due = self._state.clock.monotonic() + GRACE_SECONDS
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
+        """Choose the witnesses."""
         state, ring = self._state, self._state.ring
         shared = {one for owners in set(ring.owners) if state.node_id in owners for one in owners}
         if state.settings.remove_after and ring.topology is not None:
+            # The leader removes absent members by itself, so it has to know who is in doubt.
             shared.update(ring.topology.voters)
-        if state.settings.has_witnesses:
+        if state.settings.has_witnesses:  # a member without files needs none
             self._witnesses = sorted(shared.intersection(ring.member_ids) - {state.node_id})
         state.peers.unheard.intersection_update(ring.member_ids)
         state.peers.in_doubt.intersection_update(ring.member_ids)
@@ -110,7 +105,7 @@ class Witnesses(Mechanism):
         state = self._state
         if peer in state.peers.unheard:
             self.awaited.add(NodeId(peer))
-        if type(message) not in _WAITING or not self._has_to_wait(peer):
+        if type(message) not in _QUORUM_MESSAGES or not self._has_to_wait(peer):
             return False
         if len(self._held) < limits.PARKED_MAX:
             self._held.append(Received(peer, message))
@@ -120,6 +115,8 @@ class Witnesses(Mechanism):
 
     def _has_to_wait(self, peer: bytes) -> bool:
         state = self._state
+        # During the grace period, the sender's own answer is not enough: it may have been away, so
+        # that only another witness remembers the lost writes.
         return peer in state.peers.unheard or (state.health.in_grace and state.ring.is_member(peer))
 
     def tick(self, now: float) -> list[Effect]:
@@ -130,19 +127,23 @@ class Witnesses(Mechanism):
             effects += self._release(ends_grace=True)
         if self._was_in_doubt != bool(self._state.health.doubt.partitions):
             self._was_in_doubt = not self._was_in_doubt
-            self._state.trees.was_written = True
+            self._state.trees.was_written = True  # so that ``upkeep`` sends new counters
             effects += self.upkeep(now)
         return effects
 
     def distrust_actor(self) -> None:
-        """Take a new actor id, unless all witnesses have answered. Call it before a new version is
-        made. A copy that was made after a clean stop has the id of the run that followed, so the
-        version would cover that run's writes, and erase them."""
+        """Take a new actor id for vector clocks, unless all witnesses have answered. Call it before
+        a new version is made.
+
+        A copy that was made after a clean stop has the id of the run that followed. A version under
+        that id would cover that run's writes, and erase them.
+        """
         state = self._state
         if state.peers.unheard and state.dots.actor == self._first_actor:
             state.dots.take_new_actor(regained=True)
 
     def _release(self, *, ends_grace: bool) -> list[Effect]:
+        """Process the held messages that need not wait any longer."""
         if ends_grace:
             self.due = inf
             self._state.health.on_grace(begins=False)
@@ -150,8 +151,8 @@ class Witnesses(Mechanism):
         self._held = [event for event in held if self._has_to_wait(event.peer)]
         return [Requeue(event) for event in held if not self._has_to_wait(event.peer)]
 
-    def _hear(self, peer: NodeId) -> list[Effect]:
-        """This member has said all that it remembers."""
+    def _stop_waiting_for(self, peer: NodeId) -> list[Effect]:
+        """This witness has said all that it remembers."""
         unheard = self._state.peers.unheard
         if peer not in unheard:
             return []
@@ -180,14 +181,15 @@ class Witnesses(Mechanism):
         return self._ask(peer) if is_witness and peer in state.peers.linked else []
 
     def upkeep(self, now: float) -> list[Effect]:
-        """Raise the marks that are stale, and repeat what was not answered."""
+        """Raise the counters if there may have been writes, and repeat what was not answered."""
         state, peers, trees = self._state, self._state.peers, self._state.trees
         self.awaited &= peers.unheard & peers.linked
+        # The Merkle trees see each write, except in partitions whose tree is still unknown.
         if trees.was_written or trees.unknown or state.health.doubt.partitions:
             trees.was_written = False
-            for marks in self.marks.values():
-                marks.is_stale = True
-        former = self.marks.keep_only(state.ring.member_ids)
+            for counters in self.high_water.values():
+                counters.should_rise = True
+        former = self.high_water.keep_only(state.ring.member_ids)
         effects: list[Effect] = [Write(state.reader.stage(former))] if former else []
         for peer in sorted(peers.linked.intersection([*self._witnesses, *peers.unheard])):
             effects += self._ask(peer)
@@ -197,27 +199,34 @@ class Witnesses(Mechanism):
         """The next message to a witness, if one is due."""
         state = self._state
         if not state.features.supports(peer, Feature.MARKS):
-            return self._hear(peer) if state.features.lacks(peer, Feature.MARKS) else []
-        marks, in_doubt = self.marks[peer], bool(state.health.doubt.partitions)
-        if marks.confirmed is None:
+            # A member of an earlier release is no witness. If its release is unknown, wait.
+            return self._stop_waiting_for(peer) if state.features.lacks(peer, Feature.MARKS) else []
+        counters, in_doubt = self.high_water[peer], bool(state.health.doubt.partitions)
+        if counters.confirmed is None:
+            # 0 only asks. If it raised the counter before the first answer, an older copy could
+            # count up past what the witness remembers.
             return [Send(peer, Mark(self._run, 0, in_doubt))]
-        if not state.health.writable or (marks.confirmed == marks.told and not marks.is_stale):
+        is_current = counters.confirmed == counters.told and not counters.should_rise
+        if is_current or not state.health.writable:
             return []
-        marks.told, marks.is_stale = marks.told + 1, False
-        return [self._store(peer, Send(peer, Mark(self._run, marks.told, in_doubt)), None)]
+        counters.told, counters.should_rise = counters.told + 1, False
+        # The counter is sent only once it is durable, and with it all earlier writes.
+        return [self._store(peer, Send(peer, Mark(self._run, counters.told, in_doubt)), None)]
 
     def on_mark(self, peer: bytes, message: Mark) -> list[Effect]:
-        """Remember a member's mark, and answer with the highest one so far."""
+        """As a witness: remember a member's counter, and answer with the highest one so far."""
         state, peer = self._state, NodeId(peer)
         if not state.ring.is_member(peer):
             # It may be a former member, which will learn that from the topology.
             return [Send(peer, Marked(message.run, 0, state.ring.epoch))]
-        marks = self.marks[peer]
-        if not 0 < message.mark < marks.heard:
+        counters = self.high_water[peer]
+        if not 0 < message.mark < counters.heard:  # no later message has overtaken this one
             (state.peers.in_doubt.add if message.in_doubt else state.peers.in_doubt.discard)(peer)
-        marks.heard = max(marks.heard, message.mark)
-        answer = Send(peer, Marked(message.run, marks.heard, state.ring.epoch))
+        counters.heard = max(counters.heard, message.mark)
+        answer = Send(peer, Marked(message.run, counters.heard, state.ring.epoch))
         if not message.mark:
+            # The empty write waits for all earlier ones. So this witness has applied what it
+            # coordinated with the member's earlier run, before the member compares with it.
             return [Write(NO_ROWS, answer, answer)]
         return [self._store(peer, answer, answer)]
 
@@ -226,20 +235,21 @@ class Witnesses(Mechanism):
         state, peer = self._state, NodeId(peer)
         if message.run != self._run or not state.ring.is_member(peer):
             return []
-        marks, effects = self.marks[peer], list[Effect]()
-        if message.mark > marks.told:
-            marks.told = message.mark
-            is_damaged = state.health.store_damaged or marks.was_unreadable
+        counters, effects = self.high_water[peer], list[Effect]()
+        if message.mark > counters.told:
+            # The store has gone back in time.
+            counters.told = message.mark
+            is_damaged = state.health.store_damaged or counters.was_unreadable
             effects += self._on_loss(Cause.DAMAGE if is_damaged else Cause.OLDER_COPY)
-        if message.epoch > state.ring.epoch and marks.confirmed is None:
+        if message.epoch > state.ring.epoch and counters.confirmed is None:
             # The answer counts with the topology that it was given under. The tick asks again.
             return [*effects, Send(peer, state.features.topology_request)]
-        is_first = marks.confirmed is None
-        marks.confirmed = max(message.mark, marks.confirmed or 0)
-        return effects + self._hear(peer) + (self._ask(peer) if is_first else [])
+        is_first = counters.confirmed is None
+        counters.confirmed = max(message.mark, counters.confirmed or 0)
+        return effects + self._stop_waiting_for(peer) + (self._ask(peer) if is_first else [])
 
     def _store(self, peer: NodeId, then: Send, otherwise: Send | None) -> Write:
-        """Write the marks for a member, together with the doubt that they may have caused."""
+        """Write the counters for a member, together with the doubt that they may have caused."""
         state = self._state
-        rows = state.reader.stage([self.marks.row(peer), *state.health.doubt.rows()])
+        rows = state.reader.stage([self.high_water.row(peer), *state.health.doubt.rows()])
         return Write(rows, then, otherwise)

@@ -183,13 +183,9 @@ class TombstoneCollector(Mechanism):
 
     def _with_long_contexts(self, time: int) -> list[int]:
         """Partitions that this member drives, in which this horizon would shorten a context."""
-        state = self.state
+        state, ring = self.state, self.state.ring
         wanted = [p for p, above in state.horizons.wanted.items() if above < time]
-        return [
-            p
-            for p in wanted
-            if state.ring.owners[p][0] == state.node_id and not state.ring.is_moving(p)
-        ]
+        return [p for p in wanted if ring.owners[p][0] == state.node_id and not ring.is_moving(p)]
 
     def _after(self, effects: list[Effect]) -> list[Effect]:
         if self._driver is not None and self._driver.done:

@@ -86,7 +86,7 @@ def test_kills_and_power_cuts_raise_no_doubt():
 def test_marks_rest_while_nothing_is_written():
     ring = ForgetfulRing()
     ring.cluster.run(3.0)
-    marks = ring["n1"].core.witnesses.marks.values()
+    marks = ring["n1"].core.witnesses.high_water.values()
     before = [mark.told for mark in marks]
     ring.cluster.run(10.0)
     assert [mark.told for mark in marks] == before != []
