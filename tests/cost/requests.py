@@ -31,6 +31,7 @@ from dynamokv.wire.messages.atomic import Action
 from dynamokv.wire.messages.features import FEATURE_LEVEL
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of, row_key
+from dynamokv.wire.stored.registers import Register
 from tests.cost.counting import Cost, cost_of
 from tests.cost.general_path import general_get, put_with_context
 from tests.cost.member import Loop, Member, Still, Writes
@@ -119,7 +120,7 @@ def _atomic(action: Action, owner: bytes, step: Callable[[Any, Any], Any]) -> Co
     key = state.ring.locate(name)[0]
     ballot = own_ballot(state, key)
     state.ballots.promised[partition_of(key)] = state.ballots.stored[partition_of(key)] = ballot
-    value = atomic.Register(ballot, samples.EARLIER, 0, 0, b"", atomic.integer(1)).encode()
+    value = Register(ballot, samples.EARLIER, 0, 0, b"", atomic.integer(1)).encode()
     actor = samples.ACTORS[samples.NODES.index(owner)]
     write = partial(records.encode_over, None, actor, value=value, tombstone=False, expires_ms=0)
     state.reader.rows[key] = write(samples.EARLIER)

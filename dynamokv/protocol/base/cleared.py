@@ -16,12 +16,11 @@ from contextlib import suppress
 from dynamokv.causality.vector_clock import KeyState, Version
 from dynamokv.ring.record import ClearMark
 from dynamokv.types import Actor, NodeId
-from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import Register
 from dynamokv.wire.messages.clears import CLEARED_MS
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored import registers
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
-from dynamokv.wire.stored.registers import latest
+from dynamokv.wire.stored.registers import Register, latest
 
 
 def _over(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:
@@ -60,6 +59,6 @@ def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
 
 def _listed(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
     with suppress(ValueError):
-        if _over(marks, key, atomic.decode(version.value).ballot):
+        if _over(marks, key, registers.decode(version.value).ballot):
             return version._replace(value=b"", expires_ms=CLEARED_MS)
     return version

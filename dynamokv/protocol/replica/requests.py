@@ -55,10 +55,11 @@ from dynamokv.wire.messages import (
     Scanned,
     Siblings,
 )
-from dynamokv.wire.messages.atomic import Accept, AcceptAll, is_emptied
+from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_row, partition_of, partition_range, prefix_range
 from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
+from dynamokv.wire.stored.registers import is_emptied
 
 _new: Final = tuple.__new__
 _STORAGE: Final = RefusedReason.STORAGE

@@ -1,18 +1,15 @@
-"""Atomic keys: their messages, and the encoding of what such a key holds.
+"""The messages of atomic keys: the requests of clients, and the two phases of CASPaxos.
 
-The rules are in ``protocol/extensions/paxos``. What a key holds is the value of an ordinary record,
-so copies of it travel, merge, and are collected like all others.
+A proposer sends ``Prepare`` and ``Accept`` to the owners of a key, who answer with ``Promise``,
+``Replicated`` or ``Nack``. What an owner stores is in ``wire/stored/registers.py``.
 
 ::
 
     name    = 128 + bucket length u8 | bucket | key
-    value   = format u8 = 1 | ballot 24 bytes | version u64 | expires_ms u64 | crowded_ms u64
-              | requests u8 | requests x (token 16 bytes | version u64 | number i64)
-              | content
     content = nothing, if the key has no value
               0 u8 | the encoded value
               1 u8 | integer i64
-    ballot    = version of the partition u64 | counter u64 | actor 8 bytes
+    ballot  = version of the partition u64 | counter u64 | actor 8 bytes
     token   = 0xDA7ED001 | when the request began, ms u48 | 6 random bytes
               or any other 16 bytes: the hash of a name that the caller gave
 
@@ -22,19 +19,17 @@ A batch carries several calls in one message, and its answer has their outcomes:
     outcome = applied u8 | version u64 | expires_ms u64 | content
               empty: this call was not applied, and has to be retried alone
 
-Rule: ballots are ordered as bytes. Those of a later version of the partition are above all earlier
+Ballots are ordered as bytes. Those of a later version of the partition are above all earlier
 ones.
 """
 
 from __future__ import annotations
 
-import struct
 from enum import IntEnum
 from struct import Struct
 from typing import Annotated, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.types import ACTOR_BYTES, Actor
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.declaration import Bounds, Parallel, ParallelOrEmpty, Trait, message
@@ -47,7 +42,6 @@ from dynamokv.wire.fields import (
 )
 from dynamokv.wire.stored.keys import is_atomic_name, is_atomic_row
 
-FORMAT: Final = 1
 TOKEN_BYTES: Final = 16
 NO_TOKEN: Final = bytes(TOKEN_BYTES)
 
@@ -64,13 +58,10 @@ INTEGER: Final = b"\1"
 
 INTEGER_MAX: Final = (1 << 63) - 1
 
-_HEAD: Final = Struct(">B24sQQQB")
-_APPLIED: Final = Struct(">16sQq")
 _BALLOT: Final = Struct(">QQ8s")
 _INTEGER: Final = Struct(">q")
 _INTEGERS: Final = Struct(">qq")
 
-_APPLIED_BYTES: Final = _APPLIED.size
 
 BALLOT_BYTES: Final = _BALLOT.size
 ANY_VERSION: Final = (1 << 64) - 1
@@ -149,7 +140,7 @@ class AtomicDone(NamedTuple):
 
 @message(62, Trait.TO_REPLICA)
 class Prepare(NamedTuple):
-    """Promise to refuse writes of these keys under lower ballots, and show the records. Answered by
+    """Phase 1a: asks an acceptor to refuse lower ballots, and to report its records. Answered by
     ``DigestMatch`` if they match the digests, by ``Promise``, or by ``Nack``."""
 
     id: int
@@ -162,7 +153,7 @@ class Prepare(NamedTuple):
 
 @message(63, Trait.REPLICA_ANSWER | Trait.HEAVY)
 class Promise(NamedTuple):
-    """The records that a claim asked for, ``b""`` for a missing one."""
+    """Phase 1b: the ballot is promised. Has the acceptor's records, ``b""`` for a missing one."""
 
     id: int
     records: Annotated[list[bytes], ONE]
@@ -170,7 +161,7 @@ class Promise(NamedTuple):
 
 @message(64, Trait.REPLICA_ANSWER)
 class Nack(NamedTuple):
-    """The replica has promised this higher ballot to another coordinator."""
+    """Refuses a ``Prepare`` or an ``Accept``: the acceptor has promised this higher ballot."""
 
     id: int
     ballot: Ballot
@@ -178,7 +169,7 @@ class Nack(NamedTuple):
 
 @message(65, Trait.TO_REPLICA | Trait.WRITE)
 class Accept(NamedTuple):
-    """``Replicate`` for atomic keys: refused if the replica has promised a higher ballot."""
+    """Phase 2a: asks an acceptor to store the records, unless it has promised a higher ballot."""
 
     id: int
     version: int
@@ -186,100 +177,6 @@ class Accept(NamedTuple):
     ballot: Ballot
     keys: OneAtomicRow
     records: Parallel[list[bytes]]
-
-
-class Register(NamedTuple):
-    """What an atomic key holds.
-
-    Attributes:
-        ballot: under which it was written.
-        version: of the value, or of the delete. It does not change when another coordinator writes
-            the same again.
-        expires_ms: 0 for never.
-        crowded_ms: no request that was dropped from ``applied`` began later than this.
-        applied: the last requests that changed the key, encoded, oldest first.
-        content: nothing, if there is no value.
-    """
-
-    ballot: bytes
-    version: int
-    expires_ms: int
-    crowded_ms: int
-    applied: bytes
-    content: bytes
-
-    def encode(self) -> bytes:
-        ballot, version, expires_ms, crowded_ms, applied, content = self
-        count = len(applied) // _APPLIED_BYTES
-        return (
-            _HEAD.pack(FORMAT, ballot, version, expires_ms, crowded_ms, count) + applied + content
-        )
-
-    def outcome_of(self, token: bytes) -> tuple[int, int] | None:
-        """The version that the request with this token made, and the number that was its result;
-        None if it is not among the last ones."""
-        if token not in self.applied:
-            return None
-        at = self.applied.find(token)
-        while at > 0 and at % _APPLIED_BYTES:
-            at = self.applied.find(token, at + 1)
-        if at < 0:
-            return None
-        _, version, number = _APPLIED.unpack_from(self.applied, at)
-        return version, number
-
-    def youngest_ms(self) -> int:
-        """No request that was applied to the key began later than this."""
-        remembered = _APPLIED.iter_unpack(self.applied)
-        return max([self.crowded_ms, *(_began_ms(token, made) for token, made, _ in remembered)])
-
-    def requests_with(
-        self, token: bytes, version: int, number: int, oldest: int, most: int
-    ) -> tuple[int, bytes]:
-        """``crowded_ms`` and ``applied`` with one more request, and without those of versions
-        before ``oldest``. These are ``most`` at most."""
-        applied, crowded_ms = self.applied, self.crowded_ms
-        for first, made, _ in _APPLIED.iter_unpack(applied):
-            if made >= oldest and len(applied) < most * _APPLIED_BYTES:
-                break
-            applied = applied[_APPLIED_BYTES:]
-            crowded_ms = max(crowded_ms, _began_ms(first, made))
-        return crowded_ms, applied + _APPLIED.pack(token, version, number)
-
-
-def _began_ms(token: bytes, version: int) -> int:
-    """When a remembered request began. One without a date began before it made its version."""
-    return date_of(token) or wall_ms_of(version)
-
-
-def decode(value: bytes) -> Register:
-    """What an atomic key holds.
-
-    Raises:
-        ValueError: ``Register.encode`` did not make this.
-    """
-    try:
-        form, ballot, version, expires_ms, crowded_ms, count = _HEAD.unpack_from(value)
-    except struct.error:
-        raise ValueError(
-            f"the stored value of an atomic key is truncated: it has only {len(value)} bytes"
-        ) from None
-    end = _HEAD.size + count * _APPLIED_BYTES
-    if form != FORMAT or len(value) < end:
-        raise ValueError(
-            "the stored value of an atomic key is truncated or has an unknown format: its format "
-            f"is {form}, and this release reads {FORMAT}"
-        )
-    fields = (ballot, version, expires_ms, crowded_ms, value[_HEAD.size : end], value[end:])
-    return _new(Register, fields)
-
-
-def is_emptied(value: bytes) -> bool:
-    """Whether this is an encoded register without content. It copies nothing."""
-    if len(value) < _HEAD.size:
-        return False
-    count: int = _HEAD.unpack_from(value)[-1]
-    return len(value) == _HEAD.size + count * _APPLIED_BYTES
 
 
 def dated_token(wall_ms: int, unique: bytes) -> bytes:
@@ -367,7 +264,7 @@ class AtomicBatch(NamedTuple):
     ``AtomicBatchDone``. A ``Failed`` with ``REGROUP`` or ``REPEAT`` asks the sender to repeat each
     call by itself.
 
-    ``confirmed``: what an earlier release has sent in advance of a claim. It is ignored."""
+    ``confirmed``: what an earlier release has sent in advance of a Prepare. It is ignored."""
 
     id: int
     version: int

@@ -14,11 +14,11 @@ from dynamokv.wire.messages.atomic import (
     Action,
     AtomicBatch,
     AtomicRequest,
-    Register,
     encode_call,
     increment,
 )
 from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name
+from dynamokv.wire.stored.registers import Register
 from dynamokv.wire.stored.set_values import SET_HEADER
 from tests.protocol.repair.range_transfer.copying import NEW, Copying
 from tests.protocol.single_node import (

@@ -26,6 +26,7 @@ from dynamokv.wire.messages.regions import Relay
 from dynamokv.wire.messages.submissions import Submit
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored import registers
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import play
@@ -374,7 +375,7 @@ def _is_chatter(item: Event | Effect | None) -> bool:
 def _content(value: bytes) -> bytes:
     """A stored value; of an atomic key, without the rest of its register."""
     try:
-        return atomic.decode(value).content.lstrip(b"\0")
+        return registers.decode(value).content.lstrip(b"\0")
     except ValueError:
         return value
 

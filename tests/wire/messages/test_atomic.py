@@ -7,7 +7,8 @@ import pytest
 from dynamokv.causality.hlc import time_at
 from dynamokv.types import Actor
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import Register
+from dynamokv.wire.stored import registers
+from dynamokv.wire.stored.registers import Register
 
 ACTOR = Actor(b"actor 01")
 BALLOT = atomic.ballot_of(3, 4, ACTOR)
@@ -24,7 +25,7 @@ def test_a_register_is_read_as_it_was_written() -> None:
     """Golden bytes: later releases read what this one has stored."""
     register = with_request(REGISTER, TOKENS[0], 8, -9, oldest=0, most=4)
     data = register.encode()
-    assert atomic.decode(data) == register
+    assert registers.decode(data) == register
     assert data.hex() == (
         "01" "0000000000000003" "0000000000000004" "6163746f72203031"
         "0000000000000005" "0000000000000006" "0000000000000007" "01"
@@ -36,7 +37,7 @@ def test_a_register_is_read_as_it_was_written() -> None:
 @pytest.mark.parametrize("data", [b"", bytes(49), b"\2" + bytes(60), b"\1" + bytes(48) + b"\1"])
 def test_other_bytes_are_refused(data: bytes) -> None:
     with pytest.raises(ValueError, match="atomic key"):
-        atomic.decode(data)
+        registers.decode(data)
 
 
 def test_the_last_requests_are_remembered() -> None:
@@ -105,8 +106,8 @@ def test_the_youngest_request_may_be_remembered_or_dropped():
 
 
 def test_only_a_register_without_content_is_emptied():
-    register = atomic.Register(bytes(atomic.BALLOT_BYTES), 1, 0, 0, b"", b"")
+    register = Register(bytes(atomic.BALLOT_BYTES), 1, 0, 0, b"", b"")
     _, applied = register.requests_with(bytes(atomic.TOKEN_BYTES), 1, 0, 0, 1)
     emptied = register._replace(applied=applied)
     values = [register.encode(), emptied.encode(), emptied._replace(content=b"\0").encode(), b""]
-    assert [*map(atomic.is_emptied, values)] == [True, True, False, False]
+    assert [*map(registers.is_emptied, values)] == [True, True, False, False]

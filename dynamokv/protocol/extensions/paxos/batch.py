@@ -39,14 +39,13 @@ from dynamokv.wire.messages.atomic import (
     AtomicRequest,
     Nack,
     PrepareAll,
-    Register,
     decode_call,
     encode_outcome,
 )
 from dynamokv.wire.schema import is_write
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row
-from dynamokv.wire.stored.registers import latest
+from dynamokv.wire.stored.registers import Register, latest
 
 UNREADABLE: Final = "the coordinator cannot read its copy of a key"
 

@@ -23,8 +23,9 @@ from typing import Final
 from dynamokv.causality.hlc import time_at
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import INCREMENT, READ, TOUCH, AtomicRequest, Register
+from dynamokv.wire.messages.atomic import INCREMENT, READ, TOUCH, AtomicRequest
 from dynamokv.wire.stored.part_names import HEAD_KINDS
+from dynamokv.wire.stored.registers import Register
 
 REQUESTS_KEPT: Final = 64
 """Requests that a register remembers."""

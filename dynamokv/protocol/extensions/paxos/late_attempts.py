@@ -18,7 +18,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.wire.messages.atomic import AtomicRequest, Register, date_of
+from dynamokv.wire.messages.atomic import AtomicRequest, date_of
+from dynamokv.wire.stored.registers import Register
 
 ASKED_MAX: Final = 4096
 """Suspect requests that a coordinator remembers. A forgotten one is asked for once more."""

@@ -27,7 +27,8 @@ from dynamokv.errors import StorageError
 from dynamokv.ports import Clock
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import Action, AtomicRequest, Register
+from dynamokv.wire.messages.atomic import Action, AtomicRequest
+from dynamokv.wire.stored.registers import Register
 
 TIMERS_MAX: Final = 65_536
 """Timers that a node keeps, at about 300 bytes each. A released lease needs none."""

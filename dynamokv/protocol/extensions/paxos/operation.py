@@ -36,14 +36,13 @@ from dynamokv.wire.messages.atomic import (
     Nack,
     Prepare,
     Promise,
-    Register,
 )
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.schema import is_repeated_write, is_write
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
 from dynamokv.wire.stored.record import ENTRY_COUNT, SHORT
-from dynamokv.wire.stored.registers import latest
+from dynamokv.wire.stored.registers import Register, latest
 
 _new: Final = tuple.__new__
 

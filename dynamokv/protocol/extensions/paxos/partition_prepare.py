@@ -63,9 +63,10 @@ from dynamokv.protocol.coordinator.scan import PAGE_BYTES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import DigestMatch, Scan, Scanned
-from dynamokv.wire.messages.atomic import PrepareAll, Register
+from dynamokv.wire.messages.atomic import PrepareAll
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of, partition_range, row_key
+from dynamokv.wire.stored.registers import Register
 
 RETRY_SECONDS: Final = 2.0
 """How long after its last question a failed survey may be replaced by another one."""

@@ -30,13 +30,12 @@ from dynamokv.wire.messages.atomic import (
     Action,
     AtomicBatch,
     AtomicRequest,
-    Register,
     decode_outcome,
     encode_outcome,
 )
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
-from dynamokv.wire.stored.registers import latest
+from dynamokv.wire.stored.registers import Register, latest
 
 _READ: Final = AtomicRequest(0, 0, 0, [], Action.READ, b"", ANY_VERSION, 0, False, NO_TOKEN, False)
 

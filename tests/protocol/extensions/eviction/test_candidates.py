@@ -4,10 +4,11 @@ import pytest
 
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, candidate_of
-from dynamokv.wire.messages.atomic import BALLOT_BYTES, Register, integer
+from dynamokv.wire.messages.atomic import BALLOT_BYTES, integer
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.evictable import HEAD, HEADER, VALUE
 from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, name_of, row_key
+from dynamokv.wire.stored.registers import Register
 from dynamokv.wire.stored.set_values import SET_HEADER
 
 LARGE = bytes(SMALL_BYTES)

@@ -13,7 +13,8 @@ from dynamokv.protocol.extensions.paxos.decision import (
     decide,
 )
 from dynamokv.wire.messages import atomic
-from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicRequest, Register
+from dynamokv.wire.messages.atomic import ANY_VERSION, Action, AtomicRequest
+from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.paxos.requests import (
     atomic_request,
     decrement,

@@ -10,15 +10,8 @@ from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire.messages import FailedCode, atomic
-from dynamokv.wire.messages.atomic import (
-    ALONE,
-    Accept,
-    AtomicBatch,
-    Nack,
-    Promise,
-    Register,
-    encode_call,
-)
+from dynamokv.wire.messages.atomic import ALONE, Accept, AtomicBatch, Nack, Promise, encode_call
+from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, claim_in, elsewhere
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import NOW, reply, sent

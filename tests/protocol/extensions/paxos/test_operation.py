@@ -13,18 +13,10 @@ from dynamokv.protocol.extensions.paxos.decision import REQUESTS_KEPT
 from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode, RefusedReason, atomic
-from dynamokv.wire.messages.atomic import (
-    Accept,
-    AtomicDone,
-    AtomicRequest,
-    Nack,
-    Prepare,
-    Promise,
-    Register,
-)
+from dynamokv.wire.messages.atomic import Accept, AtomicDone, AtomicRequest, Nack, Prepare, Promise
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of
-from dynamokv.wire.stored.registers import latest
+from dynamokv.wire.stored.registers import Register, latest
 from tests.protocol.extensions.paxos.coordinating import (
     OTHER,
     Coordinator,

@@ -27,6 +27,7 @@ from dynamokv.wire.messages.atomic import (
 )
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of
+from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, claim_in, elsewhere
 from tests.protocol.extensions.paxos.requests import increment, read, write
 from tests.protocol.single_node import NOW, failed, no_reply, only, reply, sent
@@ -129,7 +130,7 @@ def test_a_partition_that_was_never_claimed_is_left_to_the_coordinator() -> None
 def test_an_expired_value_is_left_to_the_coordinator() -> None:
     one = Reader()
     wall_ms = one.state.clock.wall_ms()
-    register = atomic.Register(one.ballot, 1, wall_ms + 500, 0, b"", b"\0value")
+    register = Register(one.ballot, 1, wall_ms + 500, 0, b"", b"\0value")
     one.hold(elsewhere(one.ballot, b"", register=register))
     assert told(one.agree(only(PrepareAll, one.read()).id)) != [None, None]
     one.wait(0.6)
