@@ -32,9 +32,9 @@ from dynamokv.protocol.extensions.eviction.dispatch import Eviction
 from dynamokv.protocol.extensions.eviction.removal import Remover
 from dynamokv.protocol.extensions.feeds.server import FeedServer
 from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
-from dynamokv.protocol.extensions.paxos.acceptor import on_promise_stored
+from dynamokv.protocol.extensions.paxos.acceptor_requests import on_promise_stored
 from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
-from dynamokv.protocol.extensions.paxos.operation import AtomicState
+from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.fast_path.dispatch import FastPath
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
@@ -104,7 +104,7 @@ class MemberNode:
         self.state, self.forwards, self._next_upkeep = state, False, 0.0
         self.pending = pending = PendingRequests(state)
         self.retransmission = Retransmission(pending)
-        self.atomic = AtomicCoordinator(pending, AtomicState(state))
+        self.atomic = AtomicCoordinator(pending, RegisterUpdater(state))
         self.fast_path = FastPath(pending, self.atomic)
         self._pings = Pings(state)
         self.reach = reach = Reachability(state)
@@ -221,7 +221,7 @@ class MemberNode:
         partitions = stored.partitions if stored is not None else limits.PARTITIONS_MAX
         state.horizons.load(forgot=state.health.store_forgot, partitions=partitions)
         state.hybrid.pass_by(state.horizons.watermark)
-        state.ballots.load(state.dots.next_ceiling(), sure=state.health.was_clean)
+        state.acceptor.load(state.dots.next_ceiling(), is_intact=state.health.was_clean)
         state.health.on_start(partitions)
         effects = state.horizons.before(self.life.start())
         self.witnesses.start()
@@ -342,7 +342,7 @@ class MemberNode:
     def _on_write_failed(self, event: e.WriteFailed) -> list[Effect]:
         """The disk has refused a write. Leave writes to other owners, and tell the request."""
         effects = self.hint_delivery.on_write_failed()
-        self.state.ballots.end_own()
+        self.state.proposer.retire_ballots()
         effects += self.reach.set_passed_over(self.eviction.is_passed_over)
         if not self.life.identity.has_failed_write:
             self.life.identity.has_failed_write = True
@@ -361,7 +361,7 @@ class MemberNode:
         state = self.state
         state.health.on_lost_writes(range(len(state.ring.owners)), cause)
         state.dots.take_new_actor(regained=True)
-        state.ballots.doubt(state.dots.next_ceiling())
+        state.acceptor.on_data_loss(state.dots.next_ceiling())
         state.leases.on_loss()
         self.anti_entropy.schedule_doubted()
         return self.pending.restart_coordinated()

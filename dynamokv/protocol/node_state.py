@@ -12,11 +12,11 @@ from typing import Any, TypeAlias
 from dynamokv.causality.hlc import HybridClock
 from dynamokv.errors import StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
-from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.base.rpc import RpcTable
 from dynamokv.protocol.extensions.leases.state.leases import Leases
-from dynamokv.protocol.extensions.paxos.ballots import NodeBallots
+from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
+from dynamokv.protocol.extensions.paxos.proposer import Proposer
 from dynamokv.protocol.replica.dots import DotSource
 from dynamokv.protocol.replica.eligibility import READ_ALONE
 from dynamokv.protocol.replica.health import ReplicaHealth
@@ -30,9 +30,6 @@ from dynamokv.ring.record_plan import home_of
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire.messages.atomic import READ, AtomicDone
 
-Answered: TypeAlias = Callable[[bytes, Any], list[Effect]]
-"""Handles a peer's answer or refusal."""
-
 TopologyListener: TypeAlias = Callable[[frozenset[int]], None]
 """Gets the partitions whose owners or moves have changed."""
 
@@ -45,7 +42,7 @@ class NodeState(ProcessState):
         store, health, dots: the replica's records, its condition, and the stamps of new versions.
         hybrid: the hybrid logical clock.
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
-        ballots: the Paxos ballots of atomic keys.
+        acceptor, proposer: the Paxos ballots of atomic keys that it has promised, and its own.
         leases: the read leases that it holds and has granted, and the copies that it has lent.
         calls: the background requests that await an answer.
         is_arriving: this member owns nothing, or has yet to get a partition that lacks copies.
@@ -77,7 +74,8 @@ class NodeState(ProcessState):
         self.health = health = ReplicaHealth(reader, ring, self.trees, self._on_damage)
         health.on_opened(was_clean=was_clean, forgot=forgot, damaged=damaged)
         self.store = ReplicaStore(reader, ring, dots, self.horizons, health, counters, bounded)
-        self.ballots = NodeBallots(reader)
+        self.acceptor = Acceptor(reader, ring)
+        self.proposer = Proposer(self.acceptor, ring, self.peers, dots)
         self.leases = Leases(self, reader, table)
         self.calls = RpcTable(clock, self.deadlines)
         self.topology_listeners: list[TopologyListener] = [health.on_topology_changed]
@@ -156,6 +154,6 @@ class NodeState(ProcessState):
         self.counters["damaged_reads"] += 1
         if is_new:
             # The other owners may restore an older record than this node has accepted.
-            self.ballots.doubt(self.dots.next_ceiling())
+            self.acceptor.on_data_loss(self.dots.next_ceiling())
         self.leases.on_damage(partitions, is_new=is_new)
         self.deadlines.report()  # their trees are built again

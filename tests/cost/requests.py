@@ -18,7 +18,6 @@ from dynamokv.protocol.base.effects import Write
 from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.client import ClientNode
 from dynamokv.protocol.coordinator.batch import first_owner
-from dynamokv.protocol.extensions.paxos.operation import own_ballot
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
 from dynamokv.ring.record_codec import encode
@@ -118,8 +117,9 @@ def _atomic(action: Action, owner: bytes, step: Callable[[Any, Any], Any]) -> Co
     state, names = core.state, (atomic_name(b"", b"%d" % number) for number in range(100))
     name = next(name for name in names if first_owner(state, name) == owner)
     key = state.ring.locate(name)[0]
-    ballot = own_ballot(state, key)
-    state.ballots.promised[partition_of(key)] = state.ballots.stored[partition_of(key)] = ballot
+    ballot = state.proposer.ballot(partition_of(key))
+    state.acceptor.promise(partition_of(key), ballot)
+    state.acceptor.on_stored({partition_of(key): ballot})
     value = Register(ballot, samples.EARLIER, 0, 0, b"", atomic.integer(1)).encode()
     actor = samples.ACTORS[samples.NODES.index(owner)]
     write = partial(records.encode_over, None, actor, value=value, tombstone=False, expires_ms=0)

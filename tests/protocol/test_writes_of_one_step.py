@@ -5,7 +5,7 @@ from dynamokv.protocol.extensions.paxos.operation import RIVAL_SECONDS
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Nack
 from dynamokv.wire.stored.registers import latest
-from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, claim_in
+from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, prepare_in
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import of
@@ -15,8 +15,8 @@ def test_increments_whose_timers_are_due_together_get_different_numbers():
     """Nack requests started again in one step, and all read the same record."""
     one = Coordinator()
     for ticket in range(2, 7):
-        claim = claim_in(one.step(e.Request(ticket, increment(1, names=[one.name_]))))
-        one.receive(one.peers[0], Nack(claim.id, atomic.next_ballot(1, claim.ballot, OTHER)))
+        prepare = prepare_in(one.step(e.Request(ticket, increment(1, names=[one.name_]))))
+        one.receive(one.peers[0], Nack(prepare.id, atomic.next_ballot(1, prepare.ballot, OTHER)))
     one.put(increment(1))
     written = [write.rows[0][1] for write in of(e.Write, one.after(RIVAL_SECONDS))]
     assert [atomic.integer_in(latest(record).content) for record in written] == [2, 3, 4, 5, 6]

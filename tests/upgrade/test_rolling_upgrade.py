@@ -65,8 +65,8 @@ def without_claim(monkeypatch):
     """The keys that members in this process have taken for new ones."""
     keys, is_complete = set(), PartitionPrepares.is_complete
 
-    def watched(surveys, key, ballot):
-        if found := is_complete(surveys, key, ballot):
+    def watched(partitions, key, ballot):
+        if found := is_complete(partitions, key, ballot):
             keys.add(key)
         return found
 

@@ -50,7 +50,7 @@ def emptied(
 
 def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
     """A record for a listing. Its cleared versions have expired, which every release understands.
-    The row stays, because a survey compares its context."""
+    The row stays, because a partition-wide Prepare compares its context."""
     if not _over(marks, key, b""):
         return record
     versions, context = records.decode(record)

@@ -229,12 +229,11 @@ class HintsRefused(NamedTuple):
 
 
 class PromiseStored(NamedTuple):
-    """What a claim of atomic keys asked for is durable, so it can be answered: the promise of this
-    ballot, and the records shown. ``ballot`` is empty if the disk refused."""
+    """A Paxos Prepare can be answered: its promise and the reported record are durable.
+    ``ballots`` has the promise by partition, and is empty if the disk refused it."""
 
     peer: bytes
-    partition: int
-    ballot: bytes
+    ballots: dict[int, bytes]
     answer: Message
 
 

@@ -17,10 +17,10 @@ from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Send
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.write_path import acknowledge
-from dynamokv.protocol.extensions.paxos.acceptor import promised_for
-from dynamokv.protocol.extensions.paxos.decision import decide
-from dynamokv.protocol.extensions.paxos.operation import AtomicOp, AtomicState, own_ballot
+from dynamokv.protocol.extensions.paxos.decision import read
+from dynamokv.protocol.extensions.paxos.operation import AtomicOp
 from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp, may_be_decided
+from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.fast_path.quorum_of_two import FastRead, Owners
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
@@ -38,16 +38,16 @@ class FastAtomicRead(FastRead):
     prepare: Prepare | PrepareAll
 
     def start(
-        self, pending: PendingRequests[NodeState], atomic: AtomicState, others: Owners
+        self, pending: PendingRequests[NodeState], updater: RegisterUpdater, others: Owners
     ) -> list[Effect] | None:
         """Send the Prepare. ``None`` leaves the read to the general path, without any effect."""
-        state, [key] = pending.state, self.keys
+        state, [key], partition = pending.state, self.keys, partition_of(self.keys[0])
         try:
             found = may_be_decided(state, key)
         except StorageError:
             return None
         # A value of an earlier ballot must be proposed again, and a lock expires by its own rules.
-        if found is None or found[0] != promised_for(state, key) or is_lock_row(key):
+        if found is None or found[0] != state.acceptor.promised(partition) or is_lock_row(key):
             return None
         ballot, record, _ = self.found = found
         id = state.requests.last_id + 1  # the one that ``pending.enter`` gives it
@@ -55,7 +55,7 @@ class FastAtomicRead(FastRead):
         # Each sends the message that its general operation would, so that this can take over.
         if not self.origin.peer:
             self.prepare = _new(PrepareAll, (*header, [ballot], [key], [digest(record)]))
-        elif ballot == own_ballot(state, key) and _is_newest(state, key, record):
+        elif ballot == state.proposer.ballot(partition) and _is_newest(state, key, record):
             self.prepare = _new(Prepare, (*header, ballot, [key], [digest(record)]))
         else:
             return None
@@ -68,7 +68,7 @@ class FastAtomicRead(FastRead):
         if state.round_trips.distances:
             hedge_at = state.patience(hedge_at, asked)  # a far peer gets more time
         self.turn = min(self.deadline, hedge_at)  # when its timer fires
-        self.atomic, self.yes = atomic, [state.node_id]
+        self.updater, self.yes = updater, [state.node_id]
         pending.enter(self, asked, message_bytes(self.prepare))
         self.sent = [_new(Send, (owner, self.prepare)) for owner in asked]
         return self.sent
@@ -76,28 +76,18 @@ class FastAtomicRead(FastRead):
     def finish(self, state: NodeState) -> list[Effect] | None:
         """Reply with the confirmed value, once no cache under a read lease has an older one."""
         _, record, register = self.found
-        outcome, change = decide(register, self.request, 0, state.clock.wall_ms())
-        if change is not None or self.epoch != state.ring.epoch:
+        outcome = read(register, state.clock.wall_ms())
+        if outcome is None or self.epoch != state.ring.epoch:
             return None  # the value has expired, which takes a write, or the topology has changed
         if self.origin.peer and not _is_newest(state, self.keys[0], record):
             return None
-        read = _new(AcknowledgedRecords, (self.keys, [record], self.yes, self.asked, True, False))
-        return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *outcome)), read)
+        held = _new(AcknowledgedRecords, (self.keys, [record], self.yes, self.asked, True, False))
+        return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *outcome)), held)
 
     def full(self, state: NodeState) -> AtomicOp | AtomicReadsOp:
         """The general operation that takes over."""
-        fields = self.id, self.origin, self.request, self.began, self.atomic
-        it = AtomicOp(*fields) if self.origin.peer else AtomicReadsOp(*fields)
-        if isinstance(it, AtomicOp):
-            it.key, (it.ballot, it.record, _) = self.keys[0], self.found
-        else:
-            it.keys, it.owners = self.keys, self.owners
-            [key] = self.keys
-            it.ballots[key], it.records[key], it.registers[key] = self.found
-        it.epoch, it.quorum, it.turn = self.epoch, self.quorum(), self.turn
-        asked = (state.node_id, *self.asked)
-        it.spare = [Send(owner, self.prepare) for owner in self.owners if owner not in asked]
-        return it
+        kind = AtomicOp if self.origin.peer else AtomicReadsOp
+        return kind.take_over(self, self.updater, self.quorum(), self.prepare, self.found)
 
 
 def _is_newest(state: NodeState, key: bytes, record: bytes) -> bool:

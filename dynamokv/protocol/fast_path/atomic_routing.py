@@ -72,11 +72,11 @@ class AtomicRouting:
 
         if not others or state.health.why_not(eligibility.PROPOSE, map(partition_of, keys)):
             return None  # an owner is unwell, or this member's copy may lack a decided value
-        atomic = self._general.atomic
+        updater = self._general.updater
         if source == _SUBMITTED and origin.peer in others and self._support_submit(others):
-            return atomic_write.coordinate_for(state, atomic, origin, request, keys, others)
+            return atomic_write.coordinate_for(state, updater, origin, request, keys, others)
         kind = atomic_read.FastAtomicRead if is_read else atomic_write.FastAtomicWrite
-        return kind(state, origin, request, keys, owners, size).start(pending, atomic, others)
+        return kind(state, origin, request, keys, owners, size).start(pending, updater, others)
 
     def on_request(
         self, state: NodeState, peer: bytes, message: AtomicRequest | AtomicBatch | Submit

@@ -13,30 +13,21 @@ from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.errors import StorageError
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.extensions.leases.confirmations import delayed
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
-from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain
-from dynamokv.protocol.extensions.paxos.operation import (
-    AtomicOp,
-    AtomicState,
-    is_suspect,
-    own_ballot,
-    settle,
-)
+from dynamokv.protocol.extensions.paxos.operation import AtomicOp
+from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.fast_path.quorum_of_two import FastWrite, Owners
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.requests import DISK_REFUSED
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import MESSAGE_BYTES
-from dynamokv.wire.messages.atomic import READ, Accept, AcceptAll, calls_of, encode_outcome
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, calls_of, encode_outcome
 from dynamokv.wire.messages.submissions import SubmittedAccept, brief
-from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row
-from dynamokv.wire.stored.registers import latest
 
 _new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 _NOT_STORED: Final = m.Failed.because(0, m.FailedCode.REPEAT, DISK_REFUSED)[1:]  # without the id
@@ -50,11 +41,11 @@ class FastAtomicWrite(FastWrite):
     accept: Accept | AcceptAll
 
     def start(
-        self, pending: PendingRequests[NodeState], atomic: AtomicState, others: Owners
+        self, pending: PendingRequests[NodeState], updater: RegisterUpdater, others: Owners
     ) -> list[e.Effect] | None:
         """Compute the new records, log them, and send them to the other owners."""
         state, request = pending.state, self.request
-        if (proposed := _decide(state, atomic, self.keys, calls_of(request))) is None:
+        if (proposed := updater.apply_without_prepare(self.keys, calls_of(request))) is None:
             return None
         ballots, keys, made, self.outcomes = proposed
         id = pending.enter(self, others, sum(map(len, keys + made), MESSAGE_BYTES))
@@ -67,7 +58,8 @@ class FastAtomicWrite(FastWrite):
             self.accept = _new(AcceptAll, (*header, ballots, keys, made))
             encoded = [encode_outcome(*outcome) for outcome in self.outcomes]
             self.reply = m.AtomicBatchDone(self.origin.id, encoded)
-        self.atomic, self.coordinator, self.asked, self.yes = atomic, state.node_id, self.owners, []
+        self.updater, self.coordinator = updater, state.node_id
+        self.asked, self.yes = self.owners, []
         # The reply waits until no cache under a read lease has older records than these.
         written = cached, made, self.yes, self.owners, False, True
         self.written = _new(e.AcknowledgedRecords, written)
@@ -76,23 +68,13 @@ class FastAtomicWrite(FastWrite):
 
     def full(self, state: NodeState) -> AtomicOp | AtomicBatchOp:
         """The general operation that takes over if an owner refuses, fails or is late."""
-        fields, message = (self.id, self.origin, self.request, self.began), self.accept
-        it: AtomicOp | AtomicBatchOp
-        if type(message) is Accept:
-            it = AtomicOp(*fields, self.atomic)
-            [it.key], it.ballot, [it.record] = self.keys, message.ballot, message.records
-            [it.outcome], it.proposed = self.outcomes, True
-        else:
-            it = AtomicBatchOp(*fields, self.atomic)
-            it.keys, it.changed = self.keys, dict(zip(message.keys, message.records, strict=True))
-            it.outcomes, it.proposed = [encode_outcome(*each) for each in self.outcomes], True
-        it.epoch, it.quorum = self.epoch, self.quorum()
-        return it
+        kind = AtomicOp if type(self.accept) is Accept else AtomicBatchOp
+        return kind.take_over(self, self.updater, self.quorum(), self.accept, self.outcomes)
 
 
 def coordinate_for(
     state: NodeState,
-    atomic: AtomicState,
+    updater: RegisterUpdater,
     origin: e.Origin,
     request: m.AtomicRequest | m.AtomicBatch,
     keys: list[bytes],
@@ -101,7 +83,7 @@ def coordinate_for(
     """Propose a write that another owner has submitted. All owners answer that one, so this member
     keeps no pending request."""
     (submitter, id), calls = origin, calls_of(request)
-    if (proposed := _decide(state, atomic, keys, calls)) is None:
+    if (proposed := updater.apply_without_prepare(keys, calls)) is None:
         return None
     ballots, keys, made, outcomes = proposed
     # The Accept carries the outcomes of the calls, from which the submitter makes its reply.
@@ -119,31 +101,3 @@ def coordinate_for(
     ]
     # ``stored`` waits for any holders of read leases that the submitter does not know of.
     return delayed(state, submitter, accept, effects)
-
-
-def _decide(
-    state: NodeState, atomic: AtomicState, keys: list[bytes], calls: list[m.AtomicRequest]
-) -> tuple[list[bytes], list[bytes], list[bytes], list[Outcome]] | None:
-    """The ballots, rows and new records of atomic keys, and the outcome of each call."""
-    time = state.hybrid.last
-    ballots, changed, outcomes = {}, dict[bytes, bytes](), []
-    try:
-        for key, call in zip(keys, calls, strict=True):
-            ballots[key] = ballot = own_ballot(state, key)
-            held = changed.get(key) or state.reader.newest(key) or records.ABSENT
-            register = latest(held)
-            if call.action == READ or not atomic.partitions.knows(key, ballot, held, register):
-                break
-            if is_suspect(atomic, key, register, call, ballot):
-                break
-            outcome, changed[key] = settle(state, atomic, key, held, register, call, ballot)
-            if not changed[key]:
-                break
-            outcomes.append(outcome)
-        else:
-            return [*ballots.values()], [*changed], [*changed.values()], outcomes
-    except (StorageError, ValueError, Uncertain):
-        pass  # the general path finds it again, and says what follows
-    # Nobody has seen the times of this attempt, so the general path may take them again.
-    state.hybrid.last = time
-    return None

@@ -118,9 +118,9 @@ class IdentityRows:
         identity = self.write(clean=True)
         state = self.state
         rows = state.trees.keep(state.dots.actor)
-        if state.ballots.has_lost_promises and state.ring.topology is not None:
+        if state.acceptor.refused_counter and state.ring.topology is not None:
             # The next run trusts the stored promises.
-            rows += state.ballots.rows(state.ring.topology.versions)
+            rows += state.acceptor.rows()
         kept = state.reader.stage(rows)
         return [identity._replace(rows=Staged([*identity.rows, *kept]))]
 

@@ -6,7 +6,7 @@ holds a safe substitute:
 
 ::
 
-    ballots      refusal of all ballots so far (``extensions/paxos/ballots.py``)
+    ballots    refusal of all ballots so far (``extensions/paxos/acceptor.py``)
     votes      none, and no new vote until the other voters have ended the epoch (``ballots.py``)
     topology   that of another member (``joining/seeker.py``)
     horizons   none; the other owners bring them back (``tombstone_gc/resync.py``)
@@ -115,7 +115,7 @@ class OwnRowRepair:
         """The own rows as they are in memory, without the identity."""
         state = self.state
         return [
-            *state.ballots.rows(topology.versions),
+            *state.acceptor.rows(),
             *self._leftovers.rows(topology.partitions),
             *state.horizons.rows(topology.partitions),
             *state.health.doubt.rows(),

@@ -1,7 +1,7 @@
 """Per-key FIFO order for the atomic writes of one process: stop-and-wait, with batching.
 
-Sending them in order is not enough. At the coordinator, one write may need a claim that the next is
-spared, and a batch may be sent back to be repeated. So a key has one request in flight.
+Sending them in order is not enough. At the coordinator, one write may need a Prepare that the next
+is spared, and a batch may be sent back to be repeated. So a key has one request in flight.
 
 Rules:
     - The writes that have waited share the next request, whose calls are decided in their order.
@@ -268,7 +268,7 @@ class WriteOrder:
             return repeated
         # A batch may have failed for its size, or for the shortest timeout of its calls.
         may_repeat = type(reply) is m.Failed and (len(writes) > 1 or reply.code in _SEND_AGAIN)
-        writes[0].is_alone = True  # only a single request can claim the key under a new ballot
+        writes[0].is_alone = True  # only a single request can prepare the key under a new ballot
         for write in writes:
             if may_repeat and write.deadline - now >= 0.001:
                 repeated.append(write)

@@ -171,7 +171,7 @@ class TakeBallots(NamedTuple):
 
 @message(122)
 class PromiseBallots(NamedTuple):
-    """From that coordinator: a claim without a key, which is not answered."""
+    """From that coordinator: a Prepare without a key, which is not answered."""
 
     epoch: int
     partitions: list[int]

@@ -111,11 +111,11 @@ def test_a_row_that_breaks_during_a_clients_read_is_not_shown(quarantines):
     one = Coordinator()
     one.put()
     request = requests.read(id=9, version=one.state.ring.version, names=[one.name_])
-    [(peer, claim)] = sent(atomic.Prepare, one.receive(CLIENT, request)).items()
-    assert type(one.node.pending.operations[claim.id]) is FastAtomicRead
+    [(peer, prepare)] = sent(atomic.Prepare, one.receive(CLIENT, request)).items()
+    assert type(one.node.pending.operations[prepare.id]) is FastAtomicRead
     one.store.disk.quarantines = quarantines
     one.store.disk.damaged.add(one.key)
-    [answer] = of(e.Send, one.receive(peer, m.DigestMatch(claim.id)))
+    [answer] = of(e.Send, one.receive(peer, m.DigestMatch(prepare.id)))
     assert answer.message.code == m.FailedCode.READ_FAILED
 
 

@@ -225,7 +225,7 @@ def test_calls_of_one_key_in_a_batch_build_on_each_other():
 
 @pytest.mark.slow
 def test_an_abandoned_lock_is_taken_in_a_batch_with_one_that_is_held():
-    """Deciding the batch before its claim would reset the abandoned lock's expiry timer."""
+    """Deciding the batch before its prepare would reset the abandoned lock's expiry timer."""
     trio = Trio()
     abandoned, held = ({"names": [name]} for name in trio.names[-2:])
     trio.call(requests.write(ttl_ms=2000, **abandoned))

@@ -49,7 +49,7 @@ def test_rows_that_are_lost_in_a_run_come_back_from_memory():
     state, store = member.state, member.store
     ballot = atomic.ballot_of(1, 5, ELSE)
     rows = [
-        *state.ballots.promise(2, ballot),
+        *state.acceptor.promise(2, ballot),
         state.horizons.adopt(3, NOW),
         *state.horizons.promise(9),
     ]
@@ -96,10 +96,10 @@ def test_a_lost_ballot_is_not_forgotten_at_the_next_clean_start():
     promised = atomic.ballot_of(1, 5, ELSE)
     member.state.hybrid.pass_by(NOW)
     member.store.disk.damaged = {row_keys.ballot_row(2)}
-    member.state.ballots.load(member.state.hybrid.last, sure=True)
+    member.state.acceptor.load(member.state.hybrid.last, is_intact=True)
     repair(member)
     assert not member.store.quarantined()
-    assert SingleNode(store=member.store).state.ballots.promised_in(2, 1) > promised
+    assert SingleNode(store=member.store).state.acceptor.promised(2) > promised
 
 
 def test_the_quarantine_stays_while_the_disk_refuses_the_rows():

@@ -138,10 +138,9 @@ def test_an_idle_member_that_crashes_refuses_all_earlier_ballots() -> None:
     for _ in range(2):
         busy = cluster.start(cluster.kill(busy))
         cluster.run(0.1)
-    version = busy.state.ring.topology.versions[0]
-    ballot = busy.state.ballots.own(0, version, busy.state.dots.actor)
+    ballot = busy.state.proposer.ballot(0)
     idle = cluster.start(cluster.power_cut(idle))
-    assert idle.state.ballots.promised_in(0, version) > ballot
+    assert idle.state.acceptor.promised(0) > ballot
 
 
 # --- A member that lost a row reports the loss at each start until its new identity is on the disk.

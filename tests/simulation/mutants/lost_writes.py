@@ -376,7 +376,7 @@ LOST_WRITES = (
     Mutant(
         "one owner decides an atomic key",
         Edit(
-            "dynamokv.protocol.extensions.paxos.operation:AtomicSteps._begin",
+            "dynamokv.protocol.extensions.paxos.round:PaxosRound._enter",
             "Consistency.QUORUM,",
             "Consistency.ONE,",
         ),
@@ -385,11 +385,11 @@ LOST_WRITES = (
     Mutant(
         "an owner accepts what it promised to refuse",
         Edit(
-            "dynamokv.protocol.extensions.paxos.acceptor:serve_accept",
+            "dynamokv.protocol.extensions.paxos.acceptor_requests:serve_accept",
             "if ballot < promised:",
             "if False:",
         ),
-        "protocol/extensions/paxos/test_acceptor.py::test_lower_ballots_are_refused_after_a_promise",
+        "protocol/extensions/paxos/test_acceptor_requests.py::test_lower_ballots_are_refused_after_a_promise",
     ),
     Mutant(
         "a repeated request is applied again",

@@ -40,9 +40,9 @@ STALE_READS = (
     Mutant(
         "a coordinator ignores clear marks",
         Edit(
-            "dynamokv.protocol.extensions.paxos.operation:settle",
-            "state.ring.clears and ",
-            "False and ",
+            "dynamokv.protocol.extensions.paxos.updater:RegisterUpdater._without_cleared_value",
+            "state.ring.clears",
+            "()",
         ),
         "clears",
     ),
@@ -228,9 +228,9 @@ STALE_READS = (
     Mutant(
         "what is found is shown at once",
         Edit(
-            "dynamokv.protocol.extensions.paxos.operation:settle",
-            "if register is None or known:",
-            "if True:",
+            "dynamokv.protocol.extensions.paxos.updater:RegisterUpdater.apply",
+            "change or inherited",
+            "change",
         ),
         "protocol/extensions/paxos/test_operation.py::"
         "test_what_is_found_is_proposed_again_before_it_is_shown",
@@ -239,7 +239,7 @@ STALE_READS = (
         "an owner reads alone",
         Edit(
             "dynamokv.protocol.extensions.paxos.reads:AtomicReadsOp._read_own",
-            "self._claim(state) if self.records else ",
+            "self._prepare(state) if self.records else ",
             "",
         ),
         "protocol/extensions/paxos/test_reads.py::test_another_owner_confirms_what_this_one_holds",

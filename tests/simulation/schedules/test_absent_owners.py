@@ -32,7 +32,7 @@ def test_the_absent_owner_writes(options: dict[str, Any]) -> None:
 
 
 def test_the_absent_owner_reads_a_write_that_waits() -> None:
-    """Rule: the answer to a claim lets its coordinator show a value."""
+    """Rule: the answer to a prepare lets its coordinator show a value."""
     ring, absent, _ = _with_a_write_that_has_timed_out()
     ring.begin(absent, ring.get_request())
     ring.run(TERM / 4)

@@ -25,7 +25,6 @@ from dynamokv.protocol.base.cleared import has_cleared_value
 from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
-from dynamokv.protocol.extensions.paxos.operation import first_up
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.wire.messages import Message, atomic
@@ -165,7 +164,7 @@ class ClearSweep:
             key
             for key in keys
             if any(mark.covers(key[ROW_PREFIX_BYTES:]) for mark in state.ring.clears)
-            and first_up(state, key[ROW_PREFIX_BYTES:]) == state.node_id
+            and state.proposer.coordinator_of(key[ROW_PREFIX_BYTES:]) == state.node_id
             and has_cleared_value(state.ring.clears, key, state.store.peek(key) or b"")
         ]
 

@@ -26,7 +26,6 @@ from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidat
 from dynamokv.protocol.extensions.eviction.evictor import REST_SCANS
 from dynamokv.protocol.extensions.eviction.removal import VICTIMS_MAX, Remover
 from dynamokv.protocol.extensions.eviction.sampling import STEP_BYTES
-from dynamokv.protocol.extensions.paxos.operation import first_up_in
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
@@ -108,7 +107,7 @@ class ExpirySweep:
         state = self._state
         for partition in list(state.trees.by_partition):
             index = state.trees.expiry_index(partition)
-            if index is None or first_up_in(state, partition) != state.node_id:
+            if index is None or state.proposer.coordinator(partition) != state.node_id:
                 continue
             keys = index.dead(horizon, self._read_up_to.get(partition, -1))
             self._read_up_to[partition] = horizon

@@ -28,7 +28,6 @@ from dynamokv.protocol.coordinator.retries import BACKGROUND_TICKETS
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.extensions.eviction.candidates import Candidate
 from dynamokv.protocol.extensions.eviction.sampling import is_unchanged
-from dynamokv.protocol.extensions.paxos.operation import first_up
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.store import ReplicaStore
@@ -116,7 +115,7 @@ class Remover:
         """By their owners. A batch of atomic keys also needs one coordinator."""
         state, groups = self._state, dict[object, list[Candidate]]()
         for it in victims:
-            coordinator = first_up(state, it.name) if it.version else None
+            coordinator = state.proposer.coordinator_of(it.name) if it.version else None
             groups.setdefault((state.ring.locate(it.name)[1], coordinator), []).append(it)
         return [*groups.values()]
 

@@ -67,7 +67,7 @@ def on_confirm(state: NodeState, event: Confirm) -> list[Effect]:
     """Send a replica's answer, now or when no copy can be older."""
     request, answer = event
     if isinstance(answer, PromiseStored):
-        state.ballots.stored[answer.partition] = answer.ballot
+        state.acceptor.on_stored(answer.ballots)
         answer = Send(answer.peer, answer.answer)
     if type(answer.message) not in CONFIRMING:
         return [answer]

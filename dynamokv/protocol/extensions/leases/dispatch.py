@@ -88,7 +88,7 @@ class ReadLeases(Mechanism):
         self.events = {
             Confirm: partial(confirmations.on_confirm, state),
             GrantDue: self._grants.on_due,
-            PromisesStored: partial(summaries.on_promises_stored, state),
+            PromisesStored: lambda event: state.acceptor.on_stored(event.ballots),
         }
 
     def start(self) -> None:

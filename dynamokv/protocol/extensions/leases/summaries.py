@@ -1,22 +1,24 @@
-"""An owner's part in a comparison: it sums up its partitions, and promises new ballots for them.
+"""Summaries of an owner's partitions, which the holder of a read lease compares with its own.
 
-Equal records do not prove that an atomic value is decided. Repair may have copied it, while the
-proposal of a coordinator that has crashed is still on its way, under a higher ballot. A partition
-is *fenced* against that if all owners have promised one ballot, and its coordinator still uses it:
-that one has all its proposals in its own store.
+The holder may read a branch of a Merkle tree from its own store if all owners have the same hash
+for it. A branch is *busy*, and equals no other, while a write or a recall of lent copies is under
+way in it, or while this owner would answer no Paxos Prepare for its partition.
 
-Rules:
-    - A branch with a write or a recall under way is *busy*, and equals no other.
-    - So are all branches of a partition for which this owner would answer no claim.
-    - Only the coordinator of a partition takes a ballot, so a comparison outbids nobody.
+Equal records do not prove that an atomic value is chosen. Repair may have copied it, while the
+Accept of a proposer that has crashed is still on its way, under a higher ballot. A partition is
+*fenced* against that if all owners have promised one ballot, and its proposer still uses it: that
+one has all its proposals in its own store.
+
+To fence a partition, the holder sends ``TakeBallots`` to its coordinator, which sends
+``PromiseBallots`` to the other owners. Only the coordinator takes a ballot, so a comparison
+preempts no proposer.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from itertools import chain
 
-from dynamokv.protocol.base.effects import Effect, PromisesStored, Send, Write
+from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
@@ -53,14 +55,13 @@ def summary_of(state: NodeState, id: int, partitions: list[int]) -> StoreSummary
 def _promise(state: NodeState, partition: int) -> tuple[bytes, int]:
     """The promised ballot, unless it is of an earlier version, whose requests are refused
     anyway."""
-    assert state.ring.topology is not None
-    ballots, version = state.ballots, state.ring.topology.versions[partition]
-    ballot = ballots.promised_in(partition, version)
-    if ballot[:8] < version.to_bytes(8):
+    ballot = state.acceptor.promised(partition)
+    if ballot[:8] < state.ring.record.versions[partition].to_bytes(8):
         return b"", Promised.IN_USE
-    if ballot != ballots.stored.get(partition):
+    if ballot != state.acceptor.durable.get(partition):
         return ballot, Promised.IN_MEMORY
-    return ballot, Promised.IN_USE if ballots.is_own(partition, ballot) else Promised.DURABLE
+    is_in_use = state.proposer.is_using(partition, ballot)
+    return ballot, Promised.IN_USE if is_in_use else Promised.DURABLE
 
 
 def is_fenced(summaries: list[StoreSummary], at: int) -> bool:
@@ -90,36 +91,20 @@ def take_ballots(state: NodeState, peer: bytes, message: TakeBallots) -> list[Ef
     """Have all owners promise an own ballot that is not below the given one."""
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
-    assert state.ring.topology is not None
     own, shared = dict[int, bytes](), dict[NodeId, dict[int, bytes]]()
     for partition, highest in zip(message.partitions, message.ballots, strict=True):
-        state.ballots.give_up(partition, highest)
-        own[partition] = state.ballots.own(
-            partition, state.ring.topology.versions[partition], state.dots.actor
-        )
+        state.proposer.on_rival(partition, highest)
+        own[partition] = state.proposer.ballot(partition)
         for owner in state.ring.other_owners(partition):
             shared.setdefault(owner, {})[partition] = own[partition]
     asked = [
         Send(it, PromiseBallots(state.ring.epoch, [*of], [*of.values()]))
         for it, of in shared.items()
     ]
-    return [*_store(state, own.items()), *asked]
+    return [*state.acceptor.promise_all(own.items()), *asked]
 
 
 def promise_ballots(state: NodeState, peer: bytes, message: PromiseBallots) -> list[Effect]:
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
-    return _store(state, zip(message.partitions, message.ballots, strict=True))
-
-
-def _store(state: NodeState, ballots: Iterable[tuple[int, bytes]]) -> list[Effect]:
-    assert state.ring.topology is not None
-    versions, promised_in = state.ring.topology.versions, state.ballots.promised_in
-    new = {it: ballot for it, ballot in ballots if ballot >= promised_in(it, versions[it])}
-    rows = [row for it in new.items() for row in state.ballots.promise(*it)]
-    return [Write(state.reader.stage(rows), PromisesStored(new))] if rows else []
-
-
-def on_promises_stored(state: NodeState, event: PromisesStored) -> list[Effect]:
-    state.ballots.stored.update(event.ballots)
-    return []
+    return state.acceptor.promise_all(zip(message.partitions, message.ballots, strict=True))

@@ -1,151 +1,86 @@
-"""An owner's part in atomic keys: answers claims and proposals of a coordinator, this node among
-them."""
+"""The Paxos acceptor of atomic keys: the ballots that this member has promised.
+
+A promise covers all keys of a partition, and is stored in one row. Accepted values are not kept
+here: they are ordinary records, which ``acceptor_requests.py`` reads and writes.
+
+A ballot is (version of the partition, counter, proposer), encoded so that ballots compare as bytes.
+The version rises when the owners of the partition change.
+
+Paxos assumes that an acceptor forgets nothing. A member that may have lost a promise or an accepted
+value therefore refuses all ballots that may have been used so far. That forces every proposer to
+take a new ballot and to run Prepare again, which finds what was chosen.
+"""
 
 from __future__ import annotations
 
-from functools import partial
-from operator import lt
-from typing import Final
+from collections.abc import Iterable
 
 from dynamokv.errors import StorageError
-from dynamokv.ports import Row
-from dynamokv.protocol.base.effects import Effect, PromiseStored, Send, Write, refuse
-from dynamokv.protocol.extensions.paxos.lock_timers import LockTimers, ttl_ms_of
-from dynamokv.protocol.membership.request_gate import catch_up_soon
-from dynamokv.protocol.node_state import Answered, NodeState
-from dynamokv.protocol.replica import eligibility
-from dynamokv.protocol.replica.requests import DISK_REFUSED, serve_replicate, supersede
-from dynamokv.wire.messages import CALL, DigestMatch, Message, Refused, RefusedReason, Replicate
-from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, PrepareAll, Promise
-from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import is_lock_row, partition_of
-from dynamokv.wire.stored.registers import latest
-
-_new: Final = tuple.__new__
-
-DIFFERS: Final = "this owner has promised another Paxos ballot, or holds another record"
-DAMAGED: Final = (
-    "this owner's copy of the partition is damaged, and waits for repair from the other owners"
-)
+from dynamokv.ports import Reader, Row
+from dynamokv.protocol.base.effects import Effect, PromisesStored, Write
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.wire.messages.atomic import highest_ballot
+from dynamokv.wire.stored.keys import BALLOTS, END_OF_BALLOTS, ballot_row, partition_of
 
 
-def promised_for(state: NodeState, key: bytes) -> bytes:
-    """The ballot below which this node refuses requests for a key."""
-    assert state.ring.topology is not None
-    partition = key[0] << 8 | key[1]  # ``partition_of``, inlined: each owner does it for each write
-    return state.ballots.promised_in(partition, state.ring.topology.versions[partition])
+class Acceptor:
+    """The promises of one member.
 
+    Attributes:
+        durable: by partition, the highest promised ballot that is on the disk.
+        refused_counter: after a possible loss, all ballots up to this counter are refused; else 0.
+    """
 
-def awaits_repair(state: NodeState, key: bytes, use: eligibility.Use = eligibility.PROMISE) -> bool:
-    """Whether this node's copy of a key is not fit for this use. If it is damaged, the repair
-    begins now, unless it has."""
-    unfit = state.health.why_not(use, map(partition_of, (key,)))
-    if unfit is None:
-        return False
-    # Without a tree, the builder finds the damage, unless its quarantine is just being lifted.
-    if unfit is eligibility.DAMAGED and partition_of(key) in state.trees.by_partition:
-        state.health.on_failed_read([partition_of(key)])
-    return True
+    def __init__(self, reader: Reader, ring: RingMap) -> None:
+        self._reader, self._ring = reader, ring
+        self._promised: dict[int, bytes] = {}
+        self.durable: dict[int, bytes] = {}
+        self.refused_counter = 0
 
-
-def serve_prepare(state: NodeState, peer: bytes, message: Prepare) -> list[Effect]:
-    """Promise the ballot, and show the record, when both are durable."""
-    key = message.keys[0]
-    promised = promised_for(state, key)
-    if message.ballot < promised:
-        return [Send(peer, Nack(message.id, promised))]
-    if awaits_repair(state, key):
-        return refuse(peer, message.id, RefusedReason.STORAGE, DAMAGED)
-    try:
-        record, durable = state.reader.newest(key), state.reader.visible(key)
-    except StorageError as error:
-        state.health.on_failed_read([partition_of(key)])
-        return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
-    rows: list[Row] = list(state.ballots.promise(partition_of(key), message.ballot))
-    if record is not None and record != durable:
-        rows.append((key, record))
-    answer: Message = Promise(message.id, [record or records.ABSENT])
-    if message.digests == [records.digest(record)]:
-        answer = DigestMatch(message.id)
-    if not rows:
-        return [Send(peer, answer)]
-    stored = PromiseStored(peer, partition_of(key), message.ballot, answer)
-    failed = Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True)
-    return [Write(state.reader.stage(rows), stored, stored._replace(ballot=b"", answer=failed))]
-
-
-def serve_accept(
-    timers: LockTimers, state: NodeState, peer: bytes, message: Accept
-) -> list[Effect]:
-    """Store the record, unless a higher ballot is promised."""
-    id, _, _, ballot, keys, found = message
-    promised = promised_for(state, keys[0])
-    if ballot < promised:
-        catch_up_soon(state, message)
-        return [Send(peer, Nack(id, promised))]
-    if state.health.memory_full or is_lock_row(keys[0]):
-        return _accept(timers, state, peer, message)
-    return supersede(state, peer, id, keys, found, CALL) or _accept(timers, state, peer, message)
-
-
-def agrees(state: NodeState, message: PrepareAll) -> bool:
-    """Whether these ballots are promised, and these are the records, all of it durable."""
-    assert state.ring.topology is not None
-    versions, promised_in = state.ring.topology.versions, state.ballots.promised_in
-    stored, visible, digest = state.ballots.stored, state.reader.visible, records.digest
-    if len(message.digests) != len(message.keys):
-        return False
-    for ballot, key, expected in zip(message.ballots, message.keys, message.digests, strict=True):
-        partition = partition_of(key)
-        if stored.get(partition) != ballot or promised_in(partition, versions[partition]) != ballot:
-            return False
+    def load(self, unused_counter: int, *, is_intact: bool) -> None:
+        """Read the promises of earlier runs. ``is_intact``: the store has lost nothing since."""
+        rows = self._reader.scan(BALLOTS, END_OF_BALLOTS)
         try:
-            if awaits_repair(state, key) or digest(visible(key) or records.ABSENT) != expected:
-                return False
+            for key, ballot in rows:
+                self._promised[partition_of(key.removeprefix(BALLOTS))] = ballot
         except StorageError:
-            return False
-    return True
+            is_intact = False
+        self.durable = dict(self._promised)
+        if not is_intact:
+            self.on_data_loss(unused_counter)
 
+    def on_data_loss(self, unused_counter: int) -> None:
+        """Refuse all ballots so far. ``unused_counter`` is above the counter of each: callers take
+        it from the hybrid clock."""
+        self.refused_counter = max(self.refused_counter, unused_counter)
 
-def serve_prepare_all(state: NodeState, peer: bytes, message: PrepareAll) -> list[Effect]:
-    """Confirm what the coordinator believes, or refuse it as a whole."""
-    if agrees(state, message):
-        return [Send(peer, DigestMatch(message.id))]
-    return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
+    def promised(self, partition: int) -> bytes:
+        """The ballot below which requests for a partition are refused; ``b""`` if none is."""
+        promised = self._promised.get(partition, b"")
+        if not self.refused_counter:
+            return promised
+        version = self._ring.record.versions[partition]
+        return max(promised, highest_ballot(version, self.refused_counter))
 
+    def promise(self, partition: int, ballot: bytes) -> list[Row]:
+        """Refuse lower ballots from now on. Returns the row that has to be durable before a
+        proposer is told so; none if it is durable already."""
+        self._promised[partition] = max(ballot, self._promised.get(partition, b""))
+        return [] if self.durable.get(partition) == ballot else [(ballot_row(partition), ballot)]
 
-def serve_accept_all(
-    timers: LockTimers, state: NodeState, peer: bytes, message: AcceptAll
-) -> list[Effect]:
-    """Store the records, unless a higher ballot is promised for any of them."""
-    if any(map(lt, message.ballots, map(partial(promised_for, state), message.keys))):
-        catch_up_soon(state, message)
-        return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
-    return _accept(timers, state, peer, message)
+    def promise_all(self, ballots: Iterable[tuple[int, bytes]]) -> list[Effect]:
+        """Promise and store the ballots of several partitions, except those that are too low.
+        Nobody gets an answer: read leases, which need this, ask later what is durable."""
+        new = {it: ballot for it, ballot in ballots if ballot >= self.promised(it)}
+        rows = [row for it, ballot in new.items() for row in self.promise(it, ballot)]
+        return [Write(self._reader.stage(rows), PromisesStored(new))] if rows else []
 
+    def on_stored(self, ballots: dict[int, bytes]) -> list[Effect]:
+        """Note that the promises of these ballots, by partition, have reached the disk."""
+        self.durable.update(ballots)
+        return []
 
-def _accept(
-    timers: LockTimers, state: NodeState, peer: bytes, message: Accept | AcceptAll
-) -> list[Effect]:
-    """Store the records. Time the leases among them, because this node may coordinate them next."""
-    id, epoch, budget_ms, _, keys, found = message
-    effects = serve_replicate(
-        state, peer, _new(Replicate, (id, epoch, budget_ms, keys, found, CALL))
-    )
-    # Records that are written are valid.
-    if effects and type(effects[0]) is Write:
-        for key, record in effects[0].rows:
-            if is_lock_row(key) and (register := latest(record or records.ABSENT)) is not None:
-                timers.start(key, register, ttl_ms_of(register))
-    else:
-        catch_up_soon(state, message)
-    return effects
-
-
-def on_promise_stored(state: NodeState, event: PromiseStored, on_own: Answered) -> list[Effect]:
-    """Answer a claim whose promise is durable; ``on_own`` handles the answer to this node."""
-    if event.ballot:
-        state.ballots.stored[event.partition] = event.ballot
-    if event.peer == state.node_id:
-        return on_own(event.peer, event.answer)
-    return [Send(event.peer, event.answer)]
+    def rows(self) -> list[Row]:
+        """The rows of all partitions. They include ``refused_counter``, so a later run that trusts
+        its disk refuses all that this run refuses."""
+        return [(ballot_row(it), self.promised(it) or None) for it in range(len(self._ring.owners))]

@@ -1,19 +1,12 @@
 """The CASPaxos change function: the effect of a request on an atomic key, and its result.
 
-A pure function of the register, the request and the time.
+It is a pure function of the request, the time and the *register*, which is the state of the key.
+A request reads, writes (an empty content deletes), increments, or touches (sets the expiry).
 
-Rules:
-    - Requests are idempotent. The register remembers the last ones by their tokens, and a
-      repeated one gets the outcome of the first.
-    - A repeated request that is not among them is uncertain if one as young as itself was crowded
-      out. A token carries the time at which its request began, and the register keeps the latest
-      such time that it has dropped. So wrong clocks can make a request uncertain, but never apply
-      a repetition twice; ``late_attempts.py`` guards first attempts.
-      A token without a time counts as ``KEPT_MS`` old.
-    - A request that was repeated, and does nothing, is remembered as well. Its first attempt may
-      still be on its way, and find that it fits by then.
-    - An expired value counts as none. Before a caller is told that, it has to be decided. So the
-      decision has a register without a value.
+Writes are idempotent. Each has a *token*, a unique id with the time at which it began, and a retry
+is marked by ``again``. The register keeps the tokens and results of its last writes, and in
+``crowded_ms`` the latest time of any token that it has dropped. Wrong clocks can so make the result
+of a retry unknown, but never apply it twice.
 """
 
 from __future__ import annotations
@@ -36,7 +29,7 @@ REFUSED: Final = -atomic.INTEGER_MAX - 1
 KEPT_MS: Final = 60_000
 """How long a register remembers a request."""
 
-_HARMLESS: Final = (READ, TOUCH)
+_IDEMPOTENT: Final = (READ, TOUCH)
 """Requests that may be applied twice."""
 
 _NOTHING: Final = Register(b"", 0, 0, 0, b"", b"")
@@ -69,6 +62,12 @@ class Uncertain(Exception):
     """This repeated request may have been applied before."""
 
 
+def read(found: Register | None, wall_ms: int) -> Outcome | None:
+    """The result of a read; ``None`` if the value has expired, which has to be written first."""
+    held = found or _NOTHING
+    return None if 0 < held.expires_ms <= wall_ms else _shown(held, applied=bool(held.content))
+
+
 def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms: int) -> Decision:
     """The decision about a request.
 
@@ -80,38 +79,41 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
         ValueError: the request does not fit the value. The text says why.
         Uncertain: it may have been applied before.
     """
-    held, unchanged, action = found or _NOTHING, None, request.action
-    if action not in _HARMLESS:
+    # ``rewritten`` is what has to be stored even if the request makes no new version.
+    held, rewritten, action = found or _NOTHING, None, request.action
+    if action not in _IDEMPOTENT:
         before = held.outcome_of(request.token)
-        if before is not None:
+        if before is not None:  # a retry gets the result of the first attempt
             return Decision(_repeated(held, request, *before))
         if request.again and _began_ms(request, wall_ms) <= held.crowded_ms:
-            raise Uncertain
+            raise Uncertain  # its token may have been among the dropped ones
     if held.expires_ms and held.expires_ms <= wall_ms:
-        # Without a value, what is written ends the expired one for every clock.
-        held = unchanged = held._replace(content=b"", expires_ms=0)
+        # Clocks differ, so an expiry is written before a caller sees it. Then it holds for all.
+        held = rewritten = held._replace(content=b"", expires_ms=0)
     expires_ms = wall_ms + request.ttl_ms if request.ttl_ms else 0
-    if action in _HARMLESS:
+    if action in _IDEMPOTENT:
         if action == TOUCH and held.content:
-            # The caller has to extend the parts of a large entry before its head.
+            # A large value is stored in parts, which this key (their head) lists. The caller has to
+            # extend those first, and shows by the expected version that it has.
             if held.content.startswith(HEAD_KINDS) and not _fits(request, held):
                 return Decision(_shown(held, applied=False))
-            held = unchanged = held._replace(expires_ms=expires_ms)
-        return _new(Decision, (_shown(held, applied=bool(held.content)), unchanged))
+            held = rewritten = held._replace(expires_ms=expires_ms)
+        return _new(Decision, (_shown(held, applied=bool(held.content)), rewritten))
     content, number, oldest = request.content, 0, time_at(wall_ms - KEPT_MS)
     if not _fits(request, held):
         if request.again:
+            # Remember the refusal. The first attempt may still arrive, and fit by then.
             crowded_ms, applied = held.requests_with(
                 request.token, version, REFUSED, oldest, REQUESTS_KEPT
             )
-            unchanged = held._replace(crowded_ms=crowded_ms, applied=applied)
-        return Decision(_shown(held, applied=False), unchanged)
+            rewritten = held._replace(crowded_ms=crowded_ms, applied=applied)
+        return Decision(_shown(held, applied=False), rewritten)
     if action == INCREMENT:
         try:
             number = _incremented(held.content, content)
         except ValueError:
             if request.again:
-                raise Uncertain from None
+                raise Uncertain from None  # the first attempt may still arrive, and succeed
             raise
         content = atomic.integer(number)
     if request.keeps_expiry and held.content:
@@ -126,15 +128,16 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
 def may_be_forgotten(
     register: Register, request: AtomicRequest, until_ms: int, wall_ms: int
 ) -> bool:
-    """Whether a write began by ``until_ms``, and may have been applied and crowded out."""
+    """Whether a write began by ``until_ms``, and may have been applied and then dropped."""
     return (
-        request.action not in _HARMLESS
+        request.action not in _IDEMPOTENT
         and _began_ms(request, wall_ms) <= min(until_ms, register.crowded_ms)
         and register.outcome_of(request.token) is None
     )
 
 
 def _began_ms(request: AtomicRequest, wall_ms: int) -> int:
+    """When a request began. One whose token has no time counts as ``KEPT_MS`` old."""
     return atomic.date_of(request.token) or max(0, wall_ms - KEPT_MS) + 1
 
 

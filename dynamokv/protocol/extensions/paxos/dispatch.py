@@ -15,27 +15,16 @@ from dynamokv.protocol.base.effects import LOCAL, Effect, Origin
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.leases.replies import only_reads
-from dynamokv.protocol.extensions.paxos.acceptor import (
-    awaits_repair,
-    serve_accept,
-    serve_accept_all,
-    serve_prepare,
-    serve_prepare_all,
-)
+from dynamokv.protocol.extensions.paxos import acceptor_requests as acceptor
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
-from dynamokv.protocol.extensions.paxos.operation import AtomicOp, AtomicState, first_up
+from dynamokv.protocol.extensions.paxos.operation import AtomicOp
 from dynamokv.protocol.extensions.paxos.reads import AtomicReadsOp
+from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.membership.request_gate import Handler
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.ring.record import replicas_of
-from dynamokv.wire.messages.atomic import (
-    Accept,
-    AcceptAll,
-    AtomicBatch,
-    Prepare,
-    PrepareAll,
-)
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, AtomicBatch, Prepare, PrepareAll
 from dynamokv.wire.schema import Trait, having
 
 _Submit = Callable[[Origin, Any], "list[Effect] | None"]
@@ -49,29 +38,30 @@ SEEN_MAX: Final = 4096
 
 def _leads(state: NodeState, name: bytes) -> bool:
     """Whether this node is the owner that coordinates a key, and can do so."""
-    is_first = first_up(state, name) == state.node_id
-    return is_first and not awaits_repair(state, state.ring.locate(name)[0], eligibility.PROPOSE)
+    is_first = state.proposer.coordinator_of(name) == state.node_id
+    key, _ = state.ring.locate(name)
+    return is_first and not acceptor.awaits_repair(state, key, eligibility.PROPOSE)
 
 
 def passes_on(state: NodeState, sender: bytes, name: bytes) -> bool:
     """Whether this node serves a peer's request as one of its own. A peer without a copy sends
     it to its nearest owner if the coordinator is far away."""
     _, owners = state.ring.locate(name)
-    is_far = first_up(state, name) in state.round_trips.distances
+    is_far = state.proposer.coordinator_of(name) in state.round_trips.distances
     return is_far and state.node_id in owners and sender not in replicas_of(owners)
 
 
 class AtomicCoordinator:
     """Begins the requests for atomic keys of one node."""
 
-    def __init__(self, pending: PendingRequests[NodeState], atomic: AtomicState) -> None:
-        self._state, self._pending, self.atomic = pending.state, pending, atomic
+    def __init__(self, pending: PendingRequests[NodeState], updater: RegisterUpdater) -> None:
+        self._state, self._pending, self.updater = pending.state, pending, updater
         # What a coordinator asks the owners, and how they serve it.
         self.questions: dict[type[Any], Handler] = {
-            Prepare: serve_prepare,
-            PrepareAll: serve_prepare_all,
-            Accept: partial(serve_accept, atomic.lock_timers),
-            AcceptAll: partial(serve_accept_all, atomic.lock_timers),
+            Prepare: acceptor.serve_prepare,
+            PrepareAll: acceptor.serve_prepare_all,
+            Accept: partial(acceptor.serve_accept, updater.lock_timers),
+            AcceptAll: partial(acceptor.serve_accept_all, updater.lock_timers),
         }
         # By sender, id and version. When the first set is full, it takes the place of the second.
         self._seen: tuple[set[tuple[bytes, int, int]], ...] = (set(), set())
@@ -99,14 +89,14 @@ class AtomicCoordinator:
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:
                 return effects
         now = state.clock.monotonic()
-        return pending.start(kind(state.new_id(), origin, request, now, self.atomic), now)
+        return pending.start(kind(state.new_id(), origin, request, now, self.updater), now)
 
     def _pass_on(self, origin: Origin, request: Any, submit: _Submit | None) -> list[Effect]:
         """Serve a peer's request as one of the application, because its coordinator is far."""
         state, pending = self._state, self._pending
         if only_reads(request):
             now = state.clock.monotonic()
-            reads = AtomicReadsOp(state.new_id(), origin, request, now, self.atomic)
+            reads = AtomicReadsOp(state.new_id(), origin, request, now, self.updater)
             return pending.start(reads, now)
         submitted = submit(origin, request) if submit else None
         return submitted or pending.forward(origin, request)

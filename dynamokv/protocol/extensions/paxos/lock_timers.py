@@ -1,17 +1,11 @@
 """Lock timers: when the lease of a lock or an election expires, by this node's own clock.
 
-Other values expire at a wall time set by one coordinator, which another may compare with its own
-clock. A lease that ended early for that reason would have two holders. So each owner counts the
-``ttl`` on its monotonic clock, from the moment when it first sees a renewal. The holder counts from
-before it asked, so its time always ends first.
+A lock is an atomic key, whose *register* (its stored state) has the ``ttl`` of the lease as its
+value. Other values expire at a wall time set by one Paxos proposer, which the next one compares
+with its own clock. A lease that ended early for that reason would have two holders.
 
-Rules:
-    - The value of a lease is its ``ttl`` in milliseconds. The coordinator writes it, whatever the
-      holder sent. Earlier releases stored 1, and such a lease ends at its wall time.
-    - A node without a timer for a lease counts the whole ``ttl`` from now. It has restarted, missed
-      the renewal, or dropped the timer. Only the sole owner of a partition trusts the stored time,
-      which is of its own clock. Otherwise a short-lived program would never see the lease end.
-    - Collection ends a lease as well, so it has to wait for the slowest clock (``kept_until_ms``).
+So each replica counts the ``ttl`` on its monotonic clock, from the moment when it first sees a
+renewal. The holder counts from before it asked, so its time always ends first.
 """
 
 from __future__ import annotations
@@ -34,7 +28,7 @@ TIMERS_MAX: Final = 65_536
 """Timers that a node keeps, at about 300 bytes each. A released lease needs none."""
 
 _UNTIMED_MS: Final = 1
-"""The value of the leases of earlier releases."""
+"""The value of the leases of earlier releases. Such a lease ends at its wall time."""
 
 
 class _Timer(NamedTuple):
@@ -46,7 +40,7 @@ class _Timer(NamedTuple):
 
 
 def with_ttl_as_value(request: AtomicRequest) -> AtomicRequest:
-    """A request for a lease, as the coordinator carries it out."""
+    """A request for a lease, with its ``ttl`` in milliseconds in place of the value sent."""
     if request.action == Action.WRITE and request.content and request.ttl_ms:
         return request._replace(content=atomic.integer(request.ttl_ms))
     return request
@@ -64,7 +58,8 @@ def ttl_ms_of(register: Register) -> int:
 def kept_until_ms(register: Register, time: int, drift_max_ms: int) -> int:
     """The earliest horizon at which a lease that is written at this hybrid time may be collected.
 
-    Every member agrees to a horizon, also this one, if it is at most ``drift_max_ms`` ahead of its
+    The *horizon* is the time up to which expired records are removed, which ends a lease too.
+    Every member has to agree to it, and does so only if it is at most ``drift_max_ms`` ahead of its
     clock. So the ``ttl`` has passed here by then.
     """
     return max(register.expires_ms, wall_ms_of(time) + ttl_ms_of(register)) + drift_max_ms
@@ -86,9 +81,9 @@ class LockTimers:
 
     def start(self, key: bytes, register: Register, left_ms: int) -> None:
         """Let a lease end after ``left_ms``, unless the timer of this renewal runs already."""
-        if self._find(key, register) is not None:
-            return
         timers = self._timers
+        if key in timers and timers[key][:2] == (register.version, register.expires_ms):
+            return
         timers.pop(key, None)
         if ttl_ms_of(register):
             now = self._clock.monotonic()
@@ -104,6 +99,9 @@ class LockTimers:
         ttl_ms = ttl_ms_of(register)
         if not ttl_ms:
             return register
+        # A node without a timer has restarted, missed the renewal, or dropped the timer. It counts
+        # the whole ``ttl`` from now. Only a sole writer trusts the stored time, which is of its own
+        # clock. Otherwise a short-lived program would never see the lease end.
         self.start(key, register, min(ttl_ms, register.expires_ms - wall_ms) if own else ttl_ms)
         left_ms = ceil((self._timers[key].deadline - self._clock.monotonic()) * 1000)
         return register._replace(expires_ms=wall_ms + max(0, left_ms))
@@ -115,9 +113,3 @@ class LockTimers:
             with suppress(StorageError):
                 if timer.deadline < now and self._read(key) is None:
                     del self._timers[key]
-
-    def _find(self, key: bytes, register: Register) -> _Timer | None:
-        timer = self._timers.get(key)
-        if timer is not None and timer[:2] == (register.version, register.expires_ms):
-            return timer
-        return None

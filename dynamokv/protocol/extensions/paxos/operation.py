@@ -1,476 +1,270 @@
-"""CASPaxos at the coordinator: runs the claim and the proposal of one request for an atomic key.
+"""One request for an atomic key, run by the proposer as a round of CASPaxos.
 
-The docstring of the package has the rules. ``AtomicSteps`` asks the owners and counts their
-answers; batches (``batch.py``) use it too.
+::
+
+    start -> _prepare -> _on_promised -> _decide -> _accept -> _on_accepted
+                  a Nack in either phase -> _back_off -> start
+
+A write skips the Prepare if this member knows that it has the latest value. A request that changes
+nothing skips the Accept if the Prepare shows that the value is chosen.
+
+The *owners* of the key are the acceptors, this member among them. Each stores a *record*, which
+holds the *register*: the value, its ballot, and the ids (*tokens*) of the last requests. The base
+class sends the messages and counts the answers. A failure with ``REGROUP`` tells the sender to
+route the request again.
 """
 
 from __future__ import annotations
 
-from itertools import filterfalse
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
-from dynamokv.protocol.base.cleared import emptied
-from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin, Send, answer
-from dynamokv.protocol.coordinator.new_versions import with_floor
-from dynamokv.protocol.coordinator.quorum import QuorumOperation, QuorumResult, quorum_of
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.coordinator.quorum import LOST
 from dynamokv.protocol.coordinator.retries import MAYBE_APPLIED
-from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
-from dynamokv.protocol.extensions.paxos import lock_timers
-from dynamokv.protocol.extensions.paxos.acceptor import awaits_repair, promised_for, serve_prepare
-from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain, decide, may_be_forgotten
-from dynamokv.protocol.extensions.paxos.late_attempts import LateAttempts
-from dynamokv.protocol.extensions.paxos.lookahead import Lookahead
-from dynamokv.protocol.extensions.paxos.partition_prepare import PartitionPrepares
+from dynamokv.protocol.extensions.paxos.acceptor_requests import awaits_repair, serve_prepare
+from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain, read
+from dynamokv.protocol.extensions.paxos.round import PaxosRound, RoundStage
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.horizons import KeptOut, has_ended
-from dynamokv.types import Consistency, NodeId
-from dynamokv.wire.messages import FailedCode, Message
-from dynamokv.wire.messages.atomic import (
-    READ,
-    Accept,
-    AtomicDone,
-    AtomicRequest,
-    Nack,
-    Prepare,
-    Promise,
-)
+from dynamokv.types import NodeId
+from dynamokv.wire.messages import AtomicDone, FailedCode, Message
+from dynamokv.wire.messages.atomic import READ, Accept, AtomicRequest, Nack, Prepare, Promise
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.schema import is_repeated_write, is_write
+from dynamokv.wire.schema import is_repeated_write
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
-from dynamokv.wire.stored.record import ENTRY_COUNT, SHORT
 from dynamokv.wire.stored.registers import Register, latest
 
-_new: Final = tuple.__new__
-
-
-def own_ballot(state: NodeState, key: bytes) -> bytes:
-    """The ballot under which this node coordinates requests for a key."""
-    assert state.ring.topology is not None
-    partition = key[0] << 8 | key[1]  # ``partition_of``, inlined: each write comes here
-    return state.ballots.own(partition, state.ring.topology.versions[partition], state.dots.actor)
-
-
-class AtomicState:
-    """What one member keeps in memory for atomic keys. Its durable ballots are in ``NodeState``."""
-
-    def __init__(self, state: NodeState) -> None:
-        self.clock = state.clock
-        self.partitions = PartitionPrepares(state)
-        self.lookahead = Lookahead(state, self.partitions)
-        self.lock_timers = lock_timers.LockTimers(state.clock, state.reader.newest)
-        self.late_attempts = LateAttempts()
-
-
-class AtomicSteps(QuorumOperation):
-    """The steps of one operation.
-
-    Attributes:
-        quorum: of the present step.
-        spare: claims for owners that are not needed as long as the others answer.
-        proposed: something was proposed, so the operation may take effect.
-    """
-
-    is_light = True
-    proposed = False
-
-    def __init__(
-        self, id: int, origin: Origin, request: Any, now: float, atomic: AtomicState
-    ) -> None:
-        super().__init__(id, origin, request, now)
-        self._atomic = atomic
-        self.spare: list[Send] = []
-
-    def _begin(self, state: NodeState, owners: tuple[NodeId, ...]) -> list[NodeId]:
-        """Begin a step: no earlier answer counts for it. Returns the other owners that can be
-        asked."""
-        if self.quorum.owners:
-            self.id = state.new_id()
-        self.spare = []
-        self.quorum = quorum = quorum_of(state, Consistency.QUORUM, owners)
-        others = []
-        for owner in quorum.owners:
-            if owner == state.node_id:
-                continue
-            if why_not := state.why_not(owner):
-                quorum.leave_out(owner, why_not)
-            else:
-                others.append(owner)
-        return others
-
-    def _ask_others(self) -> list[Effect]:
-        """Send the claim to the owners that were not needed so far."""
-        claims, self.spare = self.spare, []
-        return [*claims]
-
-    def _survey(self, state: NodeState, key: bytes, ballot: bytes, record: bytes) -> list[Effect]:
-        """The claim of a write has its majority: spare later writes their claims. A survey reads
-        the whole partition, which pays if keys are being created, or if claims are slow."""
-        atomic, majority, distances = self._atomic, self.quorum.yes, state.round_trips.distances
-        if distances and not distances.keys().isdisjoint(majority):
-            return atomic.partitions.begin(key, ballot, majority) + atomic.lookahead.begin()
-        return [] if record else atomic.partitions.begin(key, ballot, majority)
-
-    def _answer(
-        self, state: NodeState, done: Message, shown: dict[bytes, bytes], *, is_covered: bool
-    ) -> list[Effect]:
-        """Answer once the holders of read leases have these records. ``is_covered``: an owner that
-        has agreed to the present step has them all."""
-        self.done = True
-        keys = [*filterfalse(is_lock_row, shown)]
-        quorum, asked = self.quorum, self.quorum.owners
-        if quorum.failed or self.spare:
-            unasked = [*quorum.failed, *[claim.peer for claim in self.spare]]
-            asked = [owner for owner in asked if owner not in unasked]
-        yes, asked = (quorum.yes, asked) if is_covered else ((state.node_id,), ())
-        found = [*map(shown.__getitem__, keys)]
-        reads = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
-        return acknowledge(
-            state, self, done, AcknowledgedRecords(keys, found, yes, asked, reads, self.proposed)
-        )
-
-
 RIVAL_SECONDS: Final = 0.02
-"""Two coordinators that outbid each other wait for a random part of this time. Two round trips to
-the farthest owner are added, which the other one needs for its claim and its proposal."""
-
+"""Competing proposers back off for a random part of this time. Two round trips to the farthest
+owner are added, which the rival needs for its Prepare and its Accept."""
 
 ALL_OWNERS_SECONDS: Final = 0.05
 """How long a read waits for all owners, before it proposes the value to a majority instead."""
 
-
-def first_up(state: NodeState, name: bytes) -> NodeId | None:
-    """The owner that coordinates the requests for an atomic key. A full disk comes last."""
-    return first_up_in(state, partition_of(state.ring.locate(name)[0]))
+UNREADABLE: Final = "the coordinator cannot read its copy of the key"
+_SEND_AGAIN: Final = "the request may be a delayed duplicate, and has to be sent again"
 
 
-def first_up_in(state: NodeState, partition: int) -> NodeId | None:
-    """``first_up`` for all keys of a partition."""
-    owners = state.ring.owners[partition]
-    if state.peers.full:
-        owners = tuple(sorted(owners, key=state.peers.full.__contains__))
-    return next(filter(state.peers.up.__contains__, owners), None)
+def reads_from_all(state: NodeState, key: bytes, register: Register | None, ballot: bytes) -> bool:
+    """Whether a read of an earlier ballot's value asks all owners. If all hold the value, no later
+    proposer can miss it, so the read needs no Accept.
 
-
-def settle(
-    state: NodeState,
-    atomic: AtomicState,
-    key: bytes,
-    record: bytes,
-    register: Register | None,
-    request: AtomicRequest,
-    ballot: bytes,
-) -> tuple[Outcome, bytes]:
-    """What comes of a request for a key with this record, and the record to propose for that;
-    nothing if the record stands as it is. Raises what ``decide`` raises."""
-    wall_ms, is_lock = state.clock.wall_ms(), is_lock_row(key)
-    if is_lock:
-        request = lock_timers.with_ttl_as_value(request)
-        if register is not None:
-            own = _is_sole_writer(state, key, register, ballot)
-            register = atomic.lock_timers.localize(key, register, wall_ms, own=own)
-    known = register is None or register.ballot == ballot
-    if state.ring.clears and register is not None and not known:
-        applied = register.outcome_of(request.token)
-        register = emptied(state.ring.clears, key, register, state.node_id, state.dots.actor)
-        if applied and not register.applied:
-            raise Uncertain
-    if request.action == READ and known:
-        outcome, change = decide(register, request, 0, wall_ms)
-        if change is None:
-            return outcome, b""
-    if not known:
-        state.hybrid.observe(max(records.context_of(record).values()), wall_ms)
-    time = state.hybrid.tick(wall_ms, records.time_of(record, state.dots.actor) if record else 0)
-    # A clock that is far behind does not follow the last version, but the next one must.
-    version = time if register is None or time > register.version else register.version + 1
-    outcome, change = decide(register, request, version, wall_ms)
-    if change is None:
-        if register is None or known:
-            return outcome, b""
-        change = register
-    if change.ballot != ballot:
-        change = _new(Register, (ballot, *change[1:]))
-    # Without a value, it is collected like a tombstone.
-    expires_ms = change.expires_ms if change.content else wall_ms
-    if is_lock:
-        atomic.lock_timers.start(key, change, change.expires_ms - wall_ms)
-        if change.expires_ms:
-            expires_ms = lock_timers.kept_until_ms(change, time, state.hybrid.drift_max_ms)
-    if expires_ms and version > time:
-        # Versions after its collection are above the horizon, and so above this one.
-        expires_ms = max(expires_ms, wall_ms_of(version) + 1)
-    written = records.encode_over(
-        record, state.dots.actor, time, change.encode(), tombstone=False, expires_ms=expires_ms
-    )
-    if written[ENTRY_COUNT] > SHORT:
-        written = with_floor(state, key, written)
-    return outcome, written
-
-
-def is_suspect(
-    atomic: AtomicState,
-    key: bytes,
-    register: Register | None,
-    request: AtomicRequest,
-    ballot: bytes,
-) -> bool:
-    """Whether a first attempt may have been applied already (``late_attempts.py``). It has to see
-    each register and request before ``settle`` does."""
-    if register is not None and register.ballot != ballot:
-        atomic.late_attempts.took_over(partition_of(key), register)
-    if request.again:
-        if request.action != READ:
-            atomic.late_attempts.saw_repetition(partition_of(key), request, atomic.clock.wall_ms())
-        return False
-    if register is None or not register.crowded_ms:
-        return False
-    until_ms = atomic.late_attempts.youngest_ms(partition_of(key))
-    if not until_ms:
-        return False
-    return may_be_forgotten(register, request, until_ms, atomic.clock.wall_ms())
-
-
-def may_stand(state: NodeState, key: bytes, register: Register | None, ballot: bytes) -> bool:
-    """Whether a read leaves a value of an earlier ballot as it is, if all owners hold it. Without
-    read leases it is better written again, because each later read would need all owners too."""
+    That pays only with read leases, under which later reads are local. Without them, each later
+    read would need all owners too.
+    """
     if register is None or register.ballot >= ballot or not state.settings.read_lease:
         return False
+    if state.ring.clears or is_lock_row(key):
+        return False  # a cleared cache or a lock's timer may have ended the stored value
     owners, lacks = state.ring.owners[partition_of(key)], state.features.lacks
-    are_fit = state.peers.up.issuperset(owners) and not any(
-        lacks(it, Feature.SUMMARIES) for it in owners
-    )
-    return are_fit and not (state.ring.clears or is_lock_row(key))
+    return all(it in state.peers.up and not lacks(it, Feature.SUMMARIES) for it in owners)
 
 
-def _is_sole_writer(state: NodeState, key: bytes, register: Register, ballot: bytes) -> bool:
-    """Whether this node is the only owner of a key, and was so when the register was written."""
-    return len(state.ring.owners[partition_of(key)]) == 1 and register.ballot[:8] == ballot[:8]
-
-
-class AtomicOp(AtomicSteps):
-    """One ``AtomicRequest``.
+class AtomicOp(PaxosRound):
+    """The round of one ``AtomicRequest``.
 
     Attributes:
-        key: the row of the key.
-        ballot: under which it claims and proposes.
-        record: what the other owners' records are compared with, or what is proposed.
-        found: the records of owners that hold something else.
-        outcome: what the caller is told when the proposal is accepted; None during a claim.
-        waits: another coordinator was faster; the request begins again at ``turn``.
-        awaits_all: until ``turn``, the claim of a read waits for all owners (``may_stand``).
+        key, partition: where the key is stored.
+        record: during the Prepare, this member's own; during the Accept, the proposal.
+        differing: the records in the Promises of owners that hold something else.
+        outcome: what the caller is told once the value is chosen.
     """
 
     request: AtomicRequest
+    outcome: Outcome
     key = ballot = record = b""
-    found: tuple[bytes, ...] = ()
-    outcome: Outcome | None = None
-    waits = awaits_all = False
+    differing: tuple[bytes, ...] = ()
+
+    def _restore(self, keys: list[bytes], sent: Prepare | Accept, own: Any) -> None:
+        self.key, self.partition, self.ballot = keys[0], partition_of(keys[0]), sent.ballot
+        if isinstance(sent, Accept):
+            self.record, self.outcome = sent.records[0], own[0]
+        else:
+            _, self.record, _ = own
 
     def start(self, state: NodeState) -> list[Effect]:
-        """Begin, or begin again under another topology or a higher ballot. What was proposed before
-        is recognised by its token."""
-        self.epoch, self.waits = state.ring.epoch, False
+        """Begin, or begin again under another topology or a higher ballot. If an earlier proposal
+        of this request was accepted, its token keeps it from being applied twice."""
         self.key, owners = state.ring.locate(self.request.names[0])
+        self.epoch, self.partition = state.ring.epoch, partition_of(self.key)
         if state.node_id not in owners:
             return self._end(FailedCode.REGROUP, "the key has other owners now")
-        ballot, self.ballot = self.ballot, own_ballot(state, self.key)
-        if self.proposed and ballot == self.ballot:
-            # This ballot may have applied it. After another one, ``is_suspect`` finds that out.
+        previous, self.ballot = self.ballot, state.proposer.ballot(self.partition)
+        if self.proposed and previous == self.ballot:
+            # It counts as a retry. Under a new ballot, ``is_suspect`` guards it instead.
             self.request = self.request._replace(again=True)
-        record = self._read(state)
-        if record is None:
-            return self._end(
-                FailedCode.UNAVAILABLE, "the coordinator cannot read its copy of the key"
-            )
+        if (record := self._read_own(state)) is None:
+            return self._end(FailedCode.UNAVAILABLE, UNREADABLE)
         register = latest(record)
-        is_read = self.request.action == READ
-        self.awaits_all = is_read and may_stand(state, self.key, register, self.ballot)
-        known = self._atomic.partitions.knows(self.key, self.ballot, record, register)
-        if known and not is_read:
-            return self._decide(state, record, register, sure=False)
-        return self._claim(state, record)
+        if self.request.action == READ:
+            if reads_from_all(state, self.key, register, self.ballot):
+                return self._prepare(state, record, RoundStage.AWAITING_ALL)
+        elif self._updater.partitions.is_prepared(self.key, self.ballot, record, register):
+            return self._decide(state, record, has_promises=False)
+        return self._prepare(state, record, RoundStage.PREPARING)
 
-    # --- what comes back --------------------------------------------------------------------------
+    def _read_own(self, state: NodeState) -> bytes | None:
+        """This member's record, ``b""`` for none; ``None`` if it cannot be read."""
+        if awaits_repair(state, self.key):
+            return None
+        try:
+            return state.reader.newest(self.key) or records.ABSENT
+        except StorageError:
+            state.health.on_failed_read([self.partition])
+            return None
+
+    # --- phase 1 ----------------------------------------------------------------------------------
+
+    def _prepare(self, state: NodeState, record: bytes, stage: RoundStage) -> list[Effect]:
+        """Ask the owners for a promise, and for their records if these differ from ``record``."""
+        self.record, self.differing = record, ()
+        self._enter(state, stage, state.ring.requested_owners(self.partition))
+        if self.quorum.result is LOST:
+            return self._end(*self.quorum.why_not(state))
+        message = Prepare(*self._head(state), self.ballot, [self.key], [records.digest(record)])
+        if stage is RoundStage.AWAITING_ALL:
+            effects = self._send_prepare(state, message, ALL_OWNERS_SECONDS, to_all=True)
+        else:
+            # All owners learn of a new ballot, because each needs it to serve reads. And the
+            # answer to a read would wait for the holders of read leases anyway.
+            is_new = state.acceptor.durable.get(self.partition) != self.ballot
+            to_all = is_new or bool(state.leases.granted and self.request.action == READ)
+            effects = self._send_prepare(state, message, state.load.hedging.delay, to_all=to_all)
+        # This member's own acceptor answers at once, or after a write.
+        for effect in serve_prepare(state, state.node_id, message):
+            effects += self.on_reply(state, *effect) if type(effect) is Send else [effect]
+        return effects
+
+    def _on_promised(self, state: NodeState) -> list[Effect]:
+        if self.epoch != state.ring.epoch and self.ballot != state.proposer.ballot(self.partition):
+            # The partition may have moved, and this member may have deleted its copy.
+            return self.start(state)
+        # Read again: other requests of this member may have written the key meanwhile.
+        if (record := self._read_own(state)) is None:
+            return self._fail(UNREADABLE)
+        if (
+            self.stage is RoundStage.AWAITING_ALL
+            and self._all_hold(record)
+            and not self.quorum.failed
+        ):
+            if len(self.quorum.yes) < len(self.quorum.owners):
+                return []
+            if outcome := read(latest(record), state.clock.wall_ms()):
+                self.outcome = outcome
+                return self._on_accepted(state)
+        ahead: list[Effect] = []
+        if self.request.action != READ:
+            ahead = self._updater.prepare_ahead(self.key, self.ballot, record, self.quorum.yes)
+        for other in filter(None, self.differing):
+            record = records.join_records(record or None, other)
+        return self._decide(state, record, has_promises=True) + ahead
+
+    def _all_hold(self, record: bytes) -> bool:
+        """Whether all owners that have promised so far have reported this record."""
+        return record == self.record and not self.differing
+
+    # --- the change -------------------------------------------------------------------------------
+
+    def _decide(self, state: NodeState, record: bytes, *, has_promises: bool) -> list[Effect]:
+        """Apply the request to the value with the highest ballot in ``record``. ``has_promises``:
+        that record includes what a majority has just reported."""
+        key, request, ballot, register = self.key, self.request, self.ballot, latest(record)
+        if register is not None and register.ballot > ballot:
+            return self._back_off(state, register.ballot)
+        if (late := self._updater.late_attempts).is_suspect(key, register, request, ballot):
+            # A retry may have overtaken this request, and the register has dropped its token.
+            if self.proposed:
+                return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
+            if not late.was_asked(request.token, ballot):
+                late.ask(request.token, ballot)
+                return self._end(FailedCode.REGROUP, _SEND_AGAIN)
+        try:
+            self.outcome, proposal = self._updater.apply(key, record, register, request, ballot)
+        except ValueError as error:
+            return self._end(FailedCode.USAGE, str(error))
+        except Uncertain:
+            return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
+        if proposal:
+            return self._accept(state, proposal)
+
+        # Nothing changes. The caller may see the value only if it is chosen, and still current.
+        if not has_promises:
+            return self._prepare(state, record, RoundStage.PREPARING)
+        done = AtomicDone(self.origin.id, *self.outcome)
+        if register is None or self._all_hold(record):
+            return self._answer(state, done, {key: self.record}, is_covered=self._all_hold(record))
+        if not register.content and has_ended(state.horizons, key, record) is KeptOut.OUTDATED:
+            # All owners had this delete. Those that have collected it would refuse an Accept.
+            return self._answer(state, done, {}, is_covered=False)
+        return self._accept(state, record)
+
+    # --- phase 2 ----------------------------------------------------------------------------------
+
+    def _accept(self, state: NodeState, record: bytes) -> list[Effect]:
+        if self.ballot != state.proposer.ballot(self.partition):
+            # The ballot has ended since the Prepare, as by a promise to a rival.
+            return self._back_off(state, state.acceptor.promised(self.partition))
+        self.record = record
+        self._enter(state, RoundStage.ACCEPTING, state.ring.requested_owners(self.partition))
+        return self._send_accept(
+            state, Accept(*self._head(state), self.ballot, [self.key], [record])
+        )
+
+    def _on_accepted(self, state: NodeState) -> list[Effect]:
+        done = AtomicDone(self.origin.id, *self.outcome)
+        return self._answer(state, done, {self.key: self.record}, is_covered=True)
+
+    # --- answers, timers and failures -------------------------------------------------------------
 
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
-        """Count an owner's answer, this node's own among them."""
+        """Count an owner's answer in either phase, this member's own among them."""
         if type(message) is Nack:
-            return self._give_way(state, message.ballot)
-        if type(message) is Promise:
+            return self._back_off(state, message.ballot)
+        if type(message) is Promise:  # an owner with the same record sends ``DigestMatch`` instead
             try:
                 if message.records[0]:
                     records.check(message.records[0])
             except ValueError as error:
                 state.counters["poison_records"] += 1
                 return self.on_failure(state, peer, str(error), untouched=True)
-            self.found += (message.records[0],)
+            self.differing += (message.records[0],)
         self.quorum.add(NodeId(peer))
-        return self._settle(state)
-
-    def on_failure(
-        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
-    ) -> list[Effect]:
-        self.quorum.fail(NodeId(peer), reason)
-        if peer == state.node_id:
-            return self._fail(reason)
-        return [*self._ask_others(), *self._settle(state)]
+        return self._advance(state)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        """Begin again after another coordinator was faster, or ask the other owners as well. At the
-        deadline: fail."""
-        if now < self.deadline:
-            self.turn = self.deadline
-            if self.waits:
-                return self.start(state)
-            has_waited, self.awaits_all = self.awaits_all, False
-            return self._settle(state) if has_waited else self._ask_others()
-        for owner in self.quorum.owners:
-            self.quorum.fail(owner, "no answer in time")
-        return self._fail("")
-
-    def _settle(self, state: NodeState) -> list[Effect]:
-        result = self.quorum.result
-        if result is QuorumResult.LOST:
-            return self._fail("")
-        if result is QuorumResult.PENDING or state.node_id not in self.quorum.yes:
-            return []
-        if self.outcome is not None:
-            return self._finish(state, self.outcome, is_covered=True)
-        if self.epoch != state.ring.epoch and self.ballot != own_ballot(state, self.key):
-            # The partition may have moved, and this node may have deleted its copy.
+        """Handle the timer, which fires at ``turn`` and at the deadline."""
+        if now >= self.deadline:
+            for owner in self.quorum.owners:
+                self.quorum.fail(owner, "no answer in time")
+            return self._fail()
+        self.turn = self.deadline
+        if self.stage is RoundStage.BACKING_OFF:
             return self.start(state)
-        record = self._read(state)
-        if record is None:
-            return self._fail("the coordinator cannot read its copy of the key")
-        if self.awaits_all and record == self.record and not (self.found or self.quorum.failed):
-            if len(self.quorum.yes) < len(self.quorum.owners):
-                return []
-            outcome, change = decide(latest(record), self.request, 0, state.clock.wall_ms())
-            if change is None:
-                return self._finish(state, outcome, is_covered=True)
-        is_read = self.request.action == READ
-        survey = [] if is_read else self._survey(state, self.key, self.ballot, record)
-        for found in self.found:
-            record = records.join_records(record or None, found) if found else record
-        return self._decide(state, record, latest(record), sure=True) + survey
+        if self.stage is RoundStage.AWAITING_ALL:
+            self.stage = RoundStage.PREPARING  # a majority has to do
+            return self._advance(state)
+        return self._send_spare()  # an owner is late, so ask the remaining ones
 
-    # --- the two steps ----------------------------------------------------------------------------
-
-    def _claim(self, state: NodeState, record: bytes) -> list[Effect]:
-        """Ask a majority for a promise, and for what they hold; the others if that takes long."""
-        self.record, self.outcome, self.found = record, None, ()
-        others = self._begin(state, state.ring.locate(self.request.names[0])[1])
-        if self.quorum.result is QuorumResult.LOST:
-            return self._end(*self.quorum.why_not(state))
-        digests = [records.digest(record)]
-        message = Prepare(*self._head(state), self.ballot, [self.key], digests)
-        others = state.read_order(others, self.id, state.clock.monotonic())
-        missing = self.quorum.missing((state.node_id,), others)
-        if state.ballots.stored.get(partition_of(self.key)) != self.ballot:
-            # An owner can read the partition only if it has promised the ballot.
-            missing = len(others)
-        elif self.awaits_all or (state.leases.granted and self.request.action == READ):
-            # The answer needs the holders of read leases.
-            missing = len(others)
-        self.spare = [Send(owner, message) for owner in others[missing:]]
-        patience = ALL_OWNERS_SECONDS if self.awaits_all else state.load.hedging.delay
-        self.turn = state.clock.monotonic() + state.patience(patience, others[:missing])
-        effects: list[Effect] = [Send(owner, message) for owner in others[:missing]]
-        for effect in serve_prepare(state, state.node_id, message):
-            if type(effect) is Send:
-                effects += self.on_reply(state, state.node_id, effect.message)
-            else:
-                effects.append(effect)
-        return effects
-
-    def _decide(
-        self, state: NodeState, record: bytes, register: Register | None, *, sure: bool
-    ) -> list[Effect]:
-        """Decide about the request. ``sure``: ``record`` covers what a majority holds."""
-        if register is not None and register.ballot > self.ballot:
-            return self._give_way(state, register.ballot)
-        token, late = self.request.token, self._atomic.late_attempts
-        if is_suspect(self._atomic, self.key, register, self.request, self.ballot):
-            if self.proposed:
-                return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
-            if not late.was_asked(token, self.ballot):
-                late.ask(token, self.ballot)
-                return self._end(
-                    FailedCode.REGROUP,
-                    "the request may be a delayed duplicate, and has to be sent again",
-                )
-        try:
-            outcome, changed = settle(
-                state, self._atomic, self.key, record, register, self.request, self.ballot
-            )
-        except ValueError as error:
-            return self._end(FailedCode.USAGE, str(error))
-        except Uncertain:
-            return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
-        if changed:
-            return self._propose(state, outcome, changed)
-        if not sure:
-            return self._claim(state, record)
-        if register is None or (record == self.record and not self.found):
-            return self._finish(state, outcome, is_covered=record == self.record and not self.found)
-        if not register.content and has_ended(state.horizons, self.key, record) is KeptOut.OUTDATED:
-            # All owners had this delete. Those that have collected it would refuse it.
-            self.done = True
-            return [answer(self.origin, AtomicDone(self.origin.id, *outcome))]
-        return self._propose(state, outcome, record)
-
-    def _propose(self, state: NodeState, outcome: Outcome, record: bytes) -> list[Effect]:
-        """Write a record locally, and ask the other owners to accept it."""
-        if self.ballot != own_ballot(state, self.key):
-            return self._give_way(state, promised_for(state, self.key))
-        self.record, self.outcome = record, outcome
-        others = self._begin(state, state.ring.locate(self.request.names[0])[1])
-        if self.quorum.result is QuorumResult.LOST:
-            return self._fail("")
-        self.proposed = True
-        if self.quorum.failed:
-            state.hints.add_unhinted(self.quorum.failed, [self.key])
-        message = _new(Accept, (*self._head(state), self.ballot, [self.key], [record]))
-        return replicate(state, self.id, [(self.key, record)], message, others)
-
-    def _read(self, state: NodeState) -> bytes | None:
-        """This node's own record, ``b""`` for none; None if it cannot be read."""
-        if awaits_repair(state, self.key):
-            return None
-        try:
-            return state.reader.newest(self.key) or records.ABSENT
-        except StorageError:
-            state.health.on_failed_read([partition_of(self.key)])
-            return None
-
-    # --- the end ----------------------------------------------------------------------------------
-
-    def _give_way(self, state: NodeState, ballot: bytes) -> list[Effect]:
-        """Another coordinator has a higher ballot. Leave the request to it, or begin again soon."""
-        state.ballots.give_up(partition_of(self.key), ballot)
+    def _back_off(self, state: NodeState, rival: bytes) -> list[Effect]:
+        """Yield to a higher ballot: leave the request to the coordinator, or begin again soon."""
+        state.proposer.on_rival(self.partition, rival)
         state.counters["atomic_outbid"] += 1
-        if first_up(state, self.request.names[0]) != state.node_id:
+        if state.proposer.coordinator(self.partition) != state.node_id:
             return self._end(FailedCode.REGROUP, "another owner coordinates the key now")
-        pause = state.patience(RIVAL_SECONDS, state.ring.replicas(partition_of(self.key)))
-        self.quorum = QuorumOperation.quorum
-        self.waits, self.id = True, state.new_id()
+        pause = state.patience(RIVAL_SECONDS, state.ring.replicas(self.partition))
+        # With an empty quorum and a new id, answers to the lost phase are ignored.
+        self.stage, self.quorum, self.id = RoundStage.BACKING_OFF, PaxosRound.quorum, state.new_id()
         self.turn = state.clock.monotonic() + state.rng.random() * pause
         return []
 
-    def _finish(self, state: NodeState, outcome: Outcome, *, is_covered: bool) -> list[Effect]:
-        done = _new(AtomicDone, (self.origin.id, *outcome))
-        return self._answer(state, done, {self.key: self.record}, is_covered=is_covered)
-
-    def _fail(self, reason: str) -> list[Effect]:
-        """End without a majority."""
-        reads = self.request.action == READ
-        return self._end(FailedCode.READ_FAILED if reads else FailedCode.UNAVAILABLE, reason)
+    def _fail(self, reason: str = "") -> list[Effect]:
+        is_read = self.request.action == READ
+        return self._end(FailedCode.READ_FAILED if is_read else FailedCode.UNAVAILABLE, reason)
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
         if is_repeated_write(self.request._replace(again=self.request.again or self.proposed)):
-            code = code.if_uncertain
+            code = code.if_uncertain  # the error must not say that the write did not happen
         return super()._end(code, detail[: limits.TEXT_BYTES_MAX])

@@ -1,52 +1,35 @@
-"""PartitionPrepares: how a coordinator learns that it has missed nothing, so that writes need no
-claim.
+"""The partition-wide Prepare: phase 1 of Multi-Paxos, after which writes need only an Accept.
 
-A coordinator's record of a key, or the lack of one, proves nothing: it may have missed a write of
-an earlier ballot. A claim finds that out for one key. A *survey* finds it out once for all keys of
-a partition, as the first phase of Multi-Paxos does. It runs in the background, after the first
-claim of a ballot for a key without a record, or for any key if the claim had to wait for a far
-owner. It asks the owners that promised the ballot for that claim, a majority::
+A proposer's own record of a key proves nothing, because it may have missed a write of an earlier
+ballot. An ordinary Prepare finds that out for one key. This module finds it out for all keys of a
+partition, in the background. It asks a majority of the owners that has promised the ballot::
 
-    coordinator              each of these owners
-    Scan             ->      list the atomic keys of the partition, page by page, without values
-    PrepareAll, ballot T ->      is T still the promise, and has nothing been lost?
+    proposer                     each of these owners in turn
+    Scan                   ->    list the partition's atomic keys and their versions, page by page
+    PrepareAll, ballot B   ->    is B still the promise, and has nothing been lost?
 
-The coordinator notes the keys of which an owner has a version that it lacks itself. Its copy of any
-other key is *complete*, and a write of that key is proposed at once.
+The proposer notes the keys of which an owner has a version that it lacks. Its copy of any other key
+is *complete*: a Prepare answered by this majority would have added nothing to it.
 
-Why that is safe: a claim of such a key, answered by this majority, would have added nothing to the
-coordinator's own record.
     - *Earlier ballots.* An owner lists its keys after its promise is durable, and so after all that
-      it has accepted under lower ballots. A decided value is on a majority, and so in one of the
-      lists. A value in none of them was not decided, and never will be. It loses against the new
-      value, which has a higher ballot, unless the coordinator holds it and builds on it.
-    - *This ballot.* Only the coordinator writes under it, and stores what it proposes. If its disk
-      refuses or loses that, or it restarts, the ballot ends. A survey counts for its own ballot
-      only.
-    - *Later ballots.* The coordinator may not know of them. Then a majority refuses its proposal,
-      as for any key, and the request begins again with a claim. What it has stored has a lower
-      ballot than their values. No request is answered without a claim or a proposal, and a record
-      of a later ballot is never built upon.
-    - *Lost data.* An owner that has lost something refuses the ballot, or awaits repair. So it is
-      asked again after its last page. What it loses afterwards is in its list already.
-    - *Moves.* A ballot belongs to one version of the partition. While that has two sets of owners,
-      the claim had a majority of each, and so has the survey.
-    - *Collection.* A record that was there during the survey may be collected later. So versions
-      are compared, not only keys: the coordinator's tombstone may be older than another owner's
-      value. If it covers all that was listed, its collection means that the key has no value.
-    - *Retries and late attempts.* A request that was applied has left a record with its token. If
-      that was decided, the coordinator holds it or claims the key. If not, it loses or is built
-      upon, and the request counts once.
-    - *Batches* apply the same rule to each key. One key that needs a claim makes the batch claim.
-    - *Earlier releases* know all these messages, and get an ordinary proposal.
+      it has accepted under lower ballots. A chosen value is on a majority, and so in one of the
+      lists, with the request ids that keep a retry from being applied twice. Any other value loses
+      against the new one, unless the proposer holds it and builds on it.
+    - *This ballot.* Only the proposer writes under it, and stores what it proposes. If its disk
+      refuses or loses that, or it restarts, the ballot ends, and with it what was learned here.
+    - *Later ballots.* A majority refuses the Accept, and the request begins again with a Prepare.
+      What the proposer has stored meanwhile has a lower ballot than their values.
+    - *Moves.* A ballot belongs to one version of the partition. While that has old and new owners,
+      the promises come from a majority of each.
 
-A survey that fails, or gets no answer, changes nothing. Writes go on with claims, and one of them
-begins another survey.
+If it fails, writes go on with their own Prepares, and one of them begins it again. Members of all
+releases understand these messages.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from math import inf
 from typing import Final
 
@@ -54,11 +37,7 @@ from dynamokv import limits
 from dynamokv.causality.vector_clock import dominates
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect
-from dynamokv.protocol.base.rpc import (
-    Rpc,
-    RpcCaller,
-    RpcResult,
-)
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.coordinator.scan import PAGE_BYTES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
@@ -69,10 +48,10 @@ from dynamokv.wire.stored.keys import atomic_name, partition_of, partition_range
 from dynamokv.wire.stored.registers import Register
 
 RETRY_SECONDS: Final = 2.0
-"""How long after its last question a failed survey may be replaced by another one."""
+"""How long after its last question a failed attempt may be replaced by another one."""
 
 MISSED_MAX: Final = 256
-"""Keys of a partition that the coordinator may have missed. With more, the survey fails, and a
+"""Keys of a partition that the proposer may have missed. With more, the attempt fails, and a
 later one finds them repaired."""
 
 ROW_BYTES: Final = limits.BACKGROUND_ROW_BYTES // 2
@@ -87,132 +66,137 @@ _UNUSED_NAME: Final = atomic_name(b"dynamokv.survey", b"-")
 
 
 def unused_key(partition: int) -> bytes:
-    """A key that is never written, for a claim that concerns only the ballot of its partition."""
+    """A key that is never written, for a Prepare that concerns only the ballot of its partition."""
     return row_key(partition, _UNUSED_NAME)
 
 
-class _Survey:
-    """Of one partition, under one ballot.
+@dataclass(slots=True)
+class _PrepareProgress:
+    """The Prepare of one partition, under one ballot.
 
     Attributes:
         owners: those that have yet to confirm their lists; the first one is being asked.
-        start: where its next page begins.
-        missed: keys of which an owner has a version that this node lacks.
-        retry_at: when another survey may replace it, in monotonic seconds.
+        missed: keys of which an owner has a version that this member lacks.
+        start: the key at which the next page begins.
+        retry_at: after a failure, when another attempt may replace it, in monotonic seconds.
     """
 
-    __slots__ = ("ballot", "missed", "owners", "partition", "retry_at", "start")
-
-    def __init__(self, partition: int, ballot: bytes, owners: list[NodeId]) -> None:
-        self.partition = partition
-        self.ballot = ballot
-        self.owners = owners
-        self.start = row_key(partition, _FIRST_NAME)
-        self.missed: set[bytes] = set()
-        self.retry_at = inf
+    partition: int
+    ballot: bytes
+    owners: list[NodeId]
+    missed: set[bytes]
+    start: bytes = b""
+    retry_at: float = inf
 
 
 class PartitionPrepares:
-    """The latest survey of each partition that this node has coordinated."""
+    """The latest partition-wide Prepare of each partition that this member has led."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._latest: dict[int, _Survey] = {}
+        self._latest: dict[int, _PrepareProgress] = {}
         # Those whose next page waits for the background rate, by partition, oldest first.
-        self._queued: dict[int, _Survey] = {}
+        self._queued: dict[int, _PrepareProgress] = {}
         self._calls = RpcCaller(state.calls, self._on_outcome)
 
-    def knows(self, key: bytes, ballot: bytes, record: bytes, register: Register | None) -> bool:
-        """Whether a key with this record here can be written under this ballot without a claim."""
-        if register is None:
+    def is_prepared(self, key: bytes, ballot: bytes, record: bytes, held: Register | None) -> bool:
+        """Whether a write of a key may skip its Prepare. ``record`` is this member's copy, and
+        ``held`` the register in it."""
+        if held is None:
             return not record and self.is_complete(key, ballot)
-        return register.ballot == ballot or (
-            register.ballot < ballot and self.is_complete(key, ballot)
-        )
+        # A value of this ballot is the proposer's own last write. If a rival has changed the key
+        # since, the Accept fails. A value of a later ballot is never built upon.
+        return held.ballot == ballot or (held.ballot < ballot and self.is_complete(key, ballot))
 
     def is_complete(self, key: bytes, ballot: bytes) -> bool:
-        """Whether this node has missed nothing of a key that earlier ballots have decided."""
-        survey = self._latest.get(partition_of(key))
-        if survey is None or survey.ballot != ballot or survey.owners:
+        """Whether this node has missed nothing of a key that earlier ballots have chosen."""
+        progress = self._latest.get(partition_of(key))
+        if progress is None or progress.ballot != ballot or progress.owners:
             return False
-        return key not in survey.missed
+        return key not in progress.missed
 
     def is_due(self, partition: int, ballot: bytes) -> bool:
-        """Whether no survey of a partition under this ballot is done or in progress."""
-        last = self._latest.get(partition)
-        return (
-            last is None or last.ballot < ballot or last.retry_at <= self._state.clock.monotonic()
-        )
+        """Whether no Prepare of a partition under this ballot is done or in progress."""
+        last, now = self._latest.get(partition), self._state.clock.monotonic()
+        return last is None or last.ballot < ballot or last.retry_at <= now
 
     def begin(self, key: bytes, ballot: bytes, majority: Iterable[NodeId]) -> list[Effect]:
-        """Survey the partition of a key, unless that is done or in progress. ``majority``: owners
+        """Prepare the partition of a key, unless that is done or in progress. ``majority``: owners
         that have durably promised the ballot, this node among them."""
         state, partition = self._state, partition_of(key)
         if self.is_due(partition, ballot):
             self._calls.cancel(partition)
             self._queued.pop(partition, None)
             others = [owner for owner in majority if owner != state.node_id]
-            survey = self._latest[partition] = _Survey(partition, ballot, others)
-            if others:
-                self._queued[partition] = survey
+            progress = self._latest[partition] = _PrepareProgress(partition, ballot, others, set())
+            self._next_owner(progress)
         return self._ask_for_pages()
 
     def _ask_for_pages(self) -> list[Effect]:
-        """Go on with as many surveys as the background rate allows. The next answer or claim comes
-        back for the others."""
+        """Go on with as many partitions as the background rate allows. The next answer or Prepare
+        comes back for the others."""
         state, effects = self._state, list[Effect]()
         while self._queued and state.load.background_rate.take(state.clock.monotonic(), PAGE_BYTES):
-            survey = self._queued.pop(next(iter(self._queued)))
+            progress = self._queued.pop(next(iter(self._queued)))
             head = state.new_id(), state.ring.version, BUDGET_MS
-            scan = Scan(*head, True, survey.start, survey.partition + 1, b"")
-            effects += self._ask(survey, scan)
+            scan = Scan(*head, True, progress.start, progress.partition + 1, b"")
+            effects += self._ask(progress, scan)
         return effects
 
-    def _ask(self, survey: _Survey, request: Scan | PrepareAll) -> list[Effect]:
-        survey.retry_at = inf
-        return self._calls.send(survey.partition, survey.owners[0], request, RETRY_SECONDS)
+    def _ask(self, progress: _PrepareProgress, request: Scan | PrepareAll) -> list[Effect]:
+        progress.retry_at = inf
+        return self._calls.send(progress.partition, progress.owners[0], request, RETRY_SECONDS)
 
     def _on_outcome(self, call: Rpc[int], answer: RpcResult) -> list[Effect]:
-        survey = self._latest[call.subject]
+        progress = self._latest[call.subject]
         # It has failed, unless the handler goes on with it.
-        survey.retry_at = call.deadline
+        progress.retry_at = call.deadline
         handler = self._on_page if type(call.request) is Scan else self._on_confirmation
-        return handler(survey, answer) + self._ask_for_pages()
+        return handler(progress, answer) + self._ask_for_pages()
 
-    def _on_page(self, survey: _Survey, page: RpcResult) -> list[Effect]:
+    def _on_page(self, progress: _PrepareProgress, page: RpcResult) -> list[Effect]:
         """Compare a page with this node's records. After the last one, have the list confirmed."""
         state = self._state
-        if type(page) is not Scanned or page.following <= survey.start:
+        if type(page) is not Scanned or page.following <= progress.start:
             return []
         # The page was paid for before its size was known.
         cost = len(page.keys) * ROW_BYTES
         state.load.background_rate.spend(state.clock.monotonic(), cost - PAGE_BYTES)
         for key, record in zip(page.keys, page.records, strict=True):
             if not self._covers(key, record):
-                survey.missed.add(key)
-        if len(survey.missed) > MISSED_MAX:
+                progress.missed.add(key)
+        if len(progress.missed) > MISSED_MAX:
             return []
-        if page.following < partition_range(survey.partition)[1]:
-            self._queue(survey, page.following)
+        if page.following < partition_range(progress.partition)[1]:
+            self._queue(progress, page.following)
             return []
         head = state.new_id(), state.ring.version, BUDGET_MS
-        unused = unused_key(survey.partition)
-        return self._ask(survey, PrepareAll(*head, [survey.ballot], [unused], [0]))
+        # An owner that has lost data may have listed too little, and refuses this. What it loses
+        # afterwards is in its list already.
+        unused = unused_key(progress.partition)
+        return self._ask(progress, PrepareAll(*head, [progress.ballot], [unused], [0]))
 
-    def _on_confirmation(self, survey: _Survey, message: RpcResult) -> list[Effect]:
+    def _on_confirmation(self, progress: _PrepareProgress, message: RpcResult) -> list[Effect]:
         if type(message) is DigestMatch:
-            del survey.owners[0]
-            survey.retry_at = inf
-            if survey.owners:
-                self._queue(survey, row_key(survey.partition, _FIRST_NAME))
+            del progress.owners[0]
+            self._next_owner(progress)
         return []
 
-    def _queue(self, survey: _Survey, start: bytes) -> None:
-        survey.start, survey.retry_at = start, inf
-        self._queued[survey.partition] = survey
+    def _next_owner(self, progress: _PrepareProgress) -> None:
+        progress.retry_at = inf
+        if progress.owners:
+            self._queue(progress, row_key(progress.partition, _FIRST_NAME))
+
+    def _queue(self, progress: _PrepareProgress, start: bytes) -> None:
+        progress.start, progress.retry_at = start, inf
+        self._queued[progress.partition] = progress
 
     def _covers(self, key: bytes, listed: bytes) -> bool:
-        """Whether this node durably holds all versions of a listed record, or their successors."""
+        """Whether this node durably holds all versions of a listed record, or their successors.
+
+        Having the key is not enough: the own record may be a tombstone that is older than the
+        listed value. If it covers that value, its later collection means that the key has none.
+        """
         try:
             own = self._state.reader.visible(key)
             return own is not None and dominates(records.context_of(own), records.check(listed))

@@ -1,90 +1,84 @@
-"""Reads of atomic keys at one of their owners, whether it coordinates them or not.
+"""Linearizable reads of atomic keys at any owner (Paxos acceptor), without the coordinator or a
+write.
 
-A value is decided if a majority holds it, and has promised no later ballot than that of the value.
-An owner can find that out by itself: it asks as many others as a majority needs whether they have
-promised the same ballot, and hold the same record. No coordinator of another ballot can have
-decided anything else. That of the same ballot builds on all that it has proposed.
+A value is chosen and current if a majority holds it, and has promised no higher ballot than the one
+that wrote it. No proposer of another ballot can then have chosen anything else, and the proposer of
+that ballot builds on all that it has proposed.
 
-Rules:
-    - Only what is durable is compared and shown.
-    - Nothing is written. If a key needs that, because its value is of an earlier ballot or has
-      expired, its coordinator reads it.
-    - An owner agrees to all keys, or refuses all. Then the callers ask again, and the coordinators
-      read each key by itself.
+So an owner reads its own durable copy, and has a majority confirm that they have the same promise
+and the same record. That is the Prepare phase of a batch, from which this operation inherits.
+A key that cannot be read this way gets the outcome ``ALONE``: its caller asks the coordinator for
+it. If no majority confirms, the same goes for all keys.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, Final
+from typing import Any
 
 from dynamokv.protocol.base.effects import Effect, answer
 from dynamokv.protocol.extensions.paxos.batch import AtomicBatchOp
-from dynamokv.protocol.extensions.paxos.decision import decide
+from dynamokv.protocol.extensions.paxos.decision import read
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.messages import FailedCode
-from dynamokv.wire.messages.atomic import (
-    ALONE,
-    ANY_VERSION,
-    NO_TOKEN,
-    Action,
-    AtomicBatch,
-    AtomicRequest,
-    decode_outcome,
-    encode_outcome,
-)
+from dynamokv.wire.messages.atomic import ALONE, AtomicBatch, decode_outcome, encode_outcome
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
 from dynamokv.wire.stored.registers import Register, latest
 
-_READ: Final = AtomicRequest(0, 0, 0, [], Action.READ, b"", ANY_VERSION, 0, False, NO_TOKEN, False)
-
 
 def may_be_decided(state: NodeState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:
-    """This node's durable ballot, record and register of a key, unless they need a proposal."""
+    """This member's durable promise for a key, its durable record, and the register in that.
+    ``None`` if a majority with the same would prove nothing, so that the coordinator has to
+    read."""
     assert state.ring.topology is not None
     partition, record = partition_of(key), state.reader.visible(key) or records.ABSENT
-    ballot, register = state.ballots.stored.get(partition, b""), latest(record)
+    ballot, register = state.acceptor.durable.get(partition, b""), latest(record)
     is_of_ballot = not record or (register is not None and register.ballot == ballot)
+    # A ballot begins with the version of the partition, which changes with its owners.
     is_current = ballot[:8] == state.ring.topology.versions[partition].to_bytes(8)
     return (ballot, record, register) if is_of_ballot and is_current else None
 
 
 class AtomicReadsOp(AtomicBatchOp):
-    """One ``AtomicBatch`` of the application that only reads, or one read alone."""
+    """An ``AtomicBatch`` that only reads, or a single read."""
 
-    request: Any
+    def _restore(self, keys: list[bytes], sent: Any, own: Any) -> None:
+        """Continue a read of the fast path. ``own`` is what ``may_be_decided`` has returned."""
+        self.keys = [key] = keys
+        self.ballots[key], self.records[key], self.registers[key] = own
 
-    def _read_own(self, state: NodeState, keys: Iterable[bytes]) -> list[Effect]:
-        """Read what this node holds, and ask the other owners about what may be decided."""
-        for key in keys:
+    def _read_own(self, state: NodeState) -> list[Effect]:
+        """Read this member's copies, and ask the other owners to confirm them."""
+        for key in dict.fromkeys(self.keys):
             if found := may_be_decided(state, key):
                 self.ballots[key], self.records[key], self.registers[key] = found
-        return self._claim(state) if self.records else self._decide(state, sure=True)
+        return self._prepare(state) if self.records else self._on_promised(state)
+
+    def _on_promised(self, state: NodeState) -> list[Effect]:
+        """Answer with the confirmed values. Any later write had not ended when the read began."""
+        wall_ms = state.clock.wall_ms()
+        # An expired value has no outcome. Clocks differ, so the coordinator writes its expiry.
+        found = {key: read(register, wall_ms) for key, register in self.registers.items()}
+        self.outcomes = [encode_outcome(*it) if it else ALONE for it in map(found.get, self.keys)]
+        if type(self.request) is AtomicBatch:
+            return self._on_accepted(state)  # which only sends the answer
+        if self.outcomes == [ALONE]:
+            return self._fail("only the key's coordinator can serve this read")
+        done = decode_outcome(self.origin.id, self.outcomes[0])
+        return self._answer(state, done, self.records, is_covered=True)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        """Ask the other owners as well. If that is in vain, the coordinator has to read. Owners
-        that are only late get half of the time, because it would wait for them too."""
+        """An owner is late: ask the remaining (``spare``) ones, or leave the read to the
+        coordinator."""
+        # Owners that are only late get half of the time: the coordinator would wait for them too.
         halfway = (self.began + self.deadline) / 2
         if not self.spare and (self.quorum.failed or now >= halfway):
-            return self._repeat("no majority of the owners confirmed the value before the timeout")
-        self.turn = now + state.patience(state.load.hedging.delay)
-        return self._ask_others()
+            return self._fail("no majority of the owners confirmed the value before the timeout")
+        self.turn = now + state.patience(state.load.hedging.delay)  # the next timer
+        return self._send_spare()
 
-    def _decide(self, state: NodeState, *, sure: bool) -> list[Effect]:
-        """Tell what was there at the beginning. Later writes had not ended by then."""
-        wall_ms, outcomes = state.clock.wall_ms(), dict[bytes, bytes]()
-        for key, register in self.registers.items():
-            outcome, change = decide(register, _READ, 0, wall_ms)
-            outcomes[key] = ALONE if change else encode_outcome(*outcome)
-        self.outcomes = [outcomes.get(key, ALONE) for key in self.keys]
-        if type(self.request) is AtomicBatch:
-            return self._finish(state)
-        if self.outcomes == [ALONE]:
-            return self._repeat("only the key's coordinator can serve this read")
-        return self._answer_all(state, decode_outcome(self.origin.id, self.outcomes[0]))
-
-    def _repeat(self, reason: str) -> list[Effect]:
+    def _fail(self, reason: str = "no majority of the owners accepted the batch") -> list[Effect]:
+        """Have the caller repeat each read at the coordinator."""
         self.done = True
         failed = self.quorum.failed_as(self.origin.id, FailedCode.REPEAT, reason)
         return [answer(self.origin, failed)]

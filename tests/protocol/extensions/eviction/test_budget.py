@@ -3,7 +3,6 @@
 import pytest
 
 from dynamokv.protocol.extensions.eviction import budget
-from dynamokv.protocol.extensions.paxos.operation import first_up
 from dynamokv.protocol.membership.failure_detector.reachability import FULL_SECONDS
 from dynamokv.wire.messages.vitals import CacheRoom
 from tests.protocol.extensions.eviction.caching import BYTES_MAX, FITTING, Cache
@@ -40,7 +39,9 @@ def test_one_full_member_is_passed_over_and_recovers(is_atomic):
     for number, member in enumerate(cache.members):
         cache.put(f"new {number}", via=member)
         assert cache.get(f"new {number}", via=full)
-        assert full.state.node_id not in {first_up(member.state, cache.name(it)) for it in PAGES}
+        assert full.state.node_id not in {
+            member.state.proposer.coordinator_of(cache.name(it)) for it in PAGES
+        }
     assert cache.count("evicted") == cache.count("waited_for_room") == 0
     leave_room(full, BYTES_MAX)
     cache.run(FULL_SECONDS + 3)

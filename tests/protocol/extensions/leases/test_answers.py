@@ -236,8 +236,8 @@ def test_an_atomic_write_waits_for_the_holder(written):
 
 @pytest.mark.parametrize(("again", "kind"), [(False, PrepareAll), (True, Prepare)])
 def test_an_atomic_read_asks_the_holder_at_once_and_waits_for_it(written, again, kind):
-    claims = sent(kind, written.step(e.Request(1, read(names=[written.name_], again=again))))
-    id = claims[written.holder_id].id
+    prepares = sent(kind, written.step(e.Request(1, read(names=[written.name_], again=again))))
+    id = prepares[written.holder_id].id
     assert written.agree(id) == []
     assert replies(written.agree(id, peer=1))
 
@@ -250,8 +250,8 @@ def test_a_read_that_gives_up_on_a_holder_has_failed(written):
 
 def test_a_refused_write_shows_a_value_and_waits_too(written):
     written.lease_to(written.other)
-    ((asked, claim),) = sent(Prepare, written.ask(write(expected=0))).items()
-    ((holder, drop),) = sent(DropCopies, written.receive(asked, m.DigestMatch(claim.id))).items()
+    ((asked, prepare),) = sent(Prepare, written.ask(write(expected=0))).items()
+    ((holder, drop),) = sent(DropCopies, written.receive(asked, m.DigestMatch(prepare.id))).items()
     assert (holder != asked, drop.keys) == (True, [written.key])
     (done,) = replies(written.receive(holder, CopiesDropped(drop.id)))
     assert not done.applied
@@ -265,8 +265,8 @@ def test_a_proposal_does_not_confirm_the_reads_of_its_batch(written):
     effects = written.step(
         e.Request(1, m.AtomicBatch(0, 0, 5000, [written.name_, second], calls, []))
     )
-    ((peer, claim),) = sent(PrepareAll, effects).items()
-    id = sent(AcceptAll, written.receive(peer, m.DigestMatch(claim.id)))[peer].id
+    ((peer, prepare),) = sent(PrepareAll, effects).items()
+    id = sent(AcceptAll, written.receive(peer, m.DigestMatch(prepare.id)))[peer].id
     written.durable()
     effects = written.accept(id, peer=1)
     assert (replies(effects), len(only(DropCopies, effects).keys)) == ([], 2)

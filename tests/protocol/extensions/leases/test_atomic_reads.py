@@ -10,7 +10,7 @@ from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored.keys import atomic_name
 from dynamokv.wire.stored.registers import Register
 from tests.protocol.extensions.leases.leasing import Leasing, holding, replies, without_one
-from tests.protocol.extensions.paxos.coordinating import claim_in, elsewhere
+from tests.protocol.extensions.paxos.coordinating import elsewhere, prepare_in
 from tests.protocol.extensions.paxos.requests import read
 from tests.protocol.single_node import ELSE, NOW, reply, sent
 
@@ -21,7 +21,7 @@ VALUE = elsewhere(EARLIER, b"\0value")
 def with_majority(lone, held=VALUE):
     """The id of a read, and its effects once the first peer agrees."""
     lone.hold(held, lone.name_)
-    id = claim_in(lone.ask(read())).id
+    id = prepare_in(lone.ask(read())).id
     lone.durable()
     return id, lone.agree(id)
 

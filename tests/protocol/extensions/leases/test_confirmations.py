@@ -23,7 +23,7 @@ from tests.protocol.extensions.leases.leasing import (
     holding,
     without_one,
 )
-from tests.protocol.extensions.paxos.coordinating import claim_in, done_in, elsewhere
+from tests.protocol.extensions.paxos.coordinating import done_in, elsewhere, prepare_in
 from tests.protocol.extensions.paxos.requests import read
 from tests.protocol.single_node import ELSE, NAME, of, only, record, sent
 
@@ -62,7 +62,7 @@ def test_the_holder_is_asked_once_a_write_of_the_absent_owner_is_durable(lone, k
     assert confirm(lone, effects) == [e.Send(lone.absent, m.Replicated(7))]
 
 
-def test_the_claims_of_the_absent_owner_wait_too(lone):
+def test_the_prepares_of_the_absent_owner_wait_too(lone):
     lone.receive(lone.absent, Prepare(7, 1, 5000, BALLOT, [lone.key], digests(b"")))
     assert confirm(lone, lone.durable()) == [e.Send(lone.absent, m.DigestMatch(7))]
     effects = lone.receive(lone.absent, PrepareAll(8, 1, 5000, [BALLOT], [lone.key], digests(b"")))
@@ -168,10 +168,10 @@ def test_a_read_in_which_the_absent_owner_has_counted_makes_no_copy():
 def test_a_read_whose_owners_differ_about_a_missing_key_makes_no_copy():
     """The answer counts only this member, so it cannot tell whether the absent owner agreed."""
     lone = without_one()
-    claim = claim_in(lone.ask(read()))
+    prepare = prepare_in(lone.ask(read()))
     lone.durable()
     emptied = record(knows={ELSE: 1})
-    assert not done_in(lone.receive(lone.peers[0], Promise(claim.id, [emptied]))).content
+    assert not done_in(lone.receive(lone.peers[0], Promise(prepare.id, [emptied]))).content
     assert not lone.has_copy(lone.name_)
 
 

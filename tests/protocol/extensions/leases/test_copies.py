@@ -221,8 +221,8 @@ def test_a_coordinator_restores_its_own_copy_when_it_answers():
 def atomic_read(lone, name=None):
     """The effects of a read, once a peer has confirmed it."""
     effects = lone.step(e.Request(1, read(names=[name or lone.name_])))
-    for peer, claim in sent(PrepareAll, effects).items():
-        effects = lone.receive(peer, m.DigestMatch(claim.id))
+    for peer, prepare in sent(PrepareAll, effects).items():
+        effects = lone.receive(peer, m.DigestMatch(prepare.id))
     return effects
 
 

@@ -76,8 +76,8 @@ class LendingTwins(Twins):
         head, new = (self.tickets, 1, 5000), [elsewhere(ballot, b"\0new", NOW + self.tickets)]
         request, held = m.Replicate(*head, [key], new), digests(self.fast.store.rows.get(key))
         if is_atomic_row(key):
-            claims = Prepare(*head, ballot, [key], held), PrepareAll(*head, [ballot], [key], held)
-            request = self.random.choice((*claims, Accept(*head, ballot, [key], new)))
+            prepares = Prepare(*head, ballot, [key], held), PrepareAll(*head, [ballot], [key], held)
+            request = self.random.choice((*prepares, Accept(*head, ballot, [key], new)))
         self.do(lambda lone: lone.receive(lone.peers[0], request))
 
 

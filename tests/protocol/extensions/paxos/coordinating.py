@@ -38,8 +38,8 @@ class Coordinator(SingleNode):
         again = request.again or request.action == Action.READ
         return self.step(e.Request(1, request._replace(names=[self.name_], again=again)))
 
-    def claim(self) -> Prepare:
-        """The claim that is under way."""
+    def prepare(self) -> Prepare:
+        """The prepare that is under way."""
         return next(iter(sent(Prepare, self.last).values()))
 
     def agree(self, id: int, peer: int = 0) -> list[Effect]:
@@ -50,11 +50,11 @@ class Coordinator(SingleNode):
 
     def put(self, request: AtomicRequest | None = None) -> AtomicDone:  # type: ignore[override]
         """A write that all accept."""
-        claims = sent(Prepare, self.ask(request or write()))
+        prepares = sent(Prepare, self.ask(request or write()))
         proposed = self.last
-        if claims:
+        if prepares:
             self.durable()
-            proposed = self.agree(next(iter(claims.values())).id)
+            proposed = self.agree(next(iter(prepares.values())).id)
         proposal = sent(Accept, proposed)[self.peers[0]]
         self.durable()
         done = reply(self.accept(proposal.id))
@@ -75,8 +75,8 @@ def elsewhere(
     return record((ELSE, time, register.encode()))
 
 
-def claim_in(effects: list[Effect]) -> Prepare:
-    """The claim that the other owners get."""
+def prepare_in(effects: list[Effect]) -> Prepare:
+    """The prepare that the other owners get."""
     first, *others = sent(Prepare, effects).values()
     assert all(other == first for other in others)
     return first

@@ -124,7 +124,7 @@ class DistantRing:
         return [it.round_trips for it in calls]
 
     def warm_up(self) -> None:
-        """Each member coordinates one write, and has time for its surveys."""
+        """Each member coordinates one write, and has time for its partition-wide Prepares."""
         self.writes(self.members[0], [self.key_of(it.name) for it in self.members])
         self.cluster.run(6 * self.round_trip)
 

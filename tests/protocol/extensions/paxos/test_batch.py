@@ -74,10 +74,10 @@ def test_an_owner_that_is_outbid_has_not_accepted_the_batch() -> None:
     assert reply(one.receive(one.peers[1], outbid)).code == FailedCode.REPEAT
 
 
-def test_reads_of_one_round_are_one_claim() -> None:
+def test_reads_of_one_round_are_one_prepare() -> None:
     one = Together()
-    claim = only(PrepareAll, one.ask_all(read(), read()))
-    done = outcomes(one.agree(claim.id))
+    prepare = only(PrepareAll, one.ask_all(read(), read()))
+    done = outcomes(one.agree(prepare.id))
     assert [it.content for it in done] == [b"\0value"] * 2
     assert sent(AcceptAll, one.last) == {}
 
@@ -85,8 +85,8 @@ def test_reads_of_one_round_are_one_claim() -> None:
 def test_what_does_nothing_is_confirmed_first() -> None:
     """The coordinator may be one no more."""
     one = Together()
-    claim = only(PrepareAll, one.ask_all(write(expected=0), write(b"\0next")))
-    proposals = sent(AcceptAll, one.agree(claim.id))
+    prepare = only(PrepareAll, one.ask_all(write(expected=0), write(b"\0next")))
+    proposals = sent(AcceptAll, one.agree(prepare.id))
     one.durable()
     first, second = outcomes(one.accept(proposals[one.peers[0]].id))
     assert (first.applied, second.applied) == (False, True)
@@ -94,20 +94,20 @@ def test_what_does_nothing_is_confirmed_first() -> None:
 
 def test_a_read_after_a_write_of_the_same_round_shows_it() -> None:
     one = Together()
-    claim = only(PrepareAll, one.ask_all(write(b"\0next"), read()))
-    proposal = sent(AcceptAll, one.agree(claim.id))[one.peers[0]]
+    prepare = only(PrepareAll, one.ask_all(write(b"\0next"), read()))
+    proposal = sent(AcceptAll, one.agree(prepare.id))[one.peers[0]]
     one.durable()
     assert [it.content for it in outcomes(one.accept(proposal.id))] == [b"\0next"] * 2
 
 
 def test_what_was_proposed_meanwhile_is_decided_before_it_is_shown() -> None:
-    """Another request of this node has written the key since the claim. Its value may be on this
+    """Another request of this node has written the key since the prepare. Its value may be on this
     node only."""
     one = Together()
-    claim = only(PrepareAll, one.ask_all(write(expected=0)))
+    prepare = only(PrepareAll, one.ask_all(write(expected=0)))
     one.ask(write(b"\0next"))
     one.durable()
-    proposal = sent(AcceptAll, one.agree(claim.id))[one.peers[0]]
+    proposal = sent(AcceptAll, one.agree(prepare.id))[one.peers[0]]
     one.durable()
     (done,) = outcomes(one.accept(proposal.id))
     assert done.content == b"\0next"
@@ -143,9 +143,9 @@ def test_a_key_without_a_promised_ballot_is_left_to_a_single_request() -> None:
 def test_an_owner_that_holds_something_else_stops_a_read() -> None:
     one = Together()
     effects = one.ask_all(write(expected=0))
-    claim = only(PrepareAll, effects)
+    prepare = only(PrepareAll, effects)
     ((first, _),) = sent(PrepareAll, effects).items()
-    refused = m.Refused(claim.id, m.RefusedReason.DIFFERS, "")
+    refused = m.Refused(prepare.id, m.RefusedReason.DIFFERS, "")
     ((second, _),) = sent(PrepareAll, one.receive(first, refused)).items()
     assert {first, second} == set(one.peers)
     assert failed(one.receive(second, refused)) == FailedCode.REGROUP
@@ -153,10 +153,10 @@ def test_an_owner_that_holds_something_else_stops_a_read() -> None:
 
 def test_a_late_owner_is_not_waited_for() -> None:
     one = Together()
-    ((first, claim),) = sent(PrepareAll, one.ask_all(write(expected=0))).items()
+    ((first, prepare),) = sent(PrepareAll, one.ask_all(write(expected=0))).items()
     ((second, _),) = sent(PrepareAll, one.after(one.state.load.hedging.delay)).items()
     assert first != second
-    assert outcomes(one.receive(second, m.DigestMatch(claim.id)))
+    assert outcomes(one.receive(second, m.DigestMatch(prepare.id)))
 
 
 def test_a_proposal_without_a_majority_may_take_effect() -> None:
@@ -179,13 +179,13 @@ def test_no_answer_in_time() -> None:
     assert failed(one.after(1.0)) == FailedCode.REPEAT
 
 
-def test_an_owner_is_lost_during_a_claim() -> None:
+def test_an_owner_is_lost_during_a_prepare() -> None:
     """The other one is asked instead."""
     one = Together()
     ((first, _),) = sent(PrepareAll, one.ask_all(read())).items()
-    ((second, claim),) = sent(PrepareAll, one.step(e.PeerDown(first))).items()
+    ((second, prepare),) = sent(PrepareAll, one.step(e.PeerDown(first))).items()
     assert first != second
-    assert outcomes(one.receive(second, m.DigestMatch(claim.id)))
+    assert outcomes(one.receive(second, m.DigestMatch(prepare.id)))
 
 
 def test_too_few_owners_to_ask() -> None:
@@ -207,38 +207,38 @@ def test_one_owner_down_is_noted() -> None:
 
 def test_an_unreadable_key() -> None:
     one = Together()
-    claim = only(PrepareAll, one.ask_all(write(expected=0)))
+    prepare = only(PrepareAll, one.ask_all(write(expected=0)))
     one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
-    assert failed(one.agree(claim.id)) == FailedCode.REGROUP
+    assert failed(one.agree(prepare.id)) == FailedCode.REGROUP
     assert failed(one.ask_all(write())) == FailedCode.REGROUP
 
 
 def test_another_coordinator_has_the_ballot() -> None:
     one = Together()
     rival = atomic.ballot_of(1, 9, OTHER)
-    one.state.ballots.promise(partition_of(one.key), rival)
+    one.state.acceptor.promise(partition_of(one.key), rival)
     assert failed(one.ask_all(write(), read())) == FailedCode.REGROUP
 
 
-def test_a_copy_of_a_later_ballot_arrives_during_a_claim() -> None:
+def test_a_copy_of_a_later_ballot_arrives_during_a_prepare() -> None:
     one = Together()
-    claim = only(PrepareAll, one.ask_all(write(expected=0)))
+    prepare = only(PrepareAll, one.ask_all(write(expected=0)))
     one.store.disk.rows[one.key] = elsewhere(atomic.ballot_of(1, 9, OTHER), b"\0theirs")
-    assert failed(one.agree(claim.id)) == FailedCode.REGROUP
+    assert failed(one.agree(prepare.id)) == FailedCode.REGROUP
 
 
 def test_a_promise_between_the_steps() -> None:
     one = Together()
-    claim = only(PrepareAll, one.ask_all(read(), write()))
-    one.state.ballots.promise(partition_of(one.key), atomic.ballot_of(1, 9, OTHER))
-    assert failed(one.agree(claim.id)) == FailedCode.REGROUP
+    prepare = only(PrepareAll, one.ask_all(read(), write()))
+    one.state.acceptor.promise(partition_of(one.key), atomic.ballot_of(1, 9, OTHER))
+    assert failed(one.agree(prepare.id)) == FailedCode.REGROUP
 
 
 def test_the_keys_move_meanwhile() -> None:
     one = Together()
-    claim = only(PrepareAll, one.ask_all(write(expected=0)))
-    effects = one.refresh(one.peers[0], claim.id, renewed(one.topology))
+    prepare = only(PrepareAll, one.ask_all(write(expected=0)))
+    effects = one.refresh(one.peers[0], prepare.id, renewed(one.topology))
     assert failed(effects) == FailedCode.REGROUP
 
 
@@ -263,7 +263,7 @@ def test_a_forwarded_batch_whose_coordinator_is_lost() -> None:
     assert failed(lone.step(e.PeerDown(owner))) == FailedCode.REPEAT
 
 
-def test_what_an_earlier_release_has_confirmed_in_advance_is_claimed_all_the_same() -> None:
+def test_what_an_earlier_release_has_confirmed_in_advance_is_prepared_all_the_same() -> None:
     one = Together()
     batch = AtomicBatch(7, one.state.ring.version, 1_000, [one.name_], [encode_call(read())], [1])
     assert len(sent(PrepareAll, one.receive(one.peers[0], batch))) == 1
@@ -277,20 +277,20 @@ def test_what_an_earlier_release_has_confirmed_in_advance_is_claimed_all_the_sam
 )
 def test_an_owner_confirms_only_what_it_has(fields: dict[str, Any]) -> None:
     one = Together()
-    ballot = one.state.ballots.stored[partition_of(one.key)]
+    ballot = one.state.acceptor.durable[partition_of(one.key)]
     digest = records.digest(one.store.newest(one.key) or b"")
-    claim = PrepareAll(7, one.state.ring.version, 1_000, [ballot], [one.key], [digest])
-    assert only(m.DigestMatch, one.receive(one.peers[0], claim)) == m.DigestMatch(7)
-    other = one.receive(one.peers[0], claim._replace(**fields))
+    prepare = PrepareAll(7, one.state.ring.version, 1_000, [ballot], [one.key], [digest])
+    assert only(m.DigestMatch, one.receive(one.peers[0], prepare)) == m.DigestMatch(7)
+    other = one.receive(one.peers[0], prepare._replace(**fields))
     assert only(m.Refused, other).reason == m.RefusedReason.DIFFERS
     one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
-    assert only(m.Refused, one.receive(one.peers[0], claim)).reason == m.RefusedReason.DIFFERS
+    assert only(m.Refused, one.receive(one.peers[0], prepare)).reason == m.RefusedReason.DIFFERS
 
 
 def test_an_owner_accepts_no_lower_ballot_for_any_key() -> None:
     one = Together()
-    ballot, version = one.state.ballots.stored[partition_of(one.key)], one.state.ring.version
+    ballot, version = one.state.acceptor.durable[partition_of(one.key)], one.state.ring.version
     record = elsewhere(ballot, b"\0theirs")
     proposal = AcceptAll(8, version, 1_000, [ballot], [one.key], [record])
     one.receive(one.peers[0], proposal)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dynamokv.merkle.messages import CompareRoot, Differing
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.extensions.paxos.acceptor import DAMAGED, agrees, awaits_repair
+from dynamokv.protocol.extensions.paxos.acceptor_requests import DAMAGED, agrees, awaits_repair
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import (
@@ -33,24 +33,24 @@ def damaged() -> Coordinator:
     return one
 
 
-def test_it_refuses_claims_of_any_ballot_until_it_is_restored() -> None:
+def test_it_refuses_prepares_of_any_ballot_until_it_is_restored() -> None:
     one = damaged()
     ballot = atomic.ballot_of(one.state.ring.version + 1, 1, OTHER)
-    claim = Prepare(7, one.state.ring.version, 1_000, ballot, [one.key], [0])
-    assert only(m.Refused, one.receive(one.peers[0], claim)).detail == DAMAGED
+    prepare = Prepare(7, one.state.ring.version, 1_000, ballot, [one.key], [0])
+    assert only(m.Refused, one.receive(one.peers[0], prepare)).detail == DAMAGED
     one.state.trees.unreadable.clear()
-    one.receive(one.peers[0], claim)
+    one.receive(one.peers[0], prepare)
     assert only(atomic.Promise, one.durable()).records == [one.store.newest(one.key)]
 
 
 def test_it_confirms_nothing_until_it_is_restored() -> None:
     one = damaged()
     state, digest = one.state, records.digest(one.store.newest(one.key))
-    ballot = state.ballots.stored[partition_of(one.key)]
-    claim = PrepareAll(7, state.ring.version, 1_000, [ballot], [one.key], [digest])
-    assert not agrees(state, claim)
+    ballot = state.acceptor.durable[partition_of(one.key)]
+    prepare = PrepareAll(7, state.ring.version, 1_000, [ballot], [one.key], [digest])
+    assert not agrees(state, prepare)
     state.trees.unreadable.clear()
-    assert agrees(state, claim)
+    assert agrees(state, prepare)
 
 
 def test_it_passes_its_own_calls_on() -> None:

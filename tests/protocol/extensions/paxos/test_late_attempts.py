@@ -12,7 +12,7 @@ from dynamokv.testing.simulation.clocks import START_MS
 from dynamokv.wire.messages import FailedCode, atomic
 from dynamokv.wire.messages.atomic import ALONE, Accept, AtomicBatch, Nack, Promise, encode_call
 from dynamokv.wire.stored.registers import Register
-from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, claim_in, elsewhere
+from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, elsewhere, prepare_in
 from tests.protocol.extensions.paxos.requests import increment
 from tests.protocol.single_node import NOW, reply, sent
 
@@ -22,11 +22,11 @@ MORE = REQUESTS_KEPT + 6
 def test_a_call_that_waited_at_a_frozen_member_is_not_applied_as_new():
     """The member woke, found the request in its socket, and applied it a second time."""
     one = Coordinator()
-    claim = claim_in(one.ask(dated(1)))
+    prepare = prepare_in(one.ask(dated(1)))
     one.durable()
     earlier = atomic.ballot_of(1, 1, bytes(8))
     theirs = Register(earlier, NOW + 500, 0, START_MS, b"", atomic.integer(99))
-    effects = one.receive(one.peers[0], Promise(claim.id, [elsewhere(earlier, b"", NOW, theirs)]))
+    effects = one.receive(one.peers[0], Promise(prepare.id, [elsewhere(earlier, b"", NOW, theirs)]))
     assert sent(Accept, effects) == {}
     assert reply(effects).code == FailedCode.REGROUP
 
@@ -82,10 +82,10 @@ def test_an_own_proposal_that_a_rival_may_have_applied_and_forgotten_is_uncertai
     one.durable()
     rival = atomic.next_ballot(1, proposal.ballot, OTHER)
     one.receive(one.peers[0], Nack(proposal.id, rival))
-    claim = claim_in(one.after(RIVAL_SECONDS))
+    prepare = prepare_in(one.after(RIVAL_SECONDS))
     one.durable()
     theirs = Register(rival, NOW + 500, 0, START_MS, b"", atomic.integer(99))
-    found = Promise(claim.id, [elsewhere(rival, b"", NOW + 500, theirs)])
+    found = Promise(prepare.id, [elsewhere(rival, b"", NOW + 500, theirs)])
     assert reply(one.receive(one.peers[0], found)).code == FailedCode.INDETERMINATE
 
 
@@ -100,7 +100,7 @@ def test_a_request_that_starts_again_in_its_ballot_counts_as_a_repetition():
 
 def test_the_oldest_question_is_forgotten(monkeypatch):
     monkeypatch.setattr(late_attempts, "ASKED_MAX", 1)
-    late = LateAttempts()
+    late = LateAttempts(clock=None)
     late.ask(b"first", b"ballot")
     late.ask(b"second", b"ballot")
     assert [late.was_asked(token, b"ballot") for token in (b"first", b"second")] == [False, True]

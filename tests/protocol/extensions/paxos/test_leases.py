@@ -5,7 +5,7 @@ import pytest
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import CorruptionError
 from dynamokv.protocol.extensions.paxos import lock_timers
-from dynamokv.protocol.extensions.paxos.acceptor import serve_accept
+from dynamokv.protocol.extensions.paxos.acceptor_requests import serve_accept
 from dynamokv.protocol.extensions.paxos.lock_timers import LockTimers
 from dynamokv.testing import Ring
 from dynamokv.testing.simulation.clocks import NodeClock

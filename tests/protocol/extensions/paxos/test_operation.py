@@ -20,9 +20,9 @@ from dynamokv.wire.stored.registers import Register, latest
 from tests.protocol.extensions.paxos.coordinating import (
     OTHER,
     Coordinator,
-    claim_in,
     done_in,
     elsewhere,
+    prepare_in,
 )
 from tests.protocol.extensions.paxos.requests import atomic_request, delete, increment, read, write
 from tests.protocol.membership.changing_ring import SECONDS, ChangingRing
@@ -32,7 +32,7 @@ from tests.ring.records import owned_by, renewed
 # --- the usual way --------------------------------------------------------------------------------
 
 
-def test_the_first_write_claims_the_key_and_later_ones_do_not() -> None:
+def test_the_first_write_prepares_the_key_and_later_ones_do_not() -> None:
     one = Coordinator()
     assert one.put().applied
     effects = one.ask(write(b"\0next"))
@@ -40,11 +40,11 @@ def test_the_first_write_claims_the_key_and_later_ones_do_not() -> None:
     assert set(sent(Accept, effects)) == set(one.peers)
 
 
-def test_a_claim_counts_when_the_own_promise_is_durable() -> None:
+def test_a_prepare_counts_when_the_own_promise_is_durable() -> None:
     """A node that forgot it could help another coordinator to write."""
     one = Coordinator()
-    claim = claim_in(one.ask(write()))
-    assert no_reply(one.agree(claim.id))
+    prepare = prepare_in(one.ask(write()))
+    assert no_reply(one.agree(prepare.id))
     assert sent(Accept, one.last) == {}
     assert sent(Accept, one.durable()) != {}
 
@@ -60,15 +60,15 @@ def test_a_write_is_acknowledged_when_it_is_durable_here_and_elsewhere() -> None
 def test_a_read_is_one_round_without_a_write() -> None:
     one = Coordinator()
     version = one.put().version
-    claim = claim_in(one.ask(read()))
-    assert done_in(one.agree(claim.id)) == AtomicDone(1, True, version, b"\0value", 0)
+    prepare = prepare_in(one.ask(read()))
+    assert done_in(one.agree(prepare.id)) == AtomicDone(1, True, version, b"\0value", 0)
 
 
 def test_a_key_without_a_record_is_absent() -> None:
     one = Coordinator()
-    claim = claim_in(one.ask(read()))
+    prepare = prepare_in(one.ask(read()))
     one.durable()
-    assert done_in(one.agree(claim.id)) == AtomicDone(1, False, 0, b"", 0)
+    assert done_in(one.agree(prepare.id)) == AtomicDone(1, False, 0, b"", 0)
 
 
 def test_what_does_nothing_is_confirmed_like_a_read() -> None:
@@ -76,8 +76,8 @@ def test_what_does_nothing_is_confirmed_like_a_read() -> None:
     one = Coordinator()
     one.put()
     effects = one.ask(write(expected=0))
-    claim = claim_in(effects)
-    assert not done_in(one.agree(claim.id)).applied
+    prepare = prepare_in(effects)
+    assert not done_in(one.agree(prepare.id)).applied
 
 
 def test_the_end_of_a_value_is_decided_before_it_is_told() -> None:
@@ -85,8 +85,8 @@ def test_the_end_of_a_value_is_decided_before_it_is_told() -> None:
     one = Coordinator()
     one.put(write(ttl_ms=500))
     one.wait(0.6)
-    claim = claim_in(one.ask(read()))
-    proposal = sent(Accept, one.agree(claim.id))[one.peers[0]]
+    prepare = prepare_in(one.ask(read()))
+    proposal = sent(Accept, one.agree(prepare.id))[one.peers[0]]
     one.durable()
     assert not done_in(one.accept(proposal.id)).applied
 
@@ -103,14 +103,18 @@ def test_alone_a_node_decides() -> None:
 
 def test_what_is_found_is_proposed_again_before_it_is_shown() -> None:
     one = Coordinator()
-    claim = claim_in(one.ask(read()))
+    prepare = prepare_in(one.ask(read()))
     one.durable()
     older = atomic.ballot_of(1, 0, OTHER)
-    effects = one.receive(one.peers[0], Promise(claim.id, [elsewhere(older, b"\0theirs")]))
+    effects = one.receive(one.peers[0], Promise(prepare.id, [elsewhere(older, b"\0theirs")]))
     proposal = sent(Accept, effects)[one.peers[1]]
     register = latest(proposal.records[0])
     assert register is not None
-    assert (register.ballot, register.version, register.content) == (claim.ballot, NOW, b"\0theirs")
+    assert (register.ballot, register.version, register.content) == (
+        prepare.ballot,
+        NOW,
+        b"\0theirs",
+    )
     one.durable()
     assert done_in(one.accept(proposal.id)).version == NOW
 
@@ -118,8 +122,8 @@ def test_what_is_found_is_proposed_again_before_it_is_shown() -> None:
 def test_a_value_that_an_owner_lacks_is_proposed_again_as_it_is() -> None:
     one = Coordinator()
     one.put()
-    claim = claim_in(one.ask(read()))
-    proposal = sent(Accept, one.receive(one.peers[1], Promise(claim.id, [b""])))[one.peers[1]]
+    prepare = prepare_in(one.ask(read()))
+    proposal = sent(Accept, one.receive(one.peers[1], Promise(prepare.id, [b""])))[one.peers[1]]
     assert proposal.records == [one.store.newest(one.key)]
     one.durable()
     assert done_in(one.accept(proposal.id, 1)).content == b"\0value"
@@ -140,10 +144,10 @@ def test_of_leftovers_the_highest_ballot_counts() -> None:
 
 def test_a_damaged_answer_does_not_count() -> None:
     one = Coordinator()
-    claim = claim_in(one.ask(read()))
+    prepare = prepare_in(one.ask(read()))
     one.durable()
-    assert no_reply(one.receive(one.peers[0], Promise(claim.id, [b"damaged"])))
-    assert done_in(one.agree(claim.id, 1)) == AtomicDone(1, False, 0, b"", 0)
+    assert no_reply(one.receive(one.peers[0], Promise(prepare.id, [b"damaged"])))
+    assert done_in(one.agree(prepare.id, 1)) == AtomicDone(1, False, 0, b"", 0)
 
 
 # --- rivals ---------------------------------------------------------------------------------------
@@ -151,33 +155,33 @@ def test_a_damaged_answer_does_not_count() -> None:
 
 def test_after_a_higher_ballot_the_first_owner_begins_again_with_one_above() -> None:
     one = Coordinator()
-    claim = claim_in(one.ask(write()))
-    rival = atomic.next_ballot(1, claim.ballot, OTHER)
-    assert no_reply(one.receive(one.peers[0], Nack(claim.id, rival)))
-    assert no_reply(one.agree(claim.id, 1)), "an answer to the first attempt"
-    again = claim_in(one.after(RIVAL_SECONDS))
+    prepare = prepare_in(one.ask(write()))
+    rival = atomic.next_ballot(1, prepare.ballot, OTHER)
+    assert no_reply(one.receive(one.peers[0], Nack(prepare.id, rival)))
+    assert no_reply(one.agree(prepare.id, 1)), "an answer to the first attempt"
+    again = prepare_in(one.after(RIVAL_SECONDS))
     assert again.ballot > rival
 
 
 def test_a_record_of_a_higher_ballot_counts_like_a_rival() -> None:
     one = Coordinator()
-    claim = claim_in(one.ask(write()))
+    prepare = prepare_in(one.ask(write()))
     one.durable()
-    rival = atomic.next_ballot(1, claim.ballot, OTHER)
-    one.receive(one.peers[0], Promise(claim.id, [elsewhere(rival, b"\0theirs")]))
-    assert claim_in(one.after(RIVAL_SECONDS)).ballot > rival
+    rival = atomic.next_ballot(1, prepare.ballot, OTHER)
+    one.receive(one.peers[0], Promise(prepare.id, [elsewhere(rival, b"\0theirs")]))
+    assert prepare_in(one.after(RIVAL_SECONDS)).ballot > rival
 
 
 def test_a_promise_to_another_ends_the_own_ballot() -> None:
     """This node is an owner like the others."""
     one = Coordinator()
-    claim = claim_in(one.ask(write()))
+    prepare = prepare_in(one.ask(write()))
     one.durable()
-    rival = atomic.next_ballot(1, claim.ballot, OTHER)
+    rival = atomic.next_ballot(1, prepare.ballot, OTHER)
     theirs = Prepare(77, one.state.ring.version, 1_000, rival, [one.key], [0])
     one.receive(one.peers[1], theirs)
-    assert sent(Accept, one.agree(claim.id)) == {}
-    assert claim_in(one.after(RIVAL_SECONDS)).ballot > rival
+    assert sent(Accept, one.agree(prepare.id)) == {}
+    assert prepare_in(one.after(RIVAL_SECONDS)).ballot > rival
 
 
 def test_another_owner_leaves_the_request_to_the_first_one() -> None:
@@ -186,9 +190,9 @@ def test_another_owner_leaves_the_request_to_the_first_one() -> None:
     one.name_ = next(it for it in names if one.owners_of(it)[1] == one.me)
     one.key = one.state.ring.locate(one.name_)[0]
     request = write(names=[one.name_], id=5, version=one.state.ring.version)
-    claim = next(iter(sent(Prepare, one.receive(b"client", request)).values()))
-    rival = atomic.next_ballot(1, claim.ballot, OTHER)
-    effects = one.receive(one.peers[0], Nack(claim.id, rival))
+    prepare = next(iter(sent(Prepare, one.receive(b"client", request)).values()))
+    rival = atomic.next_ballot(1, prepare.ballot, OTHER)
+    effects = one.receive(one.peers[0], Nack(prepare.id, rival))
     (answer,) = of(e.Send, effects)
     assert isinstance(answer.message, m.Failed)
     assert answer.message.code == FailedCode.REGROUP
@@ -227,12 +231,12 @@ def test_the_third_owner_is_asked_when_an_answer_is_late_or_bad() -> None:
     for late in (True, False):
         one = Coordinator()
         one.put()
-        ((asked, claim),) = sent(Prepare, one.ask(read())).items()
-        refused = m.Refused(claim.id, RefusedReason.STORAGE, "damaged")
+        ((asked, prepare),) = sent(Prepare, one.ask(read())).items()
+        refused = m.Refused(prepare.id, RefusedReason.STORAGE, "damaged")
         effects = one.after(0.2) if late else one.receive(asked, refused)
         ((spare, again),) = sent(Prepare, effects).items()
-        assert (spare != asked, again) == (True, claim)
-        assert done_in(one.agree(claim.id, one.peers.index(spare))).applied
+        assert (spare != asked, again) == (True, prepare)
+        assert done_in(one.agree(prepare.id, one.peers.index(spare))).applied
 
 
 def test_a_lost_majority_ends_what_is_under_way() -> None:
@@ -271,10 +275,10 @@ def test_an_unreadable_key_is_left_to_the_other_owners() -> None:
     assert failed(one.ask(read())) == FailedCode.UNAVAILABLE
     one.store.disk.damaged.clear()
     one.state.trees.unreadable.clear()
-    claim = claim_in(one.ask(read()))
+    prepare = prepare_in(one.ask(read()))
     one.durable()
     one.store.disk.damaged.add(one.key)
-    assert failed(one.agree(claim.id)) == FailedCode.READ_FAILED
+    assert failed(one.agree(prepare.id)) == FailedCode.READ_FAILED
 
 
 # --- requests that cannot be decided --------------------------------------------------------------
@@ -296,10 +300,10 @@ def test_a_repeated_request_that_may_have_been_applied() -> None:
 
 def test_a_clock_ahead_does_not_stop_it() -> None:
     one = Coordinator()
-    claim = claim_in(one.ask(write()))
+    prepare = prepare_in(one.ask(write()))
     one.durable()
     ahead = elsewhere(atomic.ballot_of(1, 0, OTHER), b"\0theirs", NOW + time_at(3_600_000))
-    proposal = sent(Accept, one.receive(one.peers[0], Promise(claim.id, [ahead])))
+    proposal = sent(Accept, one.receive(one.peers[0], Promise(prepare.id, [ahead])))
     assert records.context_of(proposal[one.peers[0]].records[0])[ELSE] == NOW + time_at(3_600_000)
 
 
@@ -320,7 +324,7 @@ def test_the_application_of_another_member_asks_the_first_owner(up: list[int]) -
 
 
 def test_a_busy_first_owner_keeps_its_ballot() -> None:
-    """Another coordinator would have to claim the key, and then the first one again."""
+    """Another coordinator would have to prepare the key, and then the first one again."""
     lone = SingleNode(5)
     names = (atomic_name(b"", b"%d" % number) for number in range(99))
     owners = lone.state.ring.owners
@@ -376,9 +380,9 @@ def test_a_proposal_that_starts_again_is_recognised() -> None:
     proposal = sent(Accept, one.ask(increment(1)))[one.peers[0]]
     one.durable()
     effects = one.refresh(one.peers[0], proposal.id, renewed(one.topology))
-    claim = claim_in(effects)
+    prepare = prepare_in(effects)
     one.durable()
-    again = sent(Accept, one.agree(claim.id))[one.peers[0]]
+    again = sent(Accept, one.agree(prepare.id))[one.peers[0]]
     one.durable()
     assert done_in(one.accept(again.id)).content == atomic.integer(2)
     assert one.held().content == atomic.integer(2)
@@ -393,10 +397,10 @@ def test_while_a_key_moves_old_and_new_owners_decide() -> None:
     partition = partition_of(one.key)
     targets = {partition: (one.me, *new)}
     one.learn(one.topology.begun(targets).joint([partition]))
-    claims = sent(Prepare, one.ask(write()))
+    prepares = sent(Prepare, one.ask(write()))
     one.durable()
-    asked_of_old, asked_of_new = ([it for it in claims if it in group] for group in (old, new))
-    id = next(iter(claims.values())).id
+    asked_of_old, asked_of_new = ([it for it in prepares if it in group] for group in (old, new))
+    id = next(iter(prepares.values())).id
     assert sent(Accept, one.receive(asked_of_old[0], m.DigestMatch(id))) == {}
     proposals = sent(Accept, one.receive(asked_of_new[0], m.DigestMatch(id)))
     assert set(proposals) == {*old, *new}
@@ -438,12 +442,12 @@ def test_writes_go_on_while_a_second_member_copies_its_share() -> None:
 
 
 @pytest.mark.parametrize("request_", [read(), write(expected=1)], ids=["read", "refused write"])
-def test_a_coordinator_that_has_left_during_its_claim_does_not_answer_from_its_store(request_):
+def test_a_coordinator_that_has_left_during_its_prepare_does_not_answer_from_its_store(request_):
     """It had deleted its copy of the partition, and told the caller that the key had no value."""
     lone = Coordinator()
     lone.put()
     lone.ask(request_)
-    claim = lone.claim()
+    prepare = lone.prepare()
     lone.learn(owned_by(lone.topology, *lone.peers))
     del lone.store.rows[lone.key]
-    assert failed(lone.agree(claim.id)) == m.FailedCode.REGROUP
+    assert failed(lone.agree(prepare.id)) == m.FailedCode.REGROUP

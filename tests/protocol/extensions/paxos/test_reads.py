@@ -28,7 +28,7 @@ from dynamokv.wire.messages.atomic import (
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import atomic_name, partition_of
 from dynamokv.wire.stored.registers import Register
-from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, claim_in, elsewhere
+from tests.protocol.extensions.paxos.coordinating import OTHER, Coordinator, elsewhere, prepare_in
 from tests.protocol.extensions.paxos.requests import increment, read, write
 from tests.protocol.single_node import NOW, failed, no_reply, only, reply, sent
 from tests.ring.records import owned_by, renewed
@@ -47,7 +47,7 @@ class Reader(Coordinator):
         self.hold(elsewhere(self.ballot, b"\0value"))
 
     def promise(self, ballot: bytes) -> None:
-        """The coordinator of this ballot has claimed the partition."""
+        """The coordinator of this ballot has prepared the partition."""
         self.receive(
             self.peers[0], Prepare(7, self.state.ring.version, 1_000, ballot, [self.key], [0])
         )
@@ -75,10 +75,10 @@ def told(effects: list[Effect]) -> list[AtomicDone | None]:
 
 def test_another_owner_confirms_what_this_one_holds() -> None:
     one = Reader()
-    claim = only(PrepareAll, one.read())
-    assert (claim.ballots, claim.keys) == ([one.ballot], [one.key])
-    assert claim.digests == [records.digest(one.store.newest(one.key))]
-    assert [it and it.content for it in told(one.agree(claim.id))] == [b"\0value"] * 2
+    prepare = only(PrepareAll, one.read())
+    assert (prepare.ballots, prepare.keys) == ([one.ballot], [one.key])
+    assert prepare.digests == [records.digest(one.store.newest(one.key))]
+    assert [it and it.content for it in told(one.agree(prepare.id))] == [b"\0value"] * 2
 
 
 def test_a_read_alone() -> None:
@@ -86,7 +86,7 @@ def test_a_read_alone() -> None:
     done = reply(one.agree(only(PrepareAll, one.read_alone()).id))
     assert isinstance(done, AtomicDone)
     assert (done.id, done.content) == (1, b"\0value")
-    one.state.ballots.stored.clear()
+    one.state.acceptor.durable.clear()
     assert failed(one.read_alone()) == FailedCode.REPEAT
     asked = one.step(e.Request(1, read(names=[one.name_], again=True)))
     assert set(sent(AtomicRequest, asked)) == {one.owners_of(one.name_)[0]}
@@ -102,9 +102,9 @@ def test_a_key_without_a_record_is_absent() -> None:
 def test_a_write_since_then_is_not_shown() -> None:
     """It may not be decided yet, and had not ended when the read began."""
     one = Reader()
-    claim = only(PrepareAll, one.read())
+    prepare = only(PrepareAll, one.read())
     one.hold(elsewhere(one.ballot, b"\0next"))
-    assert [it and it.content for it in told(one.agree(claim.id))] == [b"\0value"] * 2
+    assert [it and it.content for it in told(one.agree(prepare.id))] == [b"\0value"] * 2
 
 
 @pytest.mark.parametrize("ballot", [atomic.ballot_of(1, 0, OTHER), atomic.ballot_of(1, 2, OTHER)])
@@ -121,9 +121,9 @@ def test_a_value_from_before_a_move_is_left_to_the_coordinator() -> None:
     assert told(one.read()) == [None, None]
 
 
-def test_a_partition_that_was_never_claimed_is_left_to_the_coordinator() -> None:
+def test_a_partition_that_was_never_prepared_is_left_to_the_coordinator() -> None:
     one = Reader()
-    one.state.ballots.stored.clear()
+    one.state.acceptor.durable.clear()
     assert told(one.read()) == [None, None]
 
 
@@ -139,8 +139,8 @@ def test_an_expired_value_is_left_to_the_coordinator() -> None:
 
 def test_without_a_majority_the_coordinator_reads() -> None:
     one = Reader()
-    ((first, claim),) = sent(PrepareAll, one.read()).items()
-    differs = m.Refused(claim.id, m.RefusedReason.DIFFERS, "")
+    ((first, prepare),) = sent(PrepareAll, one.read()).items()
+    differs = m.Refused(prepare.id, m.RefusedReason.DIFFERS, "")
     ((second, _),) = sent(PrepareAll, one.receive(first, differs)).items()
     assert failed(one.receive(second, differs)) == FailedCode.REPEAT
 
@@ -148,8 +148,8 @@ def test_without_a_majority_the_coordinator_reads() -> None:
 def test_a_silent_owner_is_not_waited_for() -> None:
     """Its link may live for seconds."""
     one = Reader()
-    ((first, claim),) = sent(PrepareAll, one.read_alone()).items()
-    one.receive(first, m.Refused(claim.id, m.RefusedReason.DIFFERS, ""))
+    ((first, prepare),) = sent(PrepareAll, one.read_alone()).items()
+    one.receive(first, m.Refused(prepare.id, m.RefusedReason.DIFFERS, ""))
     assert failed(one.after(one.state.load.hedging.delay)) == FailedCode.REPEAT
 
 
@@ -164,8 +164,8 @@ def test_owners_that_are_all_late_get_half_of_the_time() -> None:
 
 def test_the_keys_move_during_a_read() -> None:
     one = Reader()
-    claim = only(PrepareAll, one.read())
-    effects = one.refresh(one.peers[0], claim.id, renewed(one.topology))
+    prepare = only(PrepareAll, one.read())
+    effects = one.refresh(one.peers[0], prepare.id, renewed(one.topology))
     assert failed(effects) == FailedCode.REPEAT
 
 
@@ -223,7 +223,7 @@ def test_a_proposal_that_the_own_disk_refused_ends_the_ballot(together: bool, ho
     one.state.peers.full.clear()
     effects = one.ask(increment(1))
     assert sent(Accept, effects) == {}
-    assert claim_in(effects).ballot > one.held().ballot
+    assert prepare_in(effects).ballot > one.held().ballot
 
 
 # --- an owner that has lost something -------------------------------------------------------------
@@ -250,7 +250,7 @@ def test_reads_of_a_damaged_row_refuse_no_later_ballot() -> None:
     partition, version, promised = partition_of(one.key), one.state.ring.version, []
     for id in (8, 9):
         one.receive(one.peers[0], m.Fetch(id, version, 1_000, [one.key], []))
-        promised.append(one.state.ballots.promised_in(partition, version))
+        promised.append(one.state.acceptor.promised(partition))
         one.wait(1)
         one.state.hybrid.tick(one.state.clock.wall_ms())
     assert promised[0] == promised[1] > one.ballot

@@ -135,13 +135,9 @@ def test_a_clean_stop_keeps_the_refusal_of_lost_promises():
     ring.cluster.kill(ring["n1"])
     ring.start("n1")
     state = ring["n1"].state
-    refused_below = state.ballots.promised_in(0, state.ring.topology.versions[0])
+    refused_below = state.acceptor.promised(0)
     ring.restart("n1")
-    assert (
-        ring["n1"].state.ballots.promised_in(0, state.ring.topology.versions[0])
-        == refused_below
-        != b""
-    )
+    assert ring["n1"].state.acceptor.promised(0) == refused_below != b""
 
 
 @pytest.mark.slow

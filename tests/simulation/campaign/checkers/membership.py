@@ -210,7 +210,7 @@ class MembersAgree(Checker):
         if kind not in SERVING and kind not in COMPARING:
             return
         if type(event) in (e.PromiseStored, e.Confirm):
-            return  # it was served when the claim came, and waited for the disk
+            return  # it was served when the Prepare came, and waited for the disk
         asked: Any = event.message if type(event) is e.Received else None
         answers = getattr(message, "id", 0)
         is_request = hasattr(asked, "epoch") or hasattr(asked, "version")

@@ -176,7 +176,7 @@ class HeldAnswers:
         held.asked.append(holder)
         keys, digests = [*held.shown.keys], [*map(records.digest, held.shown.records)]
         if keys and not digests:
-            digests = held.operation.request.digests  # of a claim
+            digests = held.operation.request.digests  # of a Prepare
         return [Send(holder, DropCopies(held.operation.id, keys, digests))]
 
     def on_reply(self, holder: NodeId, message: Any) -> list[Effect]:

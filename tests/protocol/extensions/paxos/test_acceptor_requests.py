@@ -1,4 +1,4 @@
-"""An owner answers the claims and proposals of another one."""
+"""An owner answers the prepares and proposals of another one."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Owner(SingleNode):
         super().__init__(**options)
         self.key = self.state.ring.locate(atomic_name(b"", b"key"))[0]
 
-    def claim(self, ballot: bytes = TERM, digest: int = 0) -> list[Effect]:
+    def prepare(self, ballot: bytes = TERM, digest: int = 0) -> list[Effect]:
         message = Prepare(7, self.state.ring.version, 1_000, ballot, [self.key], [digest])
         return self.receive(self.peers[0], message)
 
@@ -39,36 +39,36 @@ class Owner(SingleNode):
 
 def test_a_promise_is_durable_before_it_is_answered() -> None:
     one = Owner()
-    assert sent(m.DigestMatch, one.claim()) == {}
+    assert sent(m.DigestMatch, one.prepare()) == {}
     assert only(m.DigestMatch, one.durable()) == m.DigestMatch(7)
-    assert only(m.DigestMatch, one.claim()) == m.DigestMatch(7), "it need not be written again"
+    assert only(m.DigestMatch, one.prepare()) == m.DigestMatch(7), "it need not be written again"
 
 
 def test_lower_ballots_are_refused_after_a_promise() -> None:
     one = Owner()
-    one.claim()
-    assert only(Nack, one.claim(LOW)) == Nack(7, TERM)
+    one.prepare()
+    assert only(Nack, one.prepare(LOW)) == Nack(7, TERM)
     assert only(Nack, one.propose(LOW)) == Nack(8, TERM)
     assert of(Write, one.last) == []
     one.propose()
     assert only(m.Replicated, one.durable()) == m.Replicated(8)
-    one.claim(HIGH)
+    one.prepare(HIGH)
     assert only(Nack, one.propose()).ballot == HIGH
 
 
-def test_what_a_claim_shows_is_durable() -> None:
+def test_what_a_prepare_shows_is_durable() -> None:
     one = Owner()
-    one.claim()
+    one.prepare()
     one.durable()
     one.propose()
-    assert sent(Promise, one.claim()) == {}
+    assert sent(Promise, one.prepare()) == {}
     assert only(Promise, one.durable()) == Promise(7, [VALUE])
-    assert only(m.DigestMatch, one.claim(digest=records.digest(VALUE))) == m.DigestMatch(7)
+    assert only(m.DigestMatch, one.prepare(digest=records.digest(VALUE))) == m.DigestMatch(7)
 
 
 def test_an_owner_that_cannot_write_promises_nothing() -> None:
     one = Owner()
-    one.claim()
+    one.prepare()
     assert only(m.Refused, one.durable(failing="full")).reason == RefusedReason.STORAGE
 
 
@@ -76,7 +76,7 @@ def test_an_owner_that_cannot_read_shows_nothing() -> None:
     one = Owner()
     one.store.disk.quarantines = False
     one.store.disk.damaged.add(one.key)
-    assert only(m.Refused, one.claim()).reason == RefusedReason.STORAGE
+    assert only(m.Refused, one.prepare()).reason == RefusedReason.STORAGE
 
 
 def compares_soon(one: Owner) -> bool:
@@ -88,8 +88,8 @@ def compares_soon(one: Owner) -> bool:
 def test_an_owner_that_refuses_a_proposal_catches_up_soon(batched: bool) -> None:
     """The others may decide it. This owner then stayed behind until the slow round came by."""
     one = Owner()
-    one.claim(HIGH)
-    one.claim(LOW)
+    one.prepare(HIGH)
+    one.prepare(LOW)
     assert not compares_soon(one)
     if batched:
         one.receive(one.peers[0], AcceptAll(8, 1, 1_000, [TERM], [one.key], [VALUE]))

@@ -1,0 +1,160 @@
+"""How an owner (a replica) of an atomic key answers Prepare and Accept: phases 1b and 2b of Paxos.
+
+``state.acceptor`` keeps the promised ballot of each partition. The accepted value of a key is its
+ordinary record, which names the ballot that wrote it. The store has two views of a record:
+``newest`` includes writes on their way to the disk, and ``visible`` only those that are durable.
+
+The functions return effects: a ``Send``, or a ``Write`` with the events for its success and its
+failure. ``PrepareAll`` and ``AcceptAll`` are for batches, and succeed or fail as a whole.
+"""
+
+from __future__ import annotations
+
+from operator import lt
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect, PromiseStored, Send, Write, refuse
+from dynamokv.protocol.base.mechanism import MessageHandler
+from dynamokv.protocol.extensions.paxos.lock_timers import LockTimers, ttl_ms_of
+from dynamokv.protocol.membership.request_gate import catch_up_soon
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica import eligibility
+from dynamokv.protocol.replica.requests import DISK_REFUSED, serve_replicate, supersede
+from dynamokv.wire.messages import CALL, DigestMatch, Message, Refused, RefusedReason, Replicate
+from dynamokv.wire.messages.atomic import Accept, AcceptAll, Nack, Prepare, PrepareAll, Promise
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import is_lock_row, partition_of
+from dynamokv.wire.stored.registers import latest
+
+DIFFERS: Final = "this owner has promised another Paxos ballot, or holds another record"
+DAMAGED: Final = (
+    "this owner's copy of the partition is damaged, and waits for repair from the other owners"
+)
+
+
+def awaits_repair(state: NodeState, key: bytes, use: eligibility.Use = eligibility.PROMISE) -> bool:
+    """Whether this member's copy of a key may lack data, and is unfit for this use. If the copy is
+    damaged, this also starts its repair.
+
+    Such an owner reports nothing until all others have restored it. The first of them may bring an
+    older value, and the two would be a majority without the chosen one.
+    """
+    unfit = state.health.why_not(use, map(partition_of, (key,)))
+    # A partition without a Merkle tree is left to the tree builder, which finds any damage that
+    # remains: the repair may just have ended.
+    if unfit is eligibility.DAMAGED and partition_of(key) in state.trees.by_partition:
+        state.health.on_failed_read([partition_of(key)])
+    return unfit is not None
+
+
+# --- phase 1 --------------------------------------------------------------------------------------
+
+
+def serve_prepare(state: NodeState, peer: bytes, message: Prepare) -> list[Effect]:
+    """Promise the ballot and report the record, once both are durable."""
+    [key] = message.keys
+    partition = partition_of(key)
+    if message.ballot < (promised := state.acceptor.promised(partition)):
+        return [Send(peer, Nack(message.id, promised))]
+    if awaits_repair(state, key):
+        return refuse(peer, message.id, RefusedReason.STORAGE, DAMAGED)
+    try:
+        record, durable = state.reader.newest(key), state.reader.visible(key)
+    except StorageError as error:
+        state.health.on_failed_read([partition])
+        return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
+    rows = state.acceptor.promise(partition, message.ballot)
+    if record is not None and record != durable:
+        rows.append((key, record))  # written again, so that the answer waits for it
+    answer: Message = Promise(message.id, [record or records.ABSENT])
+    if message.digests == [records.digest(record)]:
+        answer = DigestMatch(message.id)  # a Promise without the record, which the proposer has
+    if not rows:
+        return [Send(peer, answer)]
+    stored = PromiseStored(peer, {partition: message.ballot}, answer)
+    refusal = Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True)
+    return [Write(state.reader.stage(rows), stored, PromiseStored(peer, {}, refusal))]
+
+
+def on_promise_stored(
+    state: NodeState, event: PromiseStored, on_own: MessageHandler
+) -> list[Effect]:
+    """Send the answer that has waited for the disk. ``on_own`` gets one to this member itself."""
+    state.acceptor.on_stored(event.ballots)
+    if event.peer == state.node_id:
+        return on_own(event.peer, event.answer)
+    return [Send(event.peer, event.answer)]
+
+
+def serve_prepare_all(state: NodeState, peer: bytes, message: PrepareAll) -> list[Effect]:
+    """Confirm the sender's ballots and records. This makes no new promise, and writes nothing."""
+    if agrees(state, message):
+        return [Send(peer, DigestMatch(message.id))]
+    return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
+
+
+def agrees(state: NodeState, message: PrepareAll) -> bool:
+    """Whether exactly these ballots are promised, and these records held, all of it durably."""
+    if len(message.digests) != len(message.keys):
+        return False
+    for ballot, key, digest in zip(message.ballots, message.keys, message.digests, strict=True):
+        partition = partition_of(key)
+        if (
+            not ballot
+            == state.acceptor.durable.get(partition)
+            == state.acceptor.promised(partition)
+        ):
+            return False
+        try:
+            if awaits_repair(state, key) or records.digest(state.reader.visible(key)) != digest:
+                return False
+        except StorageError:
+            return False
+    return True
+
+
+# --- phase 2 --------------------------------------------------------------------------------------
+
+
+def serve_accept(
+    timers: LockTimers, state: NodeState, peer: bytes, message: Accept
+) -> list[Effect]:
+    """Store the record, unless a higher ballot is promised."""
+    id, _, _, ballot, keys, proposed = message
+    promised = state.acceptor.promised(partition_of(keys[0]))
+    if ballot < promised:
+        # The other owners may choose the value all the same. Anti-entropy then fetches it.
+        catch_up_soon(state, message)
+        return [Send(peer, Nack(id, promised))]
+    if state.health.memory_full or is_lock_row(keys[0]):
+        return _store(timers, state, peer, message)
+    # The usual record replaces the stored one, which ``supersede`` does without a merge.
+    return supersede(state, peer, id, keys, proposed, CALL) or _store(timers, state, peer, message)
+
+
+def serve_accept_all(
+    timers: LockTimers, state: NodeState, peer: bytes, message: AcceptAll
+) -> list[Effect]:
+    """Store the records, unless a higher ballot is promised for any of them."""
+    promised = map(state.acceptor.promised, map(partition_of, message.keys))
+    if any(map(lt, message.ballots, promised)):
+        catch_up_soon(state, message)
+        return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
+    return _store(timers, state, peer, message)
+
+
+def _store(
+    timers: LockTimers, state: NodeState, peer: bytes, message: Accept | AcceptAll
+) -> list[Effect]:
+    """Validate, merge and acknowledge accepted records like those of an ordinary write."""
+    id, version, budget_ms, _, keys, proposed = message
+    effects = serve_replicate(state, peer, Replicate(id, version, budget_ms, keys, proposed, CALL))
+    if effects and type(effects[0]) is Write:
+        # This member may be the next coordinator, which has to know when each lock expires.
+        for key, record in effects[0].rows:
+            if is_lock_row(key) and (register := latest(record or records.ABSENT)) is not None:
+                timers.start(key, register, ttl_ms_of(register))
+    else:
+        catch_up_soon(state, message)
+    return effects

@@ -1,0 +1,188 @@
+"""A round of CASPaxos at the proposer: sends each phase to the owners, and counts a majority.
+
+The owners (replicas) of a key are its acceptors, and the proposer is one of them. This class is
+what single requests, batches and reads share. A subclass reads the local records, decides what to
+propose, and makes the answer::
+
+    start -> PREPARING -> _on_promised -> ACCEPTING -> _on_accepted -> answer
+
+Either phase may be skipped. A round does no I/O: it is told of each answer, failure and timer, and
+returns effects. Its timer fires at ``turn``, and for the last time at ``deadline``.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from enum import Enum, auto
+from itertools import filterfalse
+from typing import Any, Self
+
+from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin, Send
+from dynamokv.protocol.coordinator.operation import FastOperation
+from dynamokv.protocol.coordinator.quorum import LOST, PENDING, Quorum, QuorumOperation, quorum_of
+from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
+from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import Consistency, NodeId
+from dynamokv.wire.messages import Message
+from dynamokv.wire.messages.atomic import Accept, AcceptAll
+from dynamokv.wire.schema import is_write
+from dynamokv.wire.stored.keys import is_lock_row
+
+
+class RoundStage(Enum):
+    """What a round waits for."""
+
+    PREPARING = auto()  # the promises of a majority
+    AWAITING_ALL = auto()  # the promises of all owners, which would spare a read its Accept
+    ACCEPTING = auto()  # a majority that has stored the proposal
+    BACKING_OFF = auto()  # the end of a random pause after a Nack
+
+
+class PaxosRound(QuorumOperation):
+    """The phases of one request.
+
+    Attributes:
+        quorum: the answers in the current phase.
+        others: the other owners that can be asked in it.
+        spare: Prepares that are held back, until an owner that was asked fails or is late.
+        proposed: an Accept was sent, so the request may take effect even if it fails.
+    """
+
+    is_light = True  # its steps give background mechanisms no work
+    stage = RoundStage.PREPARING
+    proposed = False
+
+    def __init__(
+        self, id: int, origin: Origin, request: Any, now: float, updater: RegisterUpdater
+    ) -> None:
+        super().__init__(id, origin, request, now)
+        self._updater = updater
+        self.others: list[NodeId] = []
+        self.spare: list[Send] = []
+
+    @classmethod
+    def take_over(
+        cls, fast: FastOperation, updater: RegisterUpdater, quorum: Quorum, sent: Message, own: Any
+    ) -> Self:
+        """Continue a request that the fast path, which handles only a healthy ring, cannot finish.
+
+        Args:
+            quorum: the answers so far.
+            sent: the Prepare of a read, or the Accept of a write.
+            own: for a read, the local ballot, record and register; for a write, its outcomes.
+        """
+        it = cls(fast.id, fast.origin, fast.request, fast.began, updater)
+        it.epoch, it.quorum, it.turn = fast.epoch, quorum, fast.turn
+        it.spare = [Send(to, sent) for to in fast.owners if to not in (*fast.yes, *fast.asked)]
+        if isinstance(sent, Accept | AcceptAll):
+            it.stage, it.proposed = RoundStage.ACCEPTING, True
+        it._restore(fast.keys, sent, own)
+        return it
+
+    # --- what a subclass decides ------------------------------------------------------------------
+
+    @abstractmethod
+    def _restore(self, keys: list[bytes], sent: Any, own: Any) -> None:
+        """Fill in the subclass's part of ``take_over``."""
+
+    @abstractmethod
+    def _on_promised(self, state: NodeState) -> list[Effect]:
+        """A majority has promised: propose, or answer."""
+
+    @abstractmethod
+    def _on_accepted(self, state: NodeState) -> list[Effect]:
+        """A majority holds the value, so it is chosen: answer."""
+
+    @abstractmethod
+    def _fail(self, reason: str = "") -> list[Effect]:
+        """End the request with a failure; by default, for want of a majority."""
+
+    # --- asking the owners ------------------------------------------------------------------------
+
+    def _enter(self, state: NodeState, stage: RoundStage, owners: tuple[NodeId, ...]) -> None:
+        """Begin a phase. An owner that is down or overloaded counts as failed at once."""
+        if self.quorum.owners:
+            self.id = state.new_id()  # so that late answers to the last phase are ignored
+        self.stage, self.spare, self.others = stage, [], []
+        self.quorum = quorum_of(state, Consistency.QUORUM, owners)
+        for owner in filter(state.node_id.__ne__, self.quorum.owners):
+            if why_not := state.why_not(owner):
+                self.quorum.leave_out(owner, why_not)
+            else:
+                self.others.append(owner)
+
+    def _send_prepare(
+        self, state: NodeState, message: Message, seconds: float, *, to_all: bool
+    ) -> list[Effect]:
+        """Ask as many other owners as a majority needs, the nearest first. Set the timer to
+        ``seconds``, plus the time for their distance."""
+        now = state.clock.monotonic()
+        others = state.read_order(self.others, self.id, now)
+        awaited = () if state.node_id in self.quorum.yes else (state.node_id,)
+        needed = len(others) if to_all else self.quorum.missing(awaited, others)
+        self.spare = [Send(owner, message) for owner in others[needed:]]
+        self.turn = now + state.patience(seconds, others[:needed])
+        return [Send(owner, message) for owner in others[:needed]]
+
+    def _send_spare(self) -> list[Effect]:
+        prepares, self.spare = self.spare, []
+        return [*prepares]
+
+    def _send_accept(self, state: NodeState, message: Accept | AcceptAll) -> list[Effect]:
+        """Store the proposal here, and ask all other owners to accept it."""
+        if self.quorum.result is LOST:
+            return self._fail()
+        self.proposed = True
+        if self.quorum.failed:
+            # Atomic keys have no hints. Anti-entropy has to bring these owners the value.
+            state.hints.add_unhinted(self.quorum.failed, message.keys)
+        rows = zip(message.keys, message.records, strict=True)
+        return replicate(state, self.id, rows, message, self.others)
+
+    # --- counting their answers -------------------------------------------------------------------
+
+    def on_failure(
+        self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
+    ) -> list[Effect]:
+        """Count an owner that has refused, or will not answer."""
+        self.quorum.fail(NodeId(peer), reason)
+        if peer == state.node_id:
+            return self._fail(reason)
+        return [*self._send_spare(), *self._advance(state)]
+
+    def _advance(self, state: NodeState) -> list[Effect]:
+        """End the phase if it has a majority, or cannot get one."""
+        result = self.quorum.result
+        if result is LOST:
+            return self._fail()
+        # The majority has to include this member, whose later writes build on its own copy.
+        if result is PENDING or state.node_id not in self.quorum.yes:
+            return []
+        if self.stage is RoundStage.ACCEPTING:
+            return self._on_accepted(state)
+        return self._on_promised(state)
+
+    def _answer(
+        self, state: NodeState, done: Message, shown: dict[bytes, bytes], *, is_covered: bool
+    ) -> list[Effect]:
+        """Send the client ``done``, once no holder of a read lease (a member that may serve reads
+        from its own copy) can return anything older.
+
+        Args:
+            shown: by key, the records on which the answer rests.
+            is_covered: an owner that agrees in this phase has all these records, so it need not be
+                asked about them again.
+        """
+        self.done = True
+        keys = [*filterfalse(is_lock_row, shown)]  # locks are never read under a read lease
+        unasked = [*self.quorum.failed, *[prepare.peer for prepare in self.spare]]
+        asked = [owner for owner in self.quorum.owners if owner not in unasked]
+        yes, asked = (self.quorum.yes, asked) if is_covered else ([state.node_id], [])
+        # This member may keep the result of a read as its own leased copy. If it lacks the lease
+        # of some owner, a majority has to hold that result.
+        reads = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
+        held = AcknowledgedRecords(
+            keys, [shown[it] for it in keys], yes, asked, reads, self.proposed
+        )
+        return acknowledge(state, self, done, held)

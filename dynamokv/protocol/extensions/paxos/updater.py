@@ -1,0 +1,155 @@
+"""Turns a request for an atomic key into the record that the Paxos proposer sends in its Accept.
+
+A *register* is the state of a key: its value, the ballot that wrote it, and the ids (*tokens*) of
+its last requests. It is stored as the value of an ordinary Dynamo *record*. ``decide`` is the pure
+change function of CASPaxos, from register to register. This module adds what depends on the member:
+the ballot, the new version, the timers of locks, and the time at which the record may be collected.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dynamokv.causality.hlc import wall_ms_of
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.cleared import emptied
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.coordinator.new_versions import with_floor
+from dynamokv.protocol.extensions.paxos import lock_timers
+from dynamokv.protocol.extensions.paxos.decision import Outcome, Uncertain, decide, read
+from dynamokv.protocol.extensions.paxos.late_attempts import LateAttempts
+from dynamokv.protocol.extensions.paxos.lookahead import Lookahead
+from dynamokv.protocol.extensions.paxos.partition_prepare import PartitionPrepares
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.atomic import READ, AtomicRequest
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import is_lock_row, partition_of
+from dynamokv.wire.stored.registers import Register, latest
+
+_new: Final = tuple.__new__
+
+
+class RegisterUpdater:
+    """Makes the proposals of one member, and keeps what they need between requests.
+
+    Attributes:
+        partitions: says for which keys this member has the latest value, and may skip the Prepare.
+        lock_timers: when each lock expires, by this member's clock.
+        late_attempts: detects a request that arrives after its own retry was applied.
+    """
+
+    def __init__(self, state: NodeState) -> None:
+        self._state = state
+        self.partitions = PartitionPrepares(state)
+        self.lock_timers = lock_timers.LockTimers(state.clock, state.reader.newest)
+        self.late_attempts = LateAttempts(state.clock)
+        self._lookahead = Lookahead(state, self.partitions)
+
+    def apply(
+        self, key: bytes, record: bytes, held: Register | None, call: AtomicRequest, ballot: bytes
+    ) -> tuple[Outcome, bytes]:
+        """Apply a call to ``held``, the register in ``record``. Returns the caller's result, and
+        the record to propose; ``b""`` if nothing has to be written.
+
+        Raises:
+            ValueError: the call does not fit the value, as an increment of a text.
+            Uncertain: it is a retry, and may have been applied before.
+        """
+        state = self._state
+        wall_ms, actor, is_lock = state.clock.wall_ms(), state.dots.actor, is_lock_row(key)
+        if is_lock:
+            call = lock_timers.with_ttl_as_value(call)
+            held = held and self._with_local_expiry(key, held, ballot, wall_ms)
+        inherited = None
+        if held is not None and held.ballot != ballot:
+            held = inherited = self._without_cleared_value(key, held, call)
+            state.hybrid.observe(max(records.context_of(record).values()), wall_ms)
+        elif call.action == READ and (found := read(held, wall_ms)):
+            return found, b""
+
+        time = state.hybrid.tick(wall_ms, records.time_of(record, actor) if record else 0)
+        # Versions are the fencing tokens of locks, so they grow even if the clock is far behind.
+        version = time if held is None or time > held.version else held.version + 1
+        outcome, change = decide(held, call, version, wall_ms)
+        # A value of an earlier ballot is proposed again, even unchanged. It may be on a minority
+        # only, where a later proposer could miss it after this caller has seen it.
+        change = change or inherited
+        if change is None:
+            return outcome, b""
+        if change.ballot != ballot:
+            change = _new(Register, (ballot, *change[1:]))
+
+        # When the record may be collected; 0 for never. Without a value it is like a tombstone.
+        collect_ms = change.expires_ms if change.content else wall_ms
+        if is_lock:
+            self.lock_timers.start(key, change, change.expires_ms - wall_ms)
+            if change.expires_ms:
+                collect_ms = lock_timers.kept_until_ms(change, time, state.hybrid.drift_max_ms)
+        if collect_ms and version > time:
+            # It stays until the clocks have passed its version, so that later versions are higher.
+            collect_ms = max(collect_ms, wall_ms_of(version) + 1)
+        proposal = records.encode_over(
+            record, actor, time, change.encode(), tombstone=False, expires_ms=collect_ms
+        )
+        if proposal[records.ENTRY_COUNT] > records.SHORT:
+            proposal = with_floor(state, key, proposal)  # prunes a long version vector
+        return outcome, proposal
+
+    def apply_without_prepare(
+        self, keys: list[bytes], calls: list[AtomicRequest]
+    ) -> tuple[list[bytes], list[bytes], list[bytes], list[Outcome]] | None:
+        """Apply writes for the fast path, which only sends Accepts. Returns the ballots, keys and
+        records to propose, and each call's result; ``None`` if any call needs a full round."""
+        state, time = self._state, self._state.hybrid.last
+        ballots, changed, outcomes = {}, dict[bytes, bytes](), []
+        try:
+            for key, call in zip(keys, calls, strict=True):
+                ballots[key] = ballot = state.proposer.ballot(partition_of(key))
+                record = changed.get(key) or state.reader.newest(key) or records.ABSENT
+                held = latest(record)
+                if call.action == READ or not self.partitions.is_prepared(
+                    key, ballot, record, held
+                ):
+                    break
+                if self.late_attempts.is_suspect(key, held, call, ballot):
+                    break
+                outcome, changed[key] = self.apply(key, record, held, call, ballot)
+                if not changed[key]:
+                    break  # without an Accept, only a Prepare proves that the value is current
+                outcomes.append(outcome)
+            else:
+                return [*ballots.values()], [*changed], [*changed.values()], outcomes
+        except (StorageError, ValueError, Uncertain):
+            pass  # the full round meets the same error, and reports it
+        # Nobody has seen the timestamps of this attempt, so the full round may take them again.
+        state.hybrid.last = time
+        return None
+
+    def prepare_ahead(
+        self, key: bytes, ballot: bytes, record: bytes, majority: list[NodeId]
+    ) -> list[Effect]:
+        """After ``majority`` has answered the Prepare of one write, spare later writes theirs by a
+        partition-wide Prepare. That reads the whole partition, so it runs only where it pays."""
+        if not self._state.round_trips.distances.keys().isdisjoint(majority):
+            # An owner is far away, so each Prepare is slow. Prepare the other partitions too.
+            return self.partitions.begin(key, ballot, majority) + self._lookahead.begin()
+        # If keys are being created, each new one would need a Prepare.
+        return [] if record else self.partitions.begin(key, ballot, majority)
+
+    def _with_local_expiry(
+        self, key: bytes, lock: Register, ballot: bytes, now_ms: int
+    ) -> Register:
+        """A lock with its expiry by this member's clock."""
+        # A ballot begins with the version of the partition, which changes with its owners.
+        has_same_owners = lock.ballot[:8] == ballot[:8]
+        is_sole_writer = has_same_owners and len(self._state.ring.owners[partition_of(key)]) == 1
+        return self.lock_timers.localize(key, lock, now_ms, own=is_sole_writer)
+
+    def _without_cleared_value(self, key: bytes, held: Register, call: AtomicRequest) -> Register:
+        """A register of an earlier ballot, emptied if its cache has been cleared since."""
+        state = self._state
+        left = emptied(state.ring.clears, key, held, state.node_id, state.dots.actor)
+        if held.outcome_of(call.token) and not left.applied:
+            raise Uncertain  # the call's first attempt was cleared too, and may have been chosen
+        return left
