@@ -23,9 +23,10 @@ from dynamokv.protocol.base.effects import Effect, Event, Origin, Send
 from dynamokv.protocol.base.features import why_too_old
 from dynamokv.protocol.base.pings import Pings
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.protocol.coordinator.forward import ForwardOp, route
+from dynamokv.protocol.coordinator.forward import HOLD, ForwardOp
 from dynamokv.protocol.coordinator.inspection import inspect
 from dynamokv.protocol.coordinator.pending import PendingRequests
+from dynamokv.protocol.coordinator.routing import route
 from dynamokv.protocol.extensions.clearing.forward import ClearForward
 from dynamokv.protocol.extensions.feeds.channels.publisher import ChannelPublisher
 from dynamokv.protocol.extensions.feeds.client import FEED_REQUESTS, FeedClient
@@ -102,13 +103,11 @@ class Attempt:
     def full(self, state: ProcessState, origin: Origin) -> ForwardOp:
         """Convert it into the full operation, which has asked the first owner."""
         sent = self.id, origin, self.request, self.owners, self.owners[0]
-        operation = ForwardOp.take_over(
-            *sent, epoch=self.epoch, version=self.message.version, began=self.began
+        down = [owner for owner in self.owners[1:] if owner not in state.peers.up]
+        epoch, version = self.epoch, self.message.version
+        return ForwardOp.take_over(
+            *sent, epoch=epoch, version=version, began=self.began, hedge_at=self.turn, down=down
         )
-        operation.turn = self.turn
-        down = [owner for owner in operation.untried if owner not in state.peers.up]
-        operation.failures = [f"{owner.hex()[:8]} (down)" for owner in down]
-        return operation
 
 
 class ClientNode:
@@ -216,10 +215,9 @@ class ClientNode:
         if type(message) is Inspect:
             return inspect(self.pending, Origin(e.LOCAL, ticket), message)
         now = self.state.clock.monotonic()
-        deadline = now + message.budget_ms / 1000
         origin = Origin(e.LOCAL, ticket)
         kind = ClearForward if type(message) is ClearRequest else PageForward
-        return self.pending.start(kind(self.state.new_id(), origin, message, deadline), now)
+        return self.pending.start(kind(self.state.new_id(), origin, message, now), now)
 
     def attempt(self, request: Any) -> Attempt | None:
         """The first attempt of a request for one key, or None if the core has to send it.
@@ -404,7 +402,7 @@ class ClientNode:
         if state.peers.connecting.pop(peer, None):
             # Restart the requests that have waited for a first connection.
             for id, request in self.pending.operations.items():
-                if isinstance(request, ForwardOp) and request.waits_for_link:
+                if isinstance(request, ForwardOp) and request.stage is HOLD:
                     self.pending.outdated[id] = 0
         return self.pending.restart_outdated() + self.feeds.flush() + ping
 

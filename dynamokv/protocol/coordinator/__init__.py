@@ -1,6 +1,14 @@
-"""The request coordinator: runs puts and gets against the replicas of a key, or forwards them.
+"""The request coordinator: runs puts and gets against the *owners* of a key, the N members that
+store it (sections 4.5 and 4.6 of the Dynamo paper). Begin with ``put`` and ``get``.
 
-``put``, ``get`` and ``forward`` each run one request; ``batch`` groups keys into requests.
-``quorum`` counts answers. ``pending`` holds all requests in progress and their timers.
-``fast_path`` is the route of the usual read.
+- A put: ``put``, with ``new_versions``, ``write_set``, ``sloppy_quorum`` and ``visibility``.
+  ``write_path`` has the steps that it shares with other writes.
+- A get: ``get``, with ``read_set`` and ``read_repair``. Both count answers with ``quorum``.
+- The way to a coordinator: ``batch`` groups keys, ``routing`` and ``nearest_owner`` choose an
+  owner, and ``forward`` asks it.
+- Requests in progress: ``pending`` drives each ``operation``. Its messages pass ``flow_control``,
+  and cross regions through a ``relay``.
+- After a failure: ``retransmission``, ``retries`` and ``lost_write``. Before a stop:
+  ``request_drain``.
+- Other requests: ``touch``, ``inspection``, and ``scan`` with ``agreed_pages``.
 """

@@ -1,19 +1,11 @@
-"""Pages from one copy: a digest read (as in Cassandra) whose digests are the roots of Merkle trees.
+"""Pages of a key listing or a backup from one replica: a digest read (as in Cassandra) whose
+digests are the roots of Merkle trees.
 
 If a quorum of a partition's owners has the same root, each of them has every write that was
 acknowledged at a quorum before the comparison began. So one of them can list the partition alone.
 
-Rules:
-    - A partition counts as equal only if every owner that was asked for it says so. An owner whose
-      tree is unknown does not.
-    - The rows are read after the comparison, and may be newer. The fingerprint that comes with them
-      describes what was read, not what was compared.
-    - While a write is under way, the store may show it before the tree does. The rows then get no
-      fingerprint, because a later backup would trust it. Nor do they under a clear mark, which
-      deletes keys without changing a root.
-    - Such a page of a listing leaves out deleted keys, because it is merged with no other copy in
-      which they would have to hide an older value. Expired keys stay in it. Otherwise a member
-      whose clock is ahead would hide live keys from a clear.
+A *fingerprint* is a keyed hash of a root. A backup stores it with the partition's rows, and the
+next backup skips the partition if its fingerprint is the same.
 """
 
 from __future__ import annotations
@@ -61,6 +53,7 @@ class Comparison:
         return CompareRoots(id, state.ring.version, asked, [self._roots[it] for it in asked])
 
     def on_answer(self, peer: NodeId, answer: SameRoots) -> None:
+        # A partition is equal only if each asked owner says so. One without a tree does not.
         self._differing |= {*self._asked[peer]}.difference(answer.partitions)
 
     @property
@@ -84,12 +77,17 @@ def read(state: NodeState, scan: Scan, content: int | None) -> tuple[Scanned, in
     filled = filter(state.trees.rows, scan.partitions)
     pages = state.load.background_rate.part_of(PAGES_AT_ONCE)
     shown = bytes if content == Content.RECORDS else records.without_values
+    # A listing leaves out deleted keys: it is merged with no other copy, in which they would have
+    # to hide an older value. Expired keys stay in it. Otherwise a member whose clock is ahead would
+    # hide live keys from ``clear()``.
     return read_partitions(state, scan, filled, pages, shown, skips_deleted=content is None)
 
 
 def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:
-    """The fingerprints of the partitions that ``read`` has just shown, wholly or in part."""
+    """The fingerprints of the partitions that ``read`` has just shown, wholly or in part. They
+    describe what was read, which may be newer than what was compared."""
     shown = [it for it in scan.partitions if partition_range(it)[0] < rows.following]
+    # The store may show a write under way before the tree does. A later backup would trust that.
     return [
         UNKNOWN if state.reader.is_changing(*partition_range(it)) else _fingerprint(state, root)
         for it, root in roots_of(state, shown).items()
@@ -98,4 +96,5 @@ def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:
 
 def _fingerprint(state: NodeState, root: bytes) -> bytes:
     assert state.ring.topology is not None
+    # A ``clear()`` in progress deletes keys without changing a root.
     return UNKNOWN if state.ring.clears else fingerprint_of(root, state.ring.topology.context_key)

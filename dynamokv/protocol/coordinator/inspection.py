@@ -1,6 +1,7 @@
-"""Forwarding of an ``Inspect`` to the one member that it names.
+"""Forwarding of an ``Inspect``, an operator's question about the state of one member.
 
-It is neither retried nor sent elsewhere: that the member is down is an answer too.
+It goes to the member that it names. It is neither retried nor sent elsewhere: that the member is
+down is an answer too.
 """
 
 from __future__ import annotations
@@ -29,8 +30,7 @@ def inspect(pending: PendingRequests[Any], origin: Origin, request: Inspect) -> 
     if request.member == state.node_id:
         return [Observe(origin, request)]
     now = state.clock.monotonic()
-    deadline = now + request.budget_ms / 1000
-    return pending.start(InspectForward(state.new_id(), origin, request, deadline), now)
+    return pending.start(InspectForward(state.new_id(), origin, request, now), now)
 
 
 class InspectForward(ForwardOp):
@@ -42,13 +42,14 @@ class InspectForward(ForwardOp):
         member, now = NodeId(self.request.member), state.clock.monotonic()
         self.turn = now + CHECK_SECONDS
         if not state.ring.is_member(member) and self.request.known_epoch > state.ring.epoch:
-            # An idle client has not heard that it has joined.
+            # The caller knows a later topology. This process may not have heard of the member yet.
             self.turn = now + TOPOLOGY_SECONDS
             question = state.features.topology_request
             return [Send(peer, question) for peer in sorted(state.peers.up - {state.node_id})[:2]]
         if state.features.lacks(member, Feature.INSPECTION):
             return self._fail("runs an earlier release", FailedCode.UNSUPPORTED)
         if member not in state.peers.up or not state.features.supports(member, Feature.INSPECTION):
+            # While a link to it is being made, the timer calls ``start`` again.
             return [] if state.peers.connecting.get(member, now) > now else self._fail("down")
         self.asked, self.turn = [member], self.deadline
         return [Send(member, self.request._replace(id=self.id))]

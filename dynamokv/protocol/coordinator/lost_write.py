@@ -1,25 +1,19 @@
-"""A lost write: a worker has sent a put, and its member was lost before it answered.
+"""Finds out whether a put was applied, after its answer was lost.
 
-The same goes for a put that the member has forwarded, if its coordinator has stopped in order. One
-that crashed may be away for long, so its put fails at once.
+A *worker* is an application process that sends its calls to a member on the same host. If that
+member is lost before it answers a put, the worker cannot simply repeat it: a put has no id that a
+member could recognise, and applied twice, it would undo the writes in between. So the worker reads
+the records of its keys, with one of three outcomes:
 
-A put has no id that a member could recognise. Applied twice, it would undo the writes that were
-made in between. So the worker looks the put up in the records of its keys.
+- The put was applied, if a record holds a version with its value and its expiry.
+- It was not applied, if no owner knows any write of the key since the put began. A version vector
+  (*context*) keeps the *dot*, the writer and time, of replaced versions, so it shows an overwritten
+  put too. Only then is the put repeated.
+- Otherwise the outcome is unknown: a later dot may be that of the put.
 
-Rules:
-    - The put was applied if a record holds its version, which has its value and its expiry.
-    - It was not applied if no owner knows any write of the key that was made since the put began.
-      A version vector keeps the dots of replaced versions, so it shows an overwritten put too. Only
-      such a put is repeated.
-    - In every other case the outcome is unknown: a later dot may be that of the put.
-    - A dot is earlier than the put if the put's context covers it, or the context of a write that
-      was acknowledged to this worker before. Only for a put without a context, its time counts too.
-    - Reads show only durable writes. So a *barrier* comes before the read that finds nothing: a
-      delete of an unused key of the same partition. Each owner commits in order, so the barrier's
-      acknowledgement shows that all writes which the owner had received before are durable.
-    - A put that a read shows may be on one replica only. That read repairs the others, and a
-      barrier waits for the repair. It also makes the holders of read leases drop their copies.
-    - Deletes are forgotten after ``tombstone_grace``. From then on, absence proves nothing.
+Reads show only durable writes. So the worker also sends a *barrier*: a delete of an unused key of
+the same partition. Each owner commits in order, so its acknowledgement shows that all writes which
+it had received before are durable.
 
 No read shows a copy of the put that is still in the network, or that only a fallback replica has.
 """
@@ -47,7 +41,9 @@ _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedC
 
 
 def is_lost_put(request: Any, answer: m.Failed) -> bool:
-    """Whether a member's answer says that the coordinator of this put has stopped."""
+    """Whether a member's answer says that the coordinator of this put has stopped in order.
+    Such a put is looked up too. A coordinator that crashed may be away for long, so its put
+    fails."""
     return answer.detail == STOPPED and type(request) is m.PutRequest
 
 
@@ -133,6 +129,8 @@ class LostPutLookup:
                 continue
             if context := self._context_if_applied(at, record, seal):
                 self.found[at] = context
+                # The put may be on one replica only. This read repairs the others, and a barrier
+                # waits for that. It also invalidates the copies that are cached under read leases.
                 self._repaired.update(read.replicas)
             elif self._may_be_applied(at, record):
                 return Next.GIVE_UP
@@ -140,6 +138,8 @@ class LostPutLookup:
         if self._read_names:
             return Next.ASK
         if len(self.found) < len(names):
+            # Absence proves something only while deletes are remembered, if all owners have
+            # answered, and after a barrier.
             if state.clock.monotonic() - self._began >= state.settings.tombstone_grace:
                 return Next.GIVE_UP
             if self._level != Consistency.ALL:
@@ -166,8 +166,11 @@ class LostPutLookup:
     def _may_be_applied(self, at: int, record: bytes) -> bool:
         """Whether the record knows a write that may be later than the beginning of the put."""
         token = self._token(at)
+        # A dot is earlier than the put if the put's context covers it, or that of a write which was
+        # acknowledged to this worker before. Only without a context does its time count too.
         earlier = join_contexts(self._earlier, _covered_by([token]))
-        # A floor is no write. If it hides the put, then the write that raised it is later still.
+        # The floor, which sums up the old entries of a context, is no write. If it hides the put,
+        # then the write that raised it is later still.
         dots = [Dot(*it) for it in records.context_of(record).items() if it[0] != FLOOR]
         return any(token or self._is_recent(it.time) for it in dots if not covers(earlier, it))
 

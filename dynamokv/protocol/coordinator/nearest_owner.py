@@ -1,23 +1,16 @@
-"""The nearest owner: a request for atomic keys whose coordinator is far begins at a near owner.
+"""Routing of requests for atomic (Paxos) keys whose coordinator is in another region.
 
-That owner serves it as a request of its own application. So a write takes the fast path, and a
-read needs no coordinator: one round trip between regions, in place of two::
+The coordinator, Paxos's distinguished proposer, is the first of the key's owners that is up. A
+process without a copy sends its request to a near owner instead, which serves it as one of its own
+application. That takes one round trip between regions, in place of two. A read needs no
+coordinator, and for a write the near owner counts the acceptors' answers itself::
 
-    client          near owner              coordinator         third owner
+    client          near owner              coordinator             third owner
     request   ->    Submit            ->    decides
-              <-    counts answers    <-    SubmittedAccept      ->    stores
+              <-    counts answers    <-    SubmittedAccept   ->    stores
 
-Rules:
-    - The request does not say why it has come. An owner passes on all requests of processes that
-      own no copy, if the coordinator is far from itself (``extensions/paxos/dispatch.py``). A
-      sender takes the detour only if the distances leave no doubt about that. Otherwise the near
-      owner would coordinate the request, and take the ballot from the first owner.
-    - An owner coordinates what another owner sends it. So there are two hops at most, and no loops.
-    - After a failure, the owners are tried in the order of the ring record, in which they take over
-      as coordinators. So all senders choose the same one, in the first region if possible.
-    - An earlier release coordinates all that it gets, so it is no detour.
-    - The near owner answers as a coordinator would: it reports "not applied" only if no attempt of
-      its own may have been applied (``forward.py``).
+An owner coordinates what another owner sends it, so there are two hops at most, and no loops. The
+near owner reports "not applied" only if no attempt of its own may have been applied.
 """
 
 from __future__ import annotations
@@ -35,12 +28,18 @@ from dynamokv.wire.stored.keys import partition_of
 def atomic_route(state: ProcessState, name: bytes) -> list[NodeId]:
     """The order in which a request for an atomic key tries the owners. Any thread may call."""
     key, owners = state.ring.locate(name)
+    # The order in which owners take over as coordinators. So after a failure, all senders choose
+    # the same one, in the first region if possible.
     order = [*state.ring.owners[partition_of(key)]]
     if state.node_id in replicas_of(owners):
         return order
     seconds, supports = state.round_trips.seconds, state.features.supports
     up = [owner for owner in order if owner in state.peers.up]
+    # The request does not say why it has come: an owner passes it on if the coordinator is far from
+    # itself. The distances must leave no doubt about that, or the near owner would propose, and
+    # preempt the coordinator.
     near = seconds.get(up[0], 0.0) / 2 - NEAR_SECONDS if up else 0.0
+    # A member of an earlier release coordinates all that it gets.
     able = [it for it in up if seconds.get(it, inf) < near and supports(it, Feature.REGIONS)]
     if able:
         # Of equally near owners the first, so that each serves its share of the keys.

@@ -1,19 +1,15 @@
-"""The table of pending requests: finds a request by id, drives its timers, and drops it when it is
-done.
+"""The table of pending requests: passes each answer, failure and timer to its operation.
 
-Members and clients use the same table. It knows requests only as ``PendingOperation`` objects,
-which decide for themselves.
+An *operation* is the state machine of one request: a put, a get, or a request that is forwarded to
+another coordinator. It decides for itself, and returns effects. The table admits it, finds it by
+its request id, restarts it when the ring has changed, and drops it when it is done. Members and
+clients use the same table.
 
-Rules:
-    - Replies to unknown ids are dropped. Otherwise a late reply could complete another request.
-    - Requests pass admission control here (``overload/admission.py``).
-    - While the ring changes, a member whose queue is long still takes a few requests. The change
-      has made that queue, and refusing a light load would not shorten it.
-    - Each message that a request sends to a peer takes credit (``overload/credit.py``). Without
-      credit it fails at once, as if the peer were unreachable.
-    - A usual request has a timer only if that is due soon. Most end long before their deadlines,
-      and one periodic sweep hands the others to the general path in time.
-    - A request of the application that fails may wait for another attempt (``retries.py``).
+A ``FastOperation`` is a cheaper form for a healthy ring, whose expected answers do not come here.
+Before any other event reaches it, the table converts it into the general, *full* operation.
+
+The application names its own requests by *tickets*. Each message to a peer takes flow-control
+*credit*, which its answer gives back. The ring's *epoch* rises with each change of its topology.
 """
 
 from __future__ import annotations
@@ -24,18 +20,19 @@ from math import inf
 from typing import Any, Final, Generic, TypeVar
 
 from dynamokv import limits
-from dynamokv.protocol.base.effects import Effect, Origin, Reply, Send, answer
-from dynamokv.protocol.base.process_state import NotAsked, ProcessState
-from dynamokv.protocol.coordinator.forward import STOPPED, ForwardOp
+from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.flow_control import charge
+from dynamokv.protocol.coordinator.forward import HOLD, STOPPED, ForwardOp
 from dynamokv.protocol.coordinator.operation import FastOperation, PendingOperation
 from dynamokv.protocol.coordinator.relay import note_writes, through_relays
-from dynamokv.protocol.coordinator.retries import FailedCall, Retries, is_recent, with_advice
+from dynamokv.protocol.coordinator.retries import Retries, is_recent
 from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages import Message
-from dynamokv.wire.schema import HEAVY_ANSWERS, Trait, having
+from dynamokv.wire.schema import HEAVY_ANSWERS
 from dynamokv.wire.stored.keys import partition_of
 
 LIGHT_LOAD_REQUESTS: Final = 16
@@ -46,9 +43,6 @@ SWEEP_SECONDS: Final = 2 * limits.UPKEEP_SECONDS
 
 _NEVER: Final = (inf, 0)
 
-_QUESTIONS = having(Trait.TAKES_CREDIT)
-"""Messages that hold credit until they are answered."""
-
 State = TypeVar("State", bound=ProcessState)
 
 
@@ -58,7 +52,7 @@ class PendingRequests(Generic[State]):
     Attributes:
         operations: by request id, in the order in which they began.
         by_ticket: the request ids of the application's own requests.
-        timers: a heap of times and request ids, never empty. The first one is still needed.
+        timers: a heap of times and request ids, never empty. The first is of a pending request.
         outdated: requests that a peer refused, and the epoch that this node has to know for a
             restart.
     """
@@ -76,11 +70,12 @@ class PendingRequests(Generic[State]):
         self._members: frozenset[NodeId] = frozenset()
         # Ids start at a random number, so that late replies to an earlier run of this process match
         # no request.
-        state.requests.last_id = state.load.queue_delay.life = (
-            int.from_bytes(state.rng.randbytes(6)) + 1
-        )
-        # So do the turns of reads, so that members do not rotate in step.
+        first_id = int.from_bytes(state.rng.randbytes(6)) + 1
+        state.requests.last_id = state.load.queue_delay.life = first_id
+        # Reads rotate over the owners from there too, so that members do not rotate in step.
         state.requests.read_turn = state.requests.last_id
+
+    # --- Admission --------------------------------------------------------------------------------
 
     def pass_on(self, origin: Origin, request: Any, why: Refusal) -> list[Effect]:
         """Refuse a write for lack of room. The application's own goes to the other owners."""
@@ -98,9 +93,7 @@ class PendingRequests(Generic[State]):
         state = self.state
         now = state.clock.monotonic()
         state.requests.last_id = id = state.requests.last_id + 1
-        operation = ForwardOp(id, origin, request, now + request.budget_ms / 1000)
-        operation.refusal, operation.began = refusal, now
-        return self.start(operation, now)
+        return self.start(ForwardOp(id, origin, request, now, refusal), now)
 
     def start(self, operation: PendingOperation[State], now: float) -> list[Effect]:
         """Admit a request and start it, or refuse it before any work."""
@@ -119,11 +112,10 @@ class PendingRequests(Generic[State]):
             refusal = BEHIND
         if refusal:
             origin = operation.origin
-            code, text = state.overloaded(refusal)
-            return [answer(origin, m.Failed.because(origin.id, code, text))]
+            return [answer(origin, m.Failed.because(origin.id, *state.overloaded(refusal)))]
         effects = operation.start(state)
         if operation.done:
-            return self._retry(operation, effects) if operation.has_failed else effects
+            return self.retries.intercept(operation, effects) if operation.has_failed else effects
         self.track(operation, now, size)
         return self._account(operation.id, operation, effects, now)
 
@@ -136,11 +128,6 @@ class PendingRequests(Generic[State]):
             self.by_ticket[operation.origin.id] = id
         # ``_set_timer``, inlined: every request of a client comes here.
         heapq.heappush(self.timers, (at := min(operation.turn, operation.deadline), id))
-        if at < self.state.deadlines.idle_until:
-            self.state.deadlines.idle_until = at
-
-    def _set_timer(self, at: float, id: int) -> None:
-        heapq.heappush(self.timers, (at, id))
         if at < self.state.deadlines.idle_until:
             self.state.deadlines.idle_until = at
 
@@ -162,14 +149,20 @@ class PendingRequests(Generic[State]):
         load.admission.enter(id, now, operation.size, reads=reads)
         load.credit.take_from(asked, id, (size, now, operation.deadline), fetches=reads)
         if (turn := operation.turn) <= self._swept_until:
+            # Most fast operations end long before their time, so only one that is due before the
+            # next sweep gets a timer. ``idle_until`` is when the node wakes up next.
             heapq.heappush(self.timers, (turn, id))
             if turn < state.deadlines.idle_until:
                 state.deadlines.idle_until = turn
         return id
 
+    # --- Answers and failures ---------------------------------------------------------------------
+
     def reply(self, id: int, peer: bytes, message: Message) -> list[Effect]:
+        """Pass the answer of a peer to its request."""
         load, now = self.state.load, self.state.clock.monotonic()
         if self.state.ring.abroad and type(message) is not m.Failed:
+            # With other regions, unacknowledged writes are the measure of the replication lag.
             self.state.unacknowledged.on_acknowledged(peer, id)
         asked = load.credit.give_back(peer, id, now)
         if asked is not None:
@@ -177,6 +170,7 @@ class PendingRequests(Generic[State]):
         if isinstance(operation := self.operations.get(id), FastOperation):
             operation = self.full_operation(id)
         if operation is None:
+            # The request has ended, or has taken a new id for a further attempt.
             self.state.counters["late_replies"] += 1
             return []
         if type(message) in HEAVY_ANSWERS:
@@ -189,7 +183,7 @@ class PendingRequests(Generic[State]):
     def fail(
         self, id: int, peer: bytes, reason: str, *, untouched: bool, no_room: bool = False
     ) -> list[Effect]:
-        """Tell a request that this peer will not answer."""
+        """Tell a request that this peer will not answer; ``untouched`` if it did nothing."""
         now = self.state.clock.monotonic()
         self.state.load.credit.give_back(peer, id, now)
         self.state.unacknowledged.on_refused(peer, id)
@@ -202,13 +196,35 @@ class PendingRequests(Generic[State]):
         if isinstance(operation, ForwardOp) and operation.asked == [peer]:
             # It goes to the next owner. A restart beside that could apply a write twice.
             self.outdated.pop(id, None)
-        if no_room:
-            operation.no_room = True
+        operation.no_room |= no_room
         turn = operation.turn
         effects = operation.on_failure(self.state, peer, reason, untouched=untouched)
         if operation.turn < turn:
             self._set_timer(operation.turn, id)
         return self._account(id, operation, effects, now)
+
+    def on_peer_down(self, peer: bytes) -> list[Effect]:
+        """Fail everything that this peer was asked."""
+        self.state.load.credit.forget(peer)
+        self.state.load.answer_times.forget(peer)
+        self.state.unacknowledged.on_peer_down(peer)
+        why = STOPPED if self.state.peers.stopping.pop(NodeId(peer), None) else "connection lost"
+        effects: list[Effect] = []
+        for operation in self._all():
+            if operation.waits_for(peer):
+                refused = operation.id in self.outdated
+                effects += self.fail(operation.id, peer, why, untouched=refused)
+        return effects
+
+    def forget(self, ticket: int) -> list[Effect]:
+        """Drop the request that the application no longer waits for."""
+        self.retries.forget(ticket)
+        id = self.by_ticket.get(ticket)
+        if id is not None:
+            self.end(id, self.state.clock.monotonic())
+        return []
+
+    # --- Restarts, when the owners of keys have changed -------------------------------------------
 
     def refresh(self, id: int, peer: bytes, epoch: int) -> list[Effect]:
         """A peer refused a request, because it knows later owners, of this epoch. Restart the
@@ -230,29 +246,25 @@ class PendingRequests(Generic[State]):
         again could apply a write twice.
         """
         state, effects = self.state, list[Effect]()
-        due = [
-            id
-            for id, epoch in self.outdated.items()
-            if epoch <= state.ring.epoch or id not in self.operations
-        ]
-        for id in due:
+        for id, epoch in [*self.outdated.items()]:
+            if epoch > state.ring.epoch and id in self.operations:
+                continue
             del self.outdated[id]
             operation = self.full_operation(id)
             if operation is not None and operation.epoch != state.ring.epoch:
-                now = state.clock.monotonic()
-                effects += self._account(id, operation, operation.start(state), now)
-                if isinstance(operation, ForwardOp) and operation.waits_for_link:
+                effects += self._restart(operation)
+                if isinstance(operation, ForwardOp) and operation.stage is HOLD:
                     self._set_timer(operation.turn, id)
         return effects
 
     def restart_coordinated(self) -> list[Effect]:
         """Restart the requests that this node coordinates, because its copy no longer counts."""
-        state, effects = self.state, list[Effect]()
-        for operation in self._all():
-            if not isinstance(operation, ForwardOp):
-                id, now = operation.id, state.clock.monotonic()
-                effects += self._account(id, operation, operation.start(state), now)
-        return effects
+        coordinated = [it for it in self._all() if not isinstance(it, ForwardOp)]
+        return [effect for operation in coordinated for effect in self._restart(operation)]
+
+    def _restart(self, operation: PendingOperation[State]) -> list[Effect]:
+        id, now = operation.id, self.state.clock.monotonic()
+        return self._account(id, operation, operation.start(self.state), now)
 
     def on_topology_changed(self, _: frozenset[int]) -> None:
         """Restart the reads and writes that wait for members that have left."""
@@ -264,18 +276,7 @@ class PendingRequests(Generic[State]):
             if waits and any(map(operation.waits_for, gone)):
                 self.outdated[operation.id] = state.ring.epoch
 
-    def on_peer_down(self, peer: bytes) -> list[Effect]:
-        """Fail everything that this peer was asked."""
-        self.state.load.credit.forget(peer)
-        self.state.load.answer_times.forget(peer)
-        self.state.unacknowledged.on_peer_down(peer)
-        why = STOPPED if self.state.peers.stopping.pop(NodeId(peer), None) else "connection lost"
-        effects: list[Effect] = []
-        for operation in self._all():
-            if operation.waits_for(peer):
-                refused = operation.id in self.outdated
-                effects += self.fail(operation.id, peer, why, untouched=refused)
-        return effects
+    # --- Reads that other mechanisms wait for -----------------------------------------------------
 
     def give_up_reads(self) -> list[Effect]:
         """End all reads as if their deadlines had passed.
@@ -288,14 +289,14 @@ class PendingRequests(Generic[State]):
             if type(operation.request) is m.GetRequest:
                 failed = operation.on_timer(self.state, operation.deadline)
                 self.end(operation.id, self.state.clock.monotonic())
-                effects += self._retry(operation, failed)
+                effects += self.retries.intercept(operation, failed)
         return effects
 
     def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
         """The ones of these partitions that unanswered reads with ids below ``before`` use.
 
-        Earlier reads that are answered, and only wait to repair, are dropped: the next read
-        repairs.
+        Tombstone collection waits for those reads, whose repair could bring a deleted value back.
+        Earlier reads that only wait to repair are dropped: the next read repairs.
         """
         found: set[int] = set()
         for operation in self._all():
@@ -313,15 +314,10 @@ class PendingRequests(Generic[State]):
                 found |= read
         return found
 
-    def forget(self, ticket: int) -> list[Effect]:
-        """Drop the request that the application no longer waits for."""
-        self.retries.forget(ticket)
-        id = self.by_ticket.get(ticket)
-        if id is not None:
-            self.end(id, self.state.clock.monotonic())
-        return []
+    # --- Timers -----------------------------------------------------------------------------------
 
     def tick(self, now: float) -> list[Effect]:
+        """Fire the timers that are due."""
         effects = self.retries.release(now) if now >= self.retries.due else []
         if now + limits.UPKEEP_SECONDS >= self._swept_until:
             self._sweep(now + SWEEP_SECONDS)
@@ -339,7 +335,7 @@ class PendingRequests(Generic[State]):
         return effects
 
     def _sweep(self, until: float) -> None:
-        """Hand the usual requests whose time may end before the next sweep to the general path."""
+        """Convert the fast operations that are due before the next sweep, so they get timers."""
         for id, operation in self.operations.items():
             if self._swept_until < operation.turn <= until:
                 self.full_operation(id)
@@ -349,11 +345,18 @@ class PendingRequests(Generic[State]):
         """When the next timer is due, in the clock's monotonic seconds."""
         return min(self.timers[0][0], self.retries.due)
 
+    def _set_timer(self, at: float, id: int) -> None:
+        heapq.heappush(self.timers, (at, id))
+        if at < self.state.deadlines.idle_until:
+            self.state.deadlines.idle_until = at
+
     def _drop_timers(self) -> None:
         """Drop the first timers, while their requests have ended."""
         timers = self.timers
         while timers[0][1] not in self.operations and timers[0] is not _NEVER:
             heapq.heappop(timers)
+
+    # --- Bookkeeping ------------------------------------------------------------------------------
 
     def _account(
         self, id: int, operation: PendingOperation[State], effects: list[Effect], now: float
@@ -366,7 +369,7 @@ class PendingRequests(Generic[State]):
             if self.state.ring.abroad:
                 # Before the charge, because an owner without credit lacks the write too.
                 note_writes(self.state, effects, now)
-            effects = _charge(self.state, operation, effects, now)
+            effects = charge(self.state, operation, effects, now)
             operation.sent = [*operation.sent, *effects] if operation.id == id else effects
             if self.state.ring.abroad:
                 effects = through_relays(self.state, effects, now)
@@ -381,29 +384,14 @@ class PendingRequests(Generic[State]):
         if operation.done:
             self.end(operation.id, now)
             if operation.has_failed:
-                return self._retry(operation, effects)
+                return self.retries.intercept(operation, effects)
         elif operation.replied and operation.id not in self.state.load.admission.trailing:
+            # A read that only waits to repair *trails*: it gives its slot to other requests.
             admission, background_rate = self.state.load.admission, self.state.load.background_rate
             background_rate.answered(now - admission.trail(operation.id))
             if admission.too_many_trail:
                 self._shed(now)
         return effects
-
-    def _retry(self, operation: PendingOperation[State], effects: list[Effect]) -> list[Effect]:
-        """The last effects of a request, without its failure if the call waits for a retry."""
-        passed: list[Effect] = []
-        for effect in effects:
-            if not isinstance(effect, (Reply, Send)) or type(effect.message) is not m.Failed:
-                passed.append(effect)
-                continue
-            failure = with_advice(self.state, operation.request, effect.message)
-            failure = failure._replace(no_room=failure.no_room or operation.no_room)
-            if isinstance(effect, Reply):
-                call = FailedCall(operation.id, operation.request, operation.deadline, failure)
-                passed += self.retries.on_failed(effect.ticket, call)
-            else:
-                passed.append(effect._replace(message=failure))
-        return passed
 
     def full_operation(self, id: int) -> PendingOperation[State] | None:
         """The operation with this id; a fast one is first converted into the full one."""
@@ -439,38 +427,9 @@ class PendingRequests(Generic[State]):
             load.background_rate.answered(now - began)
 
 
-def _charge(
-    state: State, operation: PendingOperation[State], effects: list[Effect], now: float
-) -> list[Effect]:
-    """Take credit for each message to a peer, and fail those for which there is none."""
-    take, id, size, last = state.load.credit.take, operation.id, 0, None
-    refused: list[Effect] = []
-    for effect in effects:
-        if type(effect) is not Send:
-            continue
-        message: Any = effect.message
-        if type(message) not in _QUESTIONS or message.id != id:
-            continue
-        if message is not last:
-            # All owners of a write share one message object, so it is measured once.
-            size, last = message_bytes(message), message
-        question = (size, now, operation.deadline)
-        if not take(effect.peer, id, question, fetches=type(message) is m.Fetch):
-            refused.append(effect)
-    if not refused:
-        return effects
-    charged = [effect for effect in effects if not any(effect is other for other in refused)]
-    for effect in refused:
-        if not operation.done:
-            assert type(effect) is Send
-            peer = effect.peer
-            why_not = NotAsked.NO_CREDIT.value
-            instead = operation.on_failure(state, peer, why_not, untouched=True)
-            charged += _charge(state, operation, instead, now)
-    return charged
-
-
 def _sheds_load(state: ProcessState) -> bool:
     """Whether a member with a long queue refuses the next request."""
+    # While the ring changes, the change has made that queue. Refusing a light load would not
+    # shorten it.
     is_changing = any(is_recent(state, at) for at in state.peers.changed_at.values())
     return not is_changing or state.load.admission.requests >= LIGHT_LOAD_REQUESTS

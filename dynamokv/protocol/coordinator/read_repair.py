@@ -24,7 +24,7 @@ def repair(
 ) -> list[Effect]:
     """Write and send ``joined`` to wherever ``answers`` shows another record.
 
-    A repair that exceeds the background rate is skipped: the next read of the key repairs.
+    A repair that exceeds the rate limit of background work is skipped: the next read repairs.
     """
     effects: list[Effect] = []
     for owner, answered in answers.items():
@@ -40,6 +40,7 @@ def repair(
             effects += _repair_here(state, stale)
         else:
             keys, whole_records = [key for key, _ in stale], [whole for _, whole in stale]
+            # Request id 0: no answer is expected.
             message = Replicate(0, state.ring.version, 0, keys, whole_records, REPAIR)
             now, size = state.clock.monotonic(), message_bytes(message)
             if state.load.background_rate.take(now, size, len(keys)):
@@ -53,7 +54,7 @@ def _repair_here(state: NodeState, stale: list[tuple[bytes, bytes]]) -> list[Eff
         try:
             merged = state.store.merge(key, whole)
         except ClockDrift:
-            continue
+            continue  # The record's time is too far ahead of this node's clock.
         if merged is not None:
             rows.append((key, merged))
     return [Write(state.reader.stage(rows))] if rows else []

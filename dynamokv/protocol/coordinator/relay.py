@@ -1,15 +1,11 @@
-"""Relays: a write crosses to each other region once, and one owner there passes it on.
+"""Relays: a write crosses to each other region once, and one of the key's owners there passes it
+on to the others. ``ring.abroad`` are the members of other regions.
 
 Operations know nothing of this. They address each owner, and each owner answers the coordinator
 itself. A relay only carries the message.
 
-Rules:
-    - The relay is the owner that a read would ask first, so one that is slow or silent is avoided.
-    - If answers are late, or the link to a relay breaks, the coordinator sends the write to each
-      owner that it still waits for (``retransmission.py``).
-    - A regional write reaches the owners of its own region as a relay too, with nobody to pass it
-      on to. A ``Replicate`` has no field that could say that it is regional.
-    - A write that a relay cannot pass on is left to anti-entropy, which is told to hurry.
+If answers are late, or the link to a relay breaks, the coordinator retransmits the write directly.
+A write that a relay cannot pass on is left to anti-entropy, which is told to hurry.
 """
 
 from __future__ import annotations
@@ -34,17 +30,17 @@ def through_relays(state: ProcessState, effects: list[Effect], now: float) -> li
     crossing: dict[tuple[int, str], list[NodeId]] = defaultdict(list)
     writes: dict[int, Any] = {}
     for effect in effects:
-        if (
-            type(effect) is Send
-            and effect.peer in state.ring.abroad
-            and _is_awaited(effect.message)
-        ):
+        if type(effect) is not Send:
+            kept.append(effect)
+        elif effect.peer in state.ring.abroad and _is_awaited(effect.message):
+            # The sends of one write share their message object.
             writes[id(effect.message)], peer = effect.message, NodeId(effect.peer)
             crossing[id(effect.message), region_of[peer]].append(peer)
         else:
-            kept.append(directly(state, *effect) if type(effect) is Send else effect)
+            kept.append(directly(state, *effect))
     for (at, _), owners in crossing.items():
         write = writes[at]
+        # The relay is the owner that a read would ask first, so a slow or silent one is avoided.
         owners = state.read_order(owners, write.id, now)
         owners.sort(key=lambda it: it in state.peers.slow or state.load.credit.is_silent(it, now))
         relay, *onward = owners
@@ -62,6 +58,8 @@ def note_writes(state: ProcessState, effects: list[Effect], now: float) -> None:
 
 def directly(state: ProcessState, peer: bytes, message: Any) -> Send:
     """The send of a message that its receiver passes on to nobody."""
+    # On the wire, a ``Replicate`` cannot say that its level is ``LOCAL_QUORUM``. So such a write
+    # travels as a relay message with nobody to pass it on to.
     is_regional = type(message) is Replicate and message.purpose is Purpose.REGIONAL
     return Send(peer, relay_of(message, state.node_id, []) if is_regional else message)
 

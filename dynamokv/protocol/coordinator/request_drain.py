@@ -19,6 +19,7 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.schema import Trait, having
 
 HANDED_OVER: Final = having(Trait.HANDED_OVER)
+"""The types of requests that a client can take to another member."""
 
 QUIET_POLLS: Final = 10
 """Clients have moved on if none has called during this many polls. Polls count, and not seconds,
@@ -30,7 +31,7 @@ class RequestDrain:
 
     Args:
         refuse: tells a sender that its request was not started.
-        return_leases: closes the table of copies, and returns the read leases.
+        return_leases: stops reads from cached copies, and returns the leases that allowed them.
         handlers: those of the node's messages, by their types.
     """
 
@@ -66,6 +67,7 @@ class RequestDrain:
         if self._polls_left:
             self._polls_left -= 1
             return False
+        # Cached copies are still being invalidated, and answers may be held back until they are.
         if self._state.leases.recalls:
             return False
         held = [operation for operation, _ in self._state.leases.waiting()]

@@ -5,16 +5,8 @@ A member learns when its own link to a peer breaks. But answers come by the peer
 break only the peer notices, and a peer drops what exceeds its bounded queues. Without this, such a
 request would wait for its whole timeout.
 
-Rules:
-    - It is the same message under the same id, so whichever answer comes first counts. A question
-      that only waited for a slow disk loses nothing.
-    - Replicas may get any question twice. A forwarded write is never sent again, because its
-      coordinator could apply it twice.
-    - The member must answer its probes in time. A slow one has probably lost nothing, and more work
-      would make it slower.
-    - If the link to a member of another region breaks, the questions to that region are sent again
-      at once. That member may have been their relay (``relay.py``).
-    - Each question is sent again once at most. It takes no further credit.
+It is the same message under the same id, so whichever answer comes first counts. Each question is
+sent again once at most, and flow control does not count it twice.
 """
 
 from __future__ import annotations
@@ -47,6 +39,8 @@ class Retransmission(Mechanism):
     def on_peer_down(self, peer: NodeId) -> None:
         state = self._pending.state
         if peer in state.ring.abroad and state.ring.topology is not None:
+            # It may have been the relay that passes writes on within its region. So the questions
+            # to that region are sent again at once.
             region_of = state.ring.topology.region_of
             self._without_relay.update(
                 it for it in state.peers.up if region_of.get(it) == region_of[peer]
@@ -68,10 +62,9 @@ class Retransmission(Mechanism):
     def _send_again(self, id: int, peers: set[NodeId], now: float) -> list[Effect]:
         state, operation = self._pending.state, self._pending.full_operation(id)
         assert operation is not None
-        healthy, budget_ms = (
-            peers - state.peers.slow,
-            max(1, round((operation.deadline - now) * 1000)),
-        )
+        # A slow member has probably lost nothing, and more work would make it slower.
+        healthy = peers - state.peers.slow
+        budget_ms = max(1, round((operation.deadline - now) * 1000))
         unanswered: list[Any] = [
             it
             for it in operation.sent
@@ -84,7 +77,7 @@ class Retransmission(Mechanism):
 
 def _may_repeat(message: Any, id: int) -> bool:
     """Whether this is a question of the present attempt, which does no harm twice."""
-    kind = type(message)
-    return (
-        kind in _QUESTIONS and message.id == id and (kind in _TO_REPLICAS or not is_write(message))
-    )
+    if type(message) not in _QUESTIONS or message.id != id:
+        return False
+    # Replicas may get anything twice. But a coordinator could apply a forwarded write twice.
+    return type(message) in _TO_REPLICAS or not is_write(message)

@@ -1,20 +1,12 @@
-"""Retries: a call that finds too few owners waits for them, unless their outage has lasted.
+"""Retries: a call that finds too few of its key's owners up waits for them, unless their outage
+has lasted.
 
 Members restart, and partitions change their owners, in a few seconds. ``may_recover`` tells that
-from an outage, for calls of every kind.
+from an outage, in which calls fail at once, so that callers do not pile up.
 
-Rules:
-    - A call begins to wait only within ``restart_seconds`` after one of its owners has gone or
-      come, or the topology has changed. Later it fails at once, so that callers do not pile up.
-    - Nor does it wait if it needs an owner that has been away for longer, whatever the others do.
-    - A call that has begun to wait is retried until shortly before its deadline. An attempt that
-      timed out would turn "not applied" into "perhaps applied".
-    - Only the process that took the call from the application retries it, from the beginning,
-      because the coordinator may be another by then. A shared member does so for its workers.
-    - A write of an atomic key that may have been applied goes back to its caller as ``REPEAT``.
-      It is recognised by its token, and the caller knows that no later refusal is "not applied".
-    - A put that may have been applied never begins again: it could undo a later write. Its
-      coordinator sends the same version again instead (``put.py``).
+Only the process that took the call from the application, which names it by a *ticket*, retries it.
+It does so from the beginning, because the coordinator may be another by then. A member that worker
+processes share does that for them.
 """
 
 from __future__ import annotations
@@ -26,8 +18,9 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.errors import RECOVER_ADVICE
-from dynamokv.protocol.base.effects import Effect, Reply, Request, Requeue
+from dynamokv.protocol.base.effects import Effect, Reply, Request, Requeue, Send
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.ring.regions import Group
 from dynamokv.types import Consistency
 from dynamokv.util.classes import NamedTuple
@@ -39,7 +32,8 @@ PAUSE_SECONDS: Final = 0.05
 """Time between two attempts. One that finds its owners down sends nothing."""
 
 LAST_ATTEMPT_SECONDS: Final = 0.25
-"""No retry begins with less time than this."""
+"""No retry begins with less time than this. An attempt that timed out would turn "not applied" into
+"perhaps applied"."""
 
 BACKGROUND_TICKETS: Final = -(1 << 62)
 """The tickets of the core's own requests are below this. They are not retried."""
@@ -62,9 +56,11 @@ def is_recent(state: ProcessState, since: float) -> bool:
 
 def may_recover(state: ProcessState, request: Any) -> bool:
     """Whether the owners that this request lacks are expected to serve it soon."""
+    # The members that have gone or come lately, or whose topology has changed.
     changed = {peer for peer, at in state.peers.changed_at.items() if is_recent(state, at)}
     expected = (state.peers.up | changed) - state.peers.full
     needs = _needs_of(state, request)
+    # If it needs an owner that has been away for longer, the others do not matter.
     return any(changed.intersection(group) for group, _ in needs) and all(
         len(expected.intersection(group)) >= needed for group, needed in needs
     )
@@ -74,6 +70,7 @@ def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_wait
     """When to retry a request that has found too few owners; 0 if it has to fail."""
     turn = state.clock.monotonic() + PAUSE_SECONDS
     has_time = turn + LAST_ATTEMPT_SECONDS <= deadline
+    # A call that has begun to wait goes on until shortly before its deadline.
     return turn if has_time and (has_waited or may_recover(state, request)) else 0
 
 
@@ -125,9 +122,25 @@ class Retries:
         self.waiting: dict[int, FailedCall] = {}
         self.due = inf
         self._state = state
-        self._closed_at = inf  # as a request id
+        self._closed_at = inf  # the last request id before ``close``
         # By ticket, of the calls that have begun to wait.
         self._deadlines: OrderedDict[int, float] = OrderedDict()
+
+    def intercept(self, operation: PendingOperation[Any], effects: list[Effect]) -> list[Effect]:
+        """The last effects of a request, without its failure if the call waits for a retry."""
+        passed: list[Effect] = []
+        for effect in effects:
+            if not isinstance(effect, (Reply, Send)) or type(effect.message) is not m.Failed:
+                passed.append(effect)
+                continue
+            failure = with_advice(self._state, operation.request, effect.message)
+            failure = failure._replace(no_room=failure.no_room or operation.no_room)
+            if isinstance(effect, Reply):
+                call = FailedCall(operation.id, operation.request, operation.deadline, failure)
+                passed += self.on_failed(effect.ticket, call)
+            else:
+                passed.append(effect._replace(message=failure))
+        return passed
 
     def on_failed(self, ticket: int, call: FailedCall) -> list[Effect]:
         """Let a call wait, or answer it."""
@@ -136,14 +149,19 @@ class Retries:
         while deadlines and next(iter(deadlines.values())) < now:
             deadlines.popitem(last=False)
         if _is_repeatable(call):
+            # A write of an atomic key is recognised by its token. After the pause, its caller
+            # repeats it, and so knows that no later refusal means "not applied".
             call = call._replace(failure=failure._replace(code=m.FailedCode.REPEAT))
         elif failure.code not in NOT_SERVED:
+            # Above all, a put that may have been applied never begins again: it could undo a later
+            # write. Its coordinator has tried to send the same version again instead.
             return [Reply(ticket, failure)]
         turn = next_attempt(state, call.request, call.deadline, has_waited=ticket in deadlines)
         if not turn or ticket < BACKGROUND_TICKETS:
             return [Reply(ticket, failure)]
         if self._closed_at < inf:
-            # A later repetition is this process's own, and would be followed by the next at once.
+            # This member is closing, so nothing waits. A repetition that began after the close is
+            # this process's own. If it were told to repeat again, it would spin.
             is_own = call.id > self._closed_at and getattr(call.request, "again", False)
             return [Reply(ticket, failure if is_own else call.failure)]
         self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))

@@ -2,6 +2,9 @@
 
 Ordinary keys, sets and atomic keys differ only in how they make their records, and in whose answers
 count. So do the fast and the general path. A rule for all writes belongs here.
+
+A key's *owners* are the N members that store it. A member that holds a *read lease* answers reads
+from cached copies, so a write has to invalidate those before it is acknowledged.
 """
 
 from __future__ import annotations
@@ -30,14 +33,18 @@ from dynamokv.wire.messages import Message
 from dynamokv.wire.stored.keys import partition_of
 
 _new: Final = tuple.__new__
+"""Makes a named tuple without the cost of its constructor, which is a Python function."""
 
 
 def admit(
     pending: PendingRequests[NodeState], origin: Origin, request: Any, *, is_first: bool = True
 ) -> list[Effect] | None:
-    """Pass a request on, or refuse it, unless this node is an owner in good standing that has room
-    for it: then ``None``. ``is_first``: no other owner goes before this one."""
+    """``None`` if this node may coordinate a write: it owns the key, its replica is healthy, and it
+    has room. Otherwise, the effects that forward or refuse the request.
+
+    ``is_first``: no other owner goes before this one as the coordinator."""
     state = pending.state
+    # Only the application's own requests are forwarded, so that none goes round in circles.
     if origin.peer == LOCAL:
         partitions = (partition_of(state.ring.locate(name)[0]) for name in request.names)
         unfit = state.health.why_not(eligibility.COORDINATE, partitions)
@@ -50,8 +57,8 @@ def admit(
 def replicate(
     state: NodeState, id: int, rows: Iterable[Row] | None, message: Message, peers: Sequence[bytes]
 ) -> list[Effect]:
-    """Store these rows, if this node takes part, and send the message to the other owners. The
-    notices that wait for them travel in the same frames."""
+    """Store these rows, if this node takes part, and send the message to the other owners.
+    Once the rows are durable, the runtime reports ``Written`` with this request id."""
     effects: list[Effect] = []
     if rows is not None:
         written, failed = _new(Written, (id,)), _new(WriteFailed, (id, "", False))
@@ -59,16 +66,17 @@ def replicate(
     for peer in peers:
         effects.append(_new(Send, (peer, message)))
     if state.leases.unsent or state.leases.untold:
+        # Messages about leases that wait for these peers travel in the same frames.
         effects += state.leases.messages_with_write(peers)
     return effects
 
 
 def acknowledge(
-    state: NodeState, operation: Coordinated, done: Message, shown: AcknowledgedRecords
+    state: NodeState, operation: Coordinated, done: Message, records: AcknowledgedRecords
 ) -> list[Effect]:
     """Answer a request that has its quorum, once no holder of a read lease can show anything older
-    than ``shown``. Without keys, it waits for none."""
+    than ``records``. Without keys, it waits for none."""
     leases = state.leases
-    if (leases.granted or leases.leased or leases.recalls) and shown.keys:
-        return leases.hold_answer(operation, done, shown)
+    if (leases.granted or leases.leased or leases.recalls) and records.keys:
+        return leases.hold_answer(operation, done, records)
     return [answer(operation.origin, done)]

@@ -218,7 +218,7 @@ class SubmittedWrite(ForwardOp):
         done = answer_to(self.origin.id, self.request, proposal)
         keys = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
         written = AcknowledgedRecords(keys, proposal.records, self.yes, awaited, is_new=True)
-        return acknowledge(state, self, done, written)  # type: ignore[arg-type]
+        return acknowledge(state, self, done, written)
 
     def _repeat(self, reason: str) -> list[Effect]:
         return self._end(FailedCode.REPEAT, reason)

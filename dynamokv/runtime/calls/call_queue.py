@@ -42,7 +42,7 @@ from typing import Any, Final, TypeAlias
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import common_owners, first_owner
-from dynamokv.protocol.coordinator.forward import LOCAL_LEVELS
+from dynamokv.protocol.coordinator.routing import LOCAL_LEVELS
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.runtime.calls.queue_order import DEFER_SECONDS, TARGET_SECONDS, QueueOrder
 from dynamokv.types import Consistency, replicas_needed

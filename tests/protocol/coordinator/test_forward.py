@@ -233,8 +233,8 @@ def test_alone_with_a_disk_that_refuses_nothing_can_be_written() -> None:
 
 def operation(lone: SingleNode, request: m.CallRequest) -> tuple[PendingRequests, list[e.Effect]]:
     pending = PendingRequests(lone.state)
-    deadline = lone.state.clock.monotonic() + 5.0
-    made = ForwardOp(pending.state.new_id(), Origin(e.LOCAL, 1), request, deadline)
+    now, request = lone.state.clock.monotonic(), request._replace(budget_ms=5000)
+    made = ForwardOp(pending.state.new_id(), Origin(e.LOCAL, 1), request, now)
     return pending, pending.start(made, lone.state.clock.monotonic())
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Origin
+from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
@@ -39,7 +40,7 @@ from tests.ring.rings import node_id
 ALL = Consistency.ALL
 
 
-class Slow:
+class Slow(PendingOperation[NodeState]):
     """An operation that says what happens to it, and ends when it is told so."""
 
     def __init__(self, id: int, origin: Origin, deadline: float) -> None:

@@ -6,8 +6,8 @@ import pytest
 
 from dynamokv import Consistency, Unavailable
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.coordinator.forward import route
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.routing import route
 from dynamokv.protocol.extensions.leases.replies import is_nearer
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m

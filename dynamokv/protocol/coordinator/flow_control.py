@@ -1,0 +1,50 @@
+"""Flow control of a coordinator: bounds what it has sent to each peer without an answer.
+
+Each message that expects an answer takes some of the peer's *credit*, and the answer gives it back.
+A message for which there is no credit is not sent. Its operation is told at once, as if the peer
+were unreachable, so a slow peer cannot make requests pile up.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from dynamokv.protocol.base.effects import Effect, Send
+from dynamokv.protocol.base.process_state import NotAsked, ProcessState
+from dynamokv.protocol.coordinator.operation import PendingOperation
+from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.schema import Trait, having
+
+_QUESTIONS = having(Trait.TAKES_CREDIT)
+"""Messages that hold credit until they are answered."""
+
+
+def charge(
+    state: ProcessState, operation: PendingOperation[Any], effects: list[Effect], now: float
+) -> list[Effect]:
+    """Take credit for each message to a peer, and fail those for which there is none."""
+    take, id, size, last = state.load.credit.take, operation.id, 0, None
+    refused: list[Send] = []
+    for effect in effects:
+        if type(effect) is not Send:
+            continue
+        message: Any = effect.message
+        if type(message) not in _QUESTIONS or message.id != id:
+            continue
+        if message is not last:
+            # All owners of a write share one message object, so it is measured once.
+            size, last = message_bytes(message), message
+        question = (size, now, operation.deadline)
+        if not take(effect.peer, id, question, fetches=type(message) is m.Fetch):
+            refused.append(effect)
+    if not refused:
+        return effects
+    charged = [effect for effect in effects if not any(effect is other for other in refused)]
+    for effect in refused:
+        if not operation.done:
+            # The operation may ask other peers instead, and those messages need credit too.
+            why_not = NotAsked.NO_CREDIT.value
+            instead = operation.on_failure(state, effect.peer, why_not, untouched=True)
+            charged += charge(state, operation, instead, now)
+    return charged

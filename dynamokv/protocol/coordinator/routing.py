@@ -1,0 +1,95 @@
+"""Routing: the order in which a forwarded request tries the key's owners as its coordinator.
+
+A key's *owners* are the N members that store it. Reads go to the nearest owner that has lately
+answered soonest. Writes go to the *first owner*, the head of the key's preference list, so that
+all senders choose the same coordinator. An owner *lags* if it answers later than the others do.
+``round_trips.distances`` is empty unless some members are far, as in another region.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.coordinator.batch import first_owner
+from dynamokv.protocol.coordinator.nearest_owner import atomic_route
+from dynamokv.ring.record import JointOwners
+from dynamokv.types import MAJORITIES, Consistency, NodeId
+from dynamokv.wire.messages import (
+    GetRequest,
+    PutRequest,
+    StatusRequest,
+)
+from dynamokv.wire.schema import (
+    Trait,
+    having,
+)
+from dynamokv.wire.stored.keys import partition_of
+
+PUT_LAG_SECONDS: Final = 0.002
+"""A put stays with the first owner up to this lag. Concurrent puts at one coordinator replace each
+other, but at two they become siblings, so a small gain is not worth the change."""
+
+_OVERLAPPING: Final = MAJORITIES | {int(Consistency.ALL)}
+LOCAL_LEVELS: Final = frozenset({int(Consistency.ONE), int(Consistency.LOCAL_QUORUM)})
+"""The levels that need no far owner."""
+
+ATOMIC: Final = having(Trait.ATOMIC)
+_TO_FIRST_OWNER: Final = having(Trait.FOR_FIRST_OWNER)
+HEDGED: Final = having(Trait.HEDGED)
+
+
+def route(
+    state: ProcessState, request: Any, owners: tuple[NodeId, ...], id: int, now: float
+) -> tuple[list[NodeId], float]:
+    """The order in which a request tries the owners, and the seconds after which it is hedged (sent
+    to the next one too); 0 for never. It changes nothing, so any thread may call it."""
+    kind, answer_times = type(request), state.load.answer_times
+    if state.ring.regional and getattr(request, "level", None) == Consistency.LOCAL_QUORUM:
+        # The coordinator counts the owners of its own region, so it has to be in the caller's.
+        owners = tuple([owner for owner in owners if owner not in state.ring.abroad])
+        if not owners:
+            return [], 0
+    if kind not in _TO_FIRST_OWNER:
+        order = state.read_order(owners, id, now)
+        late = limits.FORWARD_LATE_SECONDS if kind in HEDGED else 0
+        # A get that asks a lagging owner is hedged early.
+        if order[0] in answer_times.lags and kind is GetRequest:
+            late = state.load.hedging.early(answer_times.gets.outlier, late)
+        if late and state.round_trips.distances:
+            # Allow for the way to the coordinator, and for its own way to far owners.
+            is_local = kind is GetRequest and request.level in LOCAL_LEVELS
+            late = state.patience(late, order[:1]) if is_local else state.round_trips.forward_late
+            if kind is StatusRequest:
+                # Its sender reaches all members by asking again and again.
+                order = [*owners[id % len(owners) :], *owners[: id % len(owners)]]
+        return order, late
+    if state.round_trips.distances and kind in ATOMIC:
+        return atomic_route(state, request.names[0]), 0
+    # A write without a context replaces what its coordinator holds. If the writes of a key rotated
+    # over the owners, a later write could reach an owner that lacks the earlier one.
+    first = first_owner(state, request.names[0])
+    if state.ring.regional and first not in owners:
+        # It is in another region, so take the first one in this region.
+        ranked = state.ring.owners[partition_of(state.ring.locate(request.names[0])[0])]
+        first = next(filter(owners.__contains__, ranked))
+    turn = owners.index(first)
+    order = [*owners[turn:], *owners[:turn]]
+    lags = None
+    # At these levels, a put replaces all that a quorum has acknowledged, whichever owner
+    # coordinates it. At ``ONE``, only the same coordinator is sure to replace the last put.
+    any_owner_will_do = kind is PutRequest and request.level in _OVERLAPPING
+    if any_owner_will_do and answer_times.lags:
+        # Lagging owners go last. The others keep their order, so that all senders choose alike.
+        up = state.peers.up.intersection(order) - {state.node_id}
+        lags = answer_times.laggards(up, now, PUT_LAG_SECONDS)
+        order.sort(key=lags.__contains__)
+    if any_owner_will_do and type(owners) is JointOwners:
+        # The partition is moving. If a coordinator lost the key during the put, it would need
+        # further round trips, and could not replace writes that it has missed.
+        order.sort(key=lambda owner: owner not in owners.next_owners)
+    if state.round_trips.distances and kind is PutRequest:
+        # The first among the nearest, so that senders in one place agree.
+        order = state.nearest_first(order, lags)
+    return order, 0
