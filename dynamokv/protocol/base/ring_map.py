@@ -161,6 +161,9 @@ class RingMap:
         """The owners of a partition, the first owner first; empty if there is no such partition."""
         return self.owners[partition] if partition < len(self.owners) else NO_OWNERS
 
+    def is_owner_of(self, partition: int) -> bool:
+        return self.node_id in self.owners_of(partition)
+
     def other_owners(self, partition: int) -> list[NodeId]:
         """The owners with which this node can compare a partition; none if it has no copy."""
         if partition >= len(self.owners) or not self.holds(partition):

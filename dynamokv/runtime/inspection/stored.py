@@ -130,7 +130,7 @@ def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
     """The name, the bytes and the ``RowKind`` of each row, and where the next page begins."""
     partition = int.from_bytes(request.subject[:2])
     first, end = row_keys.partition_range(min(partition, len(state.ring.owners)))
-    if state.node_id not in state.ring.owners_of(partition):
+    if not state.ring.is_owner_of(partition):
         raise ValueError("does not own the partition any more")
     if unfit := state.health.why_not(eligibility.LIST, (partition,)):
         raise ValueError(unfit)

@@ -91,8 +91,7 @@ class RowScanner:
             if first == last:
                 self._pass(last)
             return []
-        ring = self._ring
-        return [row for row in rows if ring.node_id in ring.owners_of(partition_of(row[0]))]
+        return [row for row in rows if self._ring.is_owner_of(partition_of(row[0]))]
 
     def _pass(self, partition: int) -> None:
         is_last = partition + 1 >= len(self._ring.owners)

@@ -83,9 +83,8 @@ class Comparisons:
         groups: dict[frozenset[NodeId], list[int]] = {}
         for partition in sorted(state.leases.copies.partitions):
             if partition in lingering or not settled.is_whole(partition):
-                groups.setdefault(frozenset(state.ring.owners[partition]) - absent, []).append(
-                    partition
-                )
+                present = frozenset(state.ring.owners[partition]) - absent
+                groups.setdefault(present, []).append(partition)
         for grantors, partitions in groups.items():
             if all(state.features.supports(it, Feature.SUMMARIES) for it in grantors):
                 for at in range(0, len(partitions), PARTITIONS_AT_ONCE):
@@ -99,10 +98,8 @@ class Comparisons:
             question = _OpenQuestion(id, now, partitions, grantors, {state.node_id: own})
             if grantors:
                 self._question = question
-                return [
-                    Send(it, AskSummary(id, state.ring.epoch, partitions))
-                    for it in sorted(grantors)
-                ]
+                ask = AskSummary(id, state.ring.epoch, partitions)
+                return [Send(it, ask) for it in sorted(grantors)]
             self._conclude(question)
         return []
 

@@ -302,13 +302,8 @@ class Changes:
 
     def _lost(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """Members in memory that have ended, or else those that have been silent for a while."""
-        down = [
-            member.node_id
-            for member in after.members
-            if not member.durable
-            and member.state is not MemberState.LOST
-            and member.node_id not in self.state.peers.up
-        ]
+        living = [it for it in after.members if it.state is not MemberState.LOST]
+        down = [m.node_id for m in living if not m.durable and m.node_id not in self.state.peers.up]
         ended, up = self.departures.confirmed(), self.state.peers.up
         silent = [member for member in down if self._is_silent(member, limits.REMOVE_SECONDS, now)]
         lost = [member for member in down if member in ended]

@@ -116,10 +116,8 @@ class VotedRecovery:
             is_comparing = doubt is not None and not doubt["unreachable"]
             return [] if is_comparing else self._end(origin, [done(origin, {})])
         if not call.was_asked:
-            if (
-                state.ring.topology is None
-                or not GroupService(state.ring.topology, state.peers.up).can_decide()
-            ):
+            current = state.ring.topology
+            if current is None or not GroupService(current, state.peers.up).can_decide():
                 silent = set(state.ring.member_ids) - state.peers.up - call.lost
                 refusal = refused(origin, _no_answer(state, silent, call.lost))
                 return [] if now < call.until else self._end(origin, refusal)
@@ -298,9 +296,8 @@ class Recovery:
     def _warn(self, topology: RingRecord) -> list[Effect]:
         """Say once why voters in memory are not replaced."""
         self._warned = True
-        down = [
-            m for m in topology.members if m.node_id in {*topology.voters} - self.state.peers.up
-        ]
+        voters_down = {*topology.voters} - self.state.peers.up
+        down = [m for m in topology.members if m.node_id in voters_down]
         if all(member.durable for member in down):
             return []
         text = (

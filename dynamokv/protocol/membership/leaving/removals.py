@@ -183,13 +183,9 @@ class Removals:
         return ""
 
     def _away(self, record: RingRecord, also: Collection[NodeId] = ()) -> list[NodeId]:
-        return [
-            member.node_id
-            for member in record.members
-            if member.durable
-            and member.state is not MemberState.LOST
-            and (member.node_id not in self.state.peers.up or member.node_id in also)
-        ]
+        up = self.state.peers.up
+        durable = [m for m in record.members if m.durable and m.state is not MemberState.LOST]
+        return [m.node_id for m in durable if m.node_id not in up or m.node_id in also]
 
     def _seconds_left(self, peer: NodeId, now: float) -> float:
         since = now if self._was_paused(now) else self._away_since.get(peer, now)

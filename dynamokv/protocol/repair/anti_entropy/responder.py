@@ -95,11 +95,8 @@ class ExchangeResponder:
         if not self.state.ring.is_member(peer):
             return []
         pairs = zip(question.partitions, question.roots, strict=False)
-        same = [
-            p
-            for p, root in pairs
-            if trees.root(p) == root and not state.health.why_not(eligibility.COMPARE, (p,))
-        ]
+        equal = (p for p, root in pairs if trees.root(p) == root)
+        same = [p for p in equal if not state.health.why_not(eligibility.COMPARE, (p,))]
         return [Send(peer, SameRoots(question.id, same))]
 
     def forget(self, peer: bytes) -> None:

@@ -66,11 +66,8 @@ class RootComparison:
         """Drop all questions, whose partitions may have other owners, and the answers about those
         that have changed."""
         self._calls.cancel_all()
-        self._differing = {
-            peer: partitions - changed
-            for peer, partitions in self._differing.items()
-            if self._state.ring.is_member(peer)
-        }
+        members = filter(self._state.ring.is_member, self._differing)
+        self._differing = {peer: self._differing[peer] - changed for peer in members}
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
         # Without an answer nothing is known, and the scheduler asks again.

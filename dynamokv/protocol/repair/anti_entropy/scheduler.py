@@ -209,9 +209,8 @@ class AntiEntropyScheduler(Mechanism):
         ended. Only the metric of the replication lag depends on this."""
         state, missed = self.state, self.state.hints.missed_ms
         for peer in [*missed]:
-            is_behind = (
-                peer not in state.peers.up or state.hints.unhinted or self._is_comparing(peer)
-            )
+            is_down = peer not in state.peers.up
+            is_behind = is_down or state.hints.unhinted or self._is_comparing(peer)
             if not (is_behind and state.ring.is_member(peer)):
                 del missed[peer]
 
@@ -311,9 +310,8 @@ class AntiEntropyScheduler(Mechanism):
         for partition in changed:
             if partition in state.trees.unreadable:
                 state.trees.unreadable[partition].given.clear()
-            for peer in _sources(
-                state.ring, partition, everywhere=len(changed) == len(state.ring.owners)
-            ):
+            everywhere = len(changed) == len(state.ring.owners)
+            for peer in _sources(state.ring, partition, everywhere=everywhere):
                 self._schedule(peer, partition)
         self.schedule_doubted()
         # Requests of joint partitions cost more until these are compared, so they come first.
@@ -406,11 +404,8 @@ class AntiEntropyScheduler(Mechanism):
         state = self.state
         if not is_far(state.ring, state.round_trips, peer) or not self._scheduled[peer]:
             return ()
-        near = [
-            it
-            for it in state.peers.up - state.peers.slow - state.peers.unheard
-            if not is_far(state.ring, state.round_trips, it)
-        ]
+        responsive = state.peers.up - state.peers.slow - state.peers.unheard
+        near = [it for it in responsive if not is_far(state.ring, state.round_trips, it)]
         waits = {partition for it in near for partition in self._scheduled.get(it, ())}
         if self._abroad.awaits_hints(peer, now):
             waits.update(p for p in self._scheduled[peer] if not self._abroad.needs_all(p))

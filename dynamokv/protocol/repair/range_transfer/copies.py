@@ -262,9 +262,8 @@ class PartitionCopies:
         sources = copy.equal & state.horizons.heard
         if not copy.joint:
             return bool(sources)
-        is_whole = not (
-            state.health.why_not(eligibility.SOURCE, (partition,)) and ring.other_owners(partition)
-        )
+        damage = state.health.why_not(eligibility.SOURCE, (partition,))
+        is_whole = not (damage and ring.other_owners(partition))
         if not state.leases.has_outdated_copies and is_whole:
             sources.add(state.node_id)
         return have_all_writes(ring.record, ring.owners[partition], sources)

@@ -126,15 +126,14 @@ class StreamSource(Mechanism):
 
     def _imports(self, partition: int) -> bool:
         state = self.state
-        return (
-            partition in self._copies.moving and importer_of(state.ring, partition) == state.node_id
-        )
+        is_copying = partition in self._copies.moving
+        return is_copying and importer_of(state.ring, partition) == state.node_id
 
     def _serves(self, peer: bytes, partition: int) -> bool:
         state = self.state
         return (
             state.reader.can_stream
-            and (state.node_id in state.ring.owners_of(partition) or self._imports(partition))
+            and (state.ring.is_owner_of(partition) or self._imports(partition))
             and not state.health.why_not(eligibility.STREAM, (partition,))
             and state.ring.is_member(peer)
         )

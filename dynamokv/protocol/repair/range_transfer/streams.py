@@ -237,11 +237,8 @@ class StreamReceiver(Mechanism):
             if not self._window.is_open or now < self._fetch_at:
                 break
             partition, importer = stream.partition, self._importer(stream)
-            owners = nearest(
-                state.ring,
-                state.round_trips,
-                [it for it in state.ring.owners[partition] if it in state.peers.up],
-            )
+            owners_up = [it for it in state.ring.owners[partition] if it in state.peers.up]
+            owners = nearest(state.ring, state.round_trips, owners_up)
             if not owners:
                 continue
             effects += self._offers.ask(owners + importer, now)
@@ -296,9 +293,8 @@ class StreamReceiver(Mechanism):
             stream.start = last + b"\0" if last else first
         full = state.settings.stream_block_bytes
         size = max(round(full * SMALLEST_BLOCK), rate.part_of(full))
-        message = FetchBlock(
-            state.new_id(), state.ring.version, stream.partition, stream.start, size
-        )
+        version = state.ring.version
+        message = FetchBlock(state.new_id(), version, stream.partition, stream.start, size)
         seconds = limits.EXCHANGE_RETRY_SECONDS + size / limits.LINK_BYTES_PER_SECOND
         self._window.enter(stream.partition, source, is_importer=source != stream.owner)
         return self._calls.send(stream, source, message, seconds)
@@ -338,9 +334,8 @@ class StreamReceiver(Mechanism):
         pieces = sorted(self._pieces[:TABLE_BLOCKS_MAX], key=lambda piece: piece.block.start)
         del self._pieces[:TABLE_BLOCKS_MAX]
         self._table = table = _Table(pieces, self.state.trees.seed)
-        return [
-            e.BuildTable(tuple(piece.block for piece in pieces), table.seed, self.state.dots.actor)
-        ]
+        blocks = tuple(piece.block for piece in pieces)
+        return [e.BuildTable(blocks, table.seed, self.state.dots.actor)]
 
     def _awaits_blocks(self) -> bool:
         """Whether more blocks will come for the next table. Imported ones wait for none from other

@@ -108,9 +108,8 @@ class TombstoneCollector(Mechanism):
         those on the same change, so no message is needed."""
         driver = self._driver
         # A change of the members ends it too, because each member has to agree.
-        if driver is not None and (
-            driver.left & changed or driver.epoch < self.state.ring.members_epoch
-        ):
+        ring = self.state.ring
+        if driver is not None and (driver.left & changed or driver.epoch < ring.members_epoch):
             self._driver = None
             self._calls.cancel_all()
             self.state.counters["rounds_given_up"] += 1
@@ -118,9 +117,7 @@ class TombstoneCollector(Mechanism):
             self.sweeper.forget(changed)
             self.resync.on_topology_changed()
         state, moved = self.state, self._moving
-        self._moving = (
-            set(filter(state.ring.is_moving, changed | moved)) if state.ring.owners else set()
-        )
+        self._moving = set(filter(ring.is_moving, changed | moved)) if ring.owners else set()
         # A partition with rows gets a round after each move. Its new owners need a horizon to raise
         # floors, and a deploy may replace all owners before they can pass theirs on.
         for partition in filter(state.trees.rows, moved - self._moving):
@@ -211,19 +208,15 @@ class TombstoneCollector(Mechanism):
         The answer waits until the step's promise is durable, and all earlier writes are applied.
         Otherwise a power cut could break a promise that others rely on.
         """
-        state = self.state
-        if not state.ring.is_member(peer):
+        state, ring = self.state, self.state.ring
+        if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
-        if message.epoch < state.ring.members_epoch:
+        if message.epoch < ring.members_epoch:
             # The driver does not know all members yet.
             return [Send(peer, Agreed(message.id, []))] if message.id else []
         # A partition that moves takes no part: its new copy could bring back what was deleted.
-        mine = [
-            p
-            for p in message.partitions
-            if state.node_id in state.ring.owners_of(p) and not state.ring.is_moving(p)
-        ]
+        mine = [p for p in message.partitions if ring.is_owner_of(p) and not ring.is_moving(p)]
         match message.step:
             case RoundStep.SETTLE:
                 return self._settle(peer, message)
@@ -279,7 +272,7 @@ class TombstoneCollector(Mechanism):
         done = [
             p
             for p in message.partitions
-            if adopted.get(p, 0) >= time or state.node_id not in state.ring.owners_of(p)
+            if adopted.get(p, 0) >= time or not state.ring.is_owner_of(p)
         ]
         self._barrier.hold(peer, Agreed(message.id, done), now)
         return self._release(now)
@@ -330,6 +323,6 @@ class TombstoneCollector(Mechanism):
         return [
             p
             for p in partitions
-            if state.node_id not in state.ring.owners_of(p)
+            if not state.ring.is_owner_of(p)
             or (not state.ring.is_moving(p) and root_of(p) == roots.get(p, b""))
         ]

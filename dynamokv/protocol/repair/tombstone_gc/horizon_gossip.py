@@ -73,8 +73,8 @@ class HorizonGossip:
         )
 
     def on_horizons(self, peer: bytes, message: Horizons) -> list[Effect]:
-        state, horizons = self.state, self.state.horizons
-        if not state.ring.is_member(peer):
+        state, ring, horizons = self.state, self.state.ring, self.state.horizons
+        if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
         horizons.heard.add(peer)
@@ -89,15 +89,10 @@ class HorizonGossip:
         equal = {
             p: collected
             for (p, horizon), collected in zip(theirs, message.collected, strict=True)
-            if horizon == ours.get(p) and state.ring.agrees(p, message.epoch)
+            if horizon == ours.get(p) and ring.agrees(p, message.epoch)
         }
-        ahead = [
-            p
-            for p, horizon in theirs
-            if horizon < ours.get(p, 0)
-            and state.ring.agrees(p, message.epoch)
-            and self._both_own(p, peer)
-        ]
+        lower = [p for p, horizon in theirs if horizon < ours.get(p, 0)]
+        ahead = [p for p in lower if ring.agrees(p, message.epoch) and self._both_own(p, peer)]
         effects += self.collect(equal)
         return effects + ([Send(peer, self._statement(ahead))] if ahead else [])
 

@@ -96,9 +96,8 @@ class Resync:
             return [] if self._cursor else self._end()
         self._keys = [key for key, _ in page]
         digests = [records.digest(record) for _, record in page]
-        return self._ask(
-            Fetch(self.state.new_id(), self.state.ring.version, BUDGET_MS, self._keys, digests)
-        )
+        version = self.state.ring.version
+        return self._ask(Fetch(self.state.new_id(), version, BUDGET_MS, self._keys, digests))
 
     def _page(self) -> list[tuple[bytes, bytes]]:
         """The next rows with versions below the horizon. Advances the cursor, and empties it after
@@ -149,9 +148,8 @@ class Resync:
                 # it lacks need not have been deleted.
                 time, partitions = self._horizon, [self._partition]
                 step = RoundStep.HOLD
-                return self._ask(
-                    Round(self.state.new_id(), self.state.ring.epoch, step, time, partitions, [])
-                )
+                epoch = self.state.ring.epoch
+                return self._ask(Round(self.state.new_id(), epoch, step, time, partitions, []))
             case Agreed(partitions=[_]):
                 self.due = now
                 return self._rebuild()

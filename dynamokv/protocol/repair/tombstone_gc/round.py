@@ -167,9 +167,8 @@ class RoundDriver:
         return self._ask(RoundStep.COLLECT, self._owners(self.left))
 
     def _owners(self, partitions: set[int]) -> list[NodeId]:
-        return sorted(
-            {owner for partition in partitions for owner in self.state.ring.owners[partition]}
-        )
+        owners = self.state.ring.owners
+        return sorted({owner for partition in partitions for owner in owners[partition]})
 
     def _ask(self, step: RoundStep, targets: Iterable[NodeId]) -> list[Effect]:
         """Send a step to each target, with the partitions that concern it."""

@@ -84,7 +84,7 @@ class Leases:
 
     def show_no_older(self, key: bytes, record: bytes) -> None:
         """This process has shown a record, whose write may not have ended. Drop any other copy."""
-        if self._state.node_id not in self._state.ring.owners_of(partition_of(key)):
+        if not self._state.ring.is_owner_of(partition_of(key)):
             self.copies.distrust_borrowed(key[ROW_PREFIX_BYTES:])
         elif self.leased:
             self.copies.drop_others([key], [digest(record)])
