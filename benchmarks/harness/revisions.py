@@ -1,6 +1,7 @@
 """Another git revision of dynamokv, to be measured by today's benchmarks and interpreter.
 
-Such a benchmark may use only those names of dynamokv that both revisions have.
+Such a benchmark may use only those names of dynamokv that both revisions have, or that
+``NAMES_IN_0_4`` translates.
 """
 
 from __future__ import annotations
@@ -12,9 +13,22 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Final
 
 from benchmarks.harness.child import ROOT
 from benchmarks.harness.figures import progress
+
+NAMES_IN_0_4: Final = {
+    "dynamokv.protocol.base": "dynamokv.protocol",
+    "dynamokv.protocol.extensions.eviction": "dynamokv.protocol.eviction",
+    "dynamokv.protocol.extensions.leases": "dynamokv.protocol.read_leases",
+    "dynamokv.protocol.membership.failure_detector": "dynamokv.protocol.failure_detector",
+    "dynamokv.wire.messages": "dynamokv.wire",
+    "dynamokv.wire.stored": "dynamokv.wire",
+    "state.peers.": "state.",
+    "state.ring.": "state.",
+}
+"""The internal names that workloads use, and what release 0.4 and earlier ones call them."""
 
 
 def exists(revision: str) -> bool:
@@ -35,5 +49,16 @@ def unpacked(revision: str) -> Iterator[Path]:
         subprocess.run(command, cwd=ROOT, check=True)
         shutil.unpack_archive(archive, root)
         shutil.copytree(ROOT / "benchmarks", root / "benchmarks")
+        if not (root / "dynamokv/protocol/base").exists():
+            _use_names_of_0_4(root / "benchmarks/workloads")
+            _use_names_of_0_4(root / "benchmarks/micro")
         compileall.compile_dir(root, quiet=1)  # Otherwise each child might compile it.
         yield root
+
+
+def _use_names_of_0_4(folder: Path) -> None:
+    for path in folder.rglob("*.py"):
+        text = path.read_text("utf-8")
+        for name, earlier in NAMES_IN_0_4.items():
+            text = text.replace(name, earlier)
+        path.write_text(text, "utf-8")

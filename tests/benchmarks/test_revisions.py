@@ -4,10 +4,13 @@ import asyncio
 import contextlib
 import json
 import pkgutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
+from benchmarks import workloads
 from benchmarks.__main__ import main
 from benchmarks.harness import revisions
 from benchmarks.harness.child import Processes
@@ -15,6 +18,7 @@ from benchmarks.harness.machine import HAS_PROC
 from benchmarks.workloads import pages, services, writes
 
 RELEASE = "eddd5240"
+RELEASE_0_4 = "a8c0bafc"
 
 pytestmark = [pytest.mark.program, pytest.mark.timeout(240)]
 
@@ -38,6 +42,16 @@ def against(release, tmp_path, monkeypatch):
         return {row["name"]: row["median"] for row in json.loads(output.read_bytes())["rows"]}
 
     return run
+
+
+def test_every_workload_imports_with_the_modules_of_0_4():
+    """Five workloads failed there, because the modules that they import had moved."""
+    if not revisions.exists(RELEASE_0_4):
+        pytest.skip(f"the commit {RELEASE_0_4} is not in this checkout's history")
+    names = [it.name for it in pkgutil.iter_modules(workloads.__path__)]
+    program = f"from benchmarks.workloads import {', '.join(names)}"
+    with revisions.unpacked(RELEASE_0_4) as root:
+        subprocess.run([sys.executable, "-Ec", program], cwd=root, check=True)
 
 
 def test_children_import_the_package_of_the_revision(release, monkeypatch):
