@@ -9,10 +9,11 @@ retry.
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import Any, Final, Self
+from typing import Any, Final, Self, cast
 
 from dynamokv.api import calls
 from dynamokv.api.copies.metrics import with_own_metrics
+from dynamokv.api.generics import StatusT
 from dynamokv.api.node import AsyncNode, Node, RealMember
 from dynamokv.api.sessions.lazy import LazySession
 from dynamokv.api.sessions.opener import Life, Opener, StillJoining
@@ -22,6 +23,7 @@ from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.reports import metrics, owners
 from dynamokv.runtime.reports.status import node_status
 from dynamokv.util.durations import Duration
+from dynamokv.wire.status import Status
 
 STARTUP_WAIT_SECONDS: Final = 3.0
 """How long a start waits for the join. A ring refuses wrong settings sooner, and a liveness probe
@@ -43,9 +45,9 @@ def _checked(startup_wait: Duration | None) -> float | None:
 class _Joining(RealMember):
     """A member that reports on itself before it has joined."""
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> StatusT:  # type: ignore[type-var]
         """The state of this member, also while it joins."""
-        return self._session.view_join(_status, self.config) or super().status()
+        return cast("StatusT", self._session.view_join(_status, self.config) or super().status())
 
     def metrics(self) -> dict[str, Any]:
         """The figures of this member, also while it joins."""
@@ -107,12 +109,12 @@ def _member(join: Opener) -> Runtime:
     return runtime
 
 
-def _status(join: Opener, config: NodeConfig) -> dict[str, Any]:
+def _status(join: Opener, config: NodeConfig) -> Status:
     """Until the join is over, the process never reports that it is ready."""
     found = node_status(_member(join), config)
     reason = found["not_ready_because"] or "joining: this member is connecting to the other members"
-    waits = {"healthy": False, "ready": False, "not_ready_because": reason}
-    return {**found, **waits, "state": "joining"}
+    found |= {"healthy": False, "ready": False, "not_ready_because": reason}
+    return {**found, "state": "joining"}
 
 
 def _metrics(join: Opener, node: RealMember) -> dict[str, Any]:

@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, cast
 
 from dynamokv import limits
 from dynamokv.api import calls, reports
 from dynamokv.api.asynchronous import AsyncStore, AsyncView
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.copies.metrics import with_own_metrics
+from dynamokv.api.generics import StatusT
 from dynamokv.api.sessions.access import BlockingAccess
 from dynamokv.api.sessions.session import ProcessSession
 from dynamokv.config.parsing import member, region
@@ -119,7 +120,7 @@ class AsyncHandleView(AsyncView[Any]):
 
     _store: Any
 
-    async def status(self) -> dict[str, Any]:
+    async def status(self) -> StatusT:
         """Return the result of ``status()`` on the blocking member or client."""
         return await asyncio.to_thread(self._store.status)
 
@@ -306,12 +307,12 @@ class AsyncClientRole(AsyncManagement):
         """
         await self._manage(Management.LEAVE, [member], timeout)
 
-    async def status(self) -> dict[str, Any]:
+    async def status(self) -> StatusT:  # type: ignore[type-var, unused-ignore]
         """Ask a reachable member, of this client's region if possible, for its status: a dict with
         its health, its storage, and which members are up or down. Raises ``QuorumError`` if no
         member answers."""
         found = await self._run(reports.ask_own_region(self._session, self._scope))
-        return with_own_reads(found, self._session.running())
+        return cast("StatusT", with_own_reads(found, self._session.running()))
 
     async def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its disk use, replication lag and
@@ -344,12 +345,12 @@ class BlockingClientRole(BlockingManagement):
         """
         self._manage(Management.LEAVE, [member], timeout)
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> StatusT:  # type: ignore[type-var, unused-ignore]
         """Ask a reachable member, of this client's region if possible, for its status: a dict with
         its health, its storage, and which members are up or down. Raises ``QuorumError`` if no
         member answers."""
         found = self._run(reports.ask_own_region(self._session, self._scope))
-        return with_own_reads(found, self._session.running())
+        return cast("StatusT", with_own_reads(found, self._session.running()))
 
     def metrics(self) -> dict[str, Any]:
         """Ask any reachable member for its metrics: a dict of its disk use, replication lag and

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, cast
 from dynamokv.api import calls, reports
 from dynamokv.api.copies.metrics import with_own_metrics
 from dynamokv.api.defaults import DEFAULT_CLUSTER, DEFAULT_WEIGHT, NO_ADDRESSES, given
+from dynamokv.api.generics import StatusT
 from dynamokv.api.handles import AsyncClosing, ThreadHandle
 from dynamokv.api.management import AsyncMemberRole, BlockingMemberRole, MemberRole
 from dynamokv.api.sessions.lazy import LazySession
@@ -118,7 +119,7 @@ class RealMember(MemberRole):
         """The unique id of this member in the ring, as a hexadecimal string."""
         return self._running().node_id.hex()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> StatusT:  # type: ignore[type-var]
         """Return a dict with this member's health, its storage, and which members are up or
         down.
 
@@ -136,7 +137,8 @@ class RealMember(MemberRole):
           delayed writes.
         - ``mean_wait``: the mean delay of those answers that waited for a holder.
         """
-        return self._report("status") or self._session.view(status.node_status, self.config)
+        found = self._report("status") or self._session.view(status.node_status, self.config)
+        return cast("StatusT", found)
 
     def metrics(self) -> dict[str, Any]:
         """Return a dict of this member's latencies, disk use, replication lag and event
@@ -231,7 +233,7 @@ class Node(RealMember, BlockingMemberRole, ThreadHandle):
 
     def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
         ask = reports.ask_status if part == "status" else reports.ask_metrics
-        return self._run(ask(self._scope)) if self.config.shared else None
+        return dict(self._run(ask(self._scope))) if self.config.shared else None
 
 
 def join(

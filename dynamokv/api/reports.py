@@ -18,6 +18,7 @@ from dynamokv.types import REGIONAL, Consistency
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
+from dynamokv.wire.status import Status
 
 TOO_FEW_OWNERS: Final = (
     "too few owners of some keys are reachable for this process's setting consistency: start the "
@@ -25,10 +26,10 @@ TOO_FEW_OWNERS: Final = (
 )
 
 
-def ask_status(scope: Scope) -> Call[dict[str, Any]]:
+def ask_status(scope: Scope) -> Call[Status]:
     """The status of any member."""
     document = yield from _ask(scope)
-    found: dict[str, Any] = document["status"]
+    found: Status = document["status"]
     # Members of earlier releases know no regions, and the earliest ones report no levels.
     is_quorum = scope.level in REGIONAL and "regions" not in found
     level = Consistency.QUORUM if is_quorum else scope.level
@@ -41,7 +42,7 @@ def ask_status(scope: Scope) -> Call[dict[str, Any]]:
     return found
 
 
-def ask_own_region(session: Access, scope: Scope) -> Call[dict[str, Any]]:
+def ask_own_region(session: Access, scope: Scope) -> Call[Status]:
     """The status of a member in this client's region, or of any other if it reaches none."""
     found = yield from ask_status(scope)
     state = session.running().state

@@ -8,8 +8,9 @@ from __future__ import annotations
 import inspect
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
+from dynamokv.api.generics import StatusT
 from dynamokv.api.management import (
     AsyncManagement,
     BlockingClientRole,
@@ -35,9 +36,9 @@ class _View(BlockingManagement):
     def _describe(self) -> str:
         return f"of {self._handle!r}"
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> StatusT:  # type: ignore[type-var]
         """Return the result of ``status()`` on the asyncio member or client."""
-        return self._document("status")
+        return cast("StatusT", self._document("status"))
 
     def metrics(self) -> dict[str, Any]:
         """Return the result of ``metrics()`` on the asyncio member or client."""

@@ -7,16 +7,16 @@ one of a single member, passes and is told so.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import dynamokv
 from dynamokv.cli import connection
 from dynamokv.runtime.reports.regions import region_notices
 from dynamokv.runtime.reports.status import health, member_faults, why_degraded
 from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.status import Status
 
 
-def verdict(status: dict[str, Any]) -> list[str]:
+def verdict(status: Status) -> list[str]:
     """Whether the ring is well, and why not."""
     members = status["members"].values()
     up = sum(member["state"] == "up" for member in members)
@@ -32,15 +32,15 @@ def verdict(status: dict[str, Any]) -> list[str]:
         lines.append(f"{'reads' if refuses else 'requests'} succeed, but {degraded}")
     elif 0 < (copies := status.get("write_copies", 0)) < status.get("n", 0):
         lines.append(f"copies of each key: {copies} (up to {status['n']} with more members)")
-    notices = [status.get(name, "") for name in ("majority_lost", "seeds_gone", "alone")]
+    notices = [status.get("majority_lost"), status.get("seeds_gone"), status.get("alone")]
     for notice in (*notices, *region_notices(status)):
-        if not any(notice in line for line in lines):
+        if notice and not any(notice in line for line in lines):
             lines.append(notice)
     return lines
 
 
 def check(
-    status: dict[str, Any], store: connection.Store, ring: Sequence[str], changes: list[str]
+    status: Status, store: connection.Store, ring: Sequence[str], changes: list[str]
 ) -> tuple[bool, list[str]]:
     """Whether the check passes, and what it says. ``changes`` describe the data that moves."""
     lines, obstacles = verdict(status), list(changes)
@@ -64,17 +64,17 @@ def check(
     return True, [*lines, _what_a_stop_costs(status)]
 
 
-def _awaits_share(status: dict[str, Any]) -> bool:
+def _awaits_share(status: Status) -> bool:
     """A member is admitted by one ring record, and its moves begin with a later one."""
     is_short = status["replicas"] < min(status["n"], len(status["members"]))
     return bool(is_short and status.get("lacks_copies"))
 
 
-def _has_changing_region(status: dict[str, Any]) -> bool:
+def _has_changing_region(status: Status) -> bool:
     return any(it["stage"] in ("copying", "leaving") for it in status.get("regions", {}).values())
 
 
-def _what_a_stop_costs(status: dict[str, Any]) -> str:
+def _what_a_stop_costs(status: Status) -> str:
     """For a ring whose members are all in order."""
     members = status["members"].values()
     if len(members) == 1:

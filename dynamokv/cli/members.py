@@ -22,6 +22,7 @@ from dynamokv.cli.status import change_text, pace_text
 from dynamokv.cli.text import ProgressBar, show, table
 from dynamokv.protocol.membership.leaving.lost_owners import recover_command
 from dynamokv.runtime.reports.regions import region_notices
+from dynamokv.wire.status import Status, StatusOfChange
 
 POLL_SECONDS: Final = 0.5
 """Interval at which the progress bar polls the status."""
@@ -196,7 +197,7 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
     return {}
 
 
-def _settled_status(store: connection.Store) -> dict[str, Any]:
+def _settled_status(store: connection.Store) -> Status:
     """Good news is asked for twice: a new process at the address of a lost member passes for that
     member until it has said who it is."""
     if _may_lack_majority(status := store.status()):
@@ -205,14 +206,14 @@ def _settled_status(store: connection.Store) -> dict[str, Any]:
     return store.status()
 
 
-def _may_lack_majority(status: dict[str, Any]) -> bool:
+def _may_lack_majority(status: Status) -> bool:
     """A member is slow before it is down. Earlier releases only say that they are not healthy."""
     has_slow = any(member["state"] == "slow" for member in status["members"].values())
     is_lost = bool(status.get("majority_lost", not status["healthy"]))
     return has_slow or is_lost or _has_silent_region(status)
 
 
-def _has_silent_region(status: dict[str, Any]) -> bool:
+def _has_silent_region(status: Status) -> bool:
     """Whether no member answers in a region that has data."""
     regions = status.get("regions", {}).values()
     return any(it["cut_off"] and it["stage"] != "waiting" for it in regions)
@@ -242,7 +243,7 @@ def _change(
 
 
 @contextmanager
-def showing_changes(status: Callable[[], dict[str, Any]], stream: TextIO) -> Iterator[None]:
+def showing_changes(status: Callable[[], Status], stream: TextIO) -> Iterator[None]:
     """On a terminal, poll the ring's status in a thread and show it as a progress bar."""
     if not stream.isatty():
         yield
@@ -270,7 +271,7 @@ class ChangeProgress:
     def __init__(self) -> None:
         self._most = 0
 
-    def update(self, status: dict[str, Any]) -> tuple[float, str]:
+    def update(self, status: Status) -> tuple[float, str]:
         """The fraction that is done, and a description of the first change."""
         changes = status["changes"]
         left = sum(change["partitions"] for change in changes.values())
@@ -279,7 +280,7 @@ class ChangeProgress:
         return 1 - left / self._most if self._most else 0.0, texts[0] if texts else "waiting"
 
 
-def _bar_text(name: str, change: dict[str, Any]) -> str:
+def _bar_text(name: str, change: StatusOfChange) -> str:
     """The shortest description, because it shares a line with the bar."""
     if not change["blocked_by"] and (pace := pace_text(change)):
         return f"{name}: {pace}"

@@ -25,6 +25,7 @@ from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
 from dynamokv.runtime.reports.rollback import rollback_text
 from dynamokv.runtime.reports.status import health
+from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember, StatusOfRegion
 
 HEADINGS = (
     "member", "address", "state", "version", "read p99", "write p99", "cache hits",
@@ -110,14 +111,14 @@ def show_status(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _essential(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> list[str]:
+def _essential(status: Status, metrics: dict[str, dict[str, Any]]) -> list[str]:
     """Whether the ring is well, and who is there."""
     rows = [_known(node_id, it, metrics.get(node_id)) for node_id, it in status["members"].items()]
     return [*verdict(status), "", *_members_table(status, HEADINGS[:4], rows)]
 
 
 def _members_table(
-    status: dict[str, Any], headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]
+    status: Status, headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]
 ) -> list[str]:
     """A row for each member. If the ring has regions, their table comes first."""
     if not (regions := status.get("regions")):
@@ -128,7 +129,7 @@ def _members_table(
     return [*table([REGIONS, *summary]), "", *table([("region", *headings), *placed])]
 
 
-def _region(name: str, region: dict[str, Any], n: int) -> tuple[str, ...]:
+def _region(name: str, region: StatusOfRegion, n: int) -> tuple[str, ...]:
     is_waiting = region["stage"] == "waiting"
     return (
         name or "-",
@@ -139,7 +140,7 @@ def _region(name: str, region: dict[str, Any], n: int) -> tuple[str, ...]:
     )
 
 
-def _eviction(status: dict[str, Any]) -> list[str]:
+def _eviction(status: Status) -> list[str]:
     """The bound of the member's cache. Earlier releases do not report it."""
     name, bound = status["node_id"][:8], status.get("eviction_bound")
     if status.get("passed_over"):
@@ -147,12 +148,12 @@ def _eviction(status: dict[str, Any]) -> list[str]:
     return [f"{name} evicts cache entries near a bound of {size(bound)}"] if bound else []
 
 
-def _changes(status: dict[str, Any]) -> list[str]:
+def _changes(status: Status) -> list[str]:
     members, changes = status["members"], status["changes"].items()
     return [change_text(members[node_id]["address"], change) for node_id, change in changes]
 
 
-def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> list[str]:
+def _everything(status: Status, metrics: dict[str, dict[str, Any]]) -> list[str]:
     """Figures of each member, its read leases, and how far repair is."""
     word = {"well": "healthy", "not well": "not healthy"}.get(health(status), "degraded")
     rows = [_row(node_id, it, metrics.get(node_id)) for node_id, it in status["members"].items()]
@@ -174,7 +175,7 @@ def _everything(status: dict[str, Any], metrics: dict[str, dict[str, Any]]) -> l
     ]
 
 
-def status_of(client: connection.Store, given: list[str], timeout: float) -> dict[str, Any]:
+def status_of(client: connection.Store, given: list[str], timeout: float) -> Status:
     """The status of a member at one of these addresses. If the ring has no member there, because
     its members advertise other addresses, the status of any member.
 
@@ -203,7 +204,7 @@ def status_of(client: connection.Store, given: list[str], timeout: float) -> dic
             status = client.status()
 
 
-def _with_refusals(client: connection.Store, status: dict[str, Any]) -> dict[str, Any]:
+def _with_refusals(client: connection.Store, status: Status) -> Status:
     """A member of an earlier release does not report that the ring refuses it. If another member
     does, that one's status replaces its own."""
     if "rollback" in status or isinstance(client, dynamokv.Node):
@@ -216,7 +217,7 @@ def _with_refusals(client: connection.Store, status: dict[str, Any]) -> dict[str
 
 
 def _metrics_of_ring(
-    store: connection.Store, status: dict[str, Any], timeout: float
+    store: connection.Store, status: Status, timeout: float
 ) -> dict[str, dict[str, Any]]:
     """An attached process asks only its own member, so a client of its seeds asks the others."""
     if isinstance(store, dynamokv.Node) and store.config.seeds and len(status["members"]) > 1:
@@ -228,9 +229,7 @@ def _metrics_of_ring(
     return metrics_of_members(store, status)
 
 
-def metrics_of_members(
-    client: connection.Store, status: dict[str, Any]
-) -> dict[str, dict[str, Any]]:
+def metrics_of_members(client: connection.Store, status: Status) -> dict[str, dict[str, Any]]:
     """The metrics of every member that answers, by its id."""
     up = {node_id for node_id, member in status["members"].items() if member["state"] != "down"}
     found: dict[str, dict[str, Any]] = {}
@@ -242,14 +241,14 @@ def metrics_of_members(
     return found
 
 
-def change_text(name: str, change: dict[str, Any]) -> str:
+def change_text(name: str, change: StatusOfChange) -> str:
     """How far the change of one member is, how fast it goes, and what it waits for."""
     rows = "" if change["rows"] is None else f", about {change['rows']:,} rows"
     text = f"{name} is {change['change']}: {change['partitions']} partitions left{rows}"
     return "; ".join(filter(None, (text, change["blocked_by"] or pace_text(change))))
 
 
-def pace_text(change: dict[str, Any]) -> str:
+def pace_text(change: StatusOfChange) -> str:
     """The rate and the time left of a change, as far as they are known. Members of earlier
     releases report neither."""
     rate, seconds = change.get("rows_per_second"), change.get("seconds_left")
@@ -258,9 +257,9 @@ def pace_text(change: dict[str, Any]) -> str:
 
 
 def _known(
-    node_id: str, member: dict[str, Any], metrics: dict[str, Any] | None
+    node_id: str, member: StatusOfMember, metrics: dict[str, Any] | None
 ) -> tuple[str, str, str, str]:
-    state = str(member["state"])
+    state = member["state"]
     if member["membership"] != "up":
         state = f"{state}, {member['membership']}"
     elif member.get("joining"):  # members of earlier releases do not report it
@@ -268,10 +267,10 @@ def _known(
     elif member.get("in_doubt"):
         state = f"{state}, in doubt"
     version = "-" if metrics is None else metrics.get("version", FIRST_VERSION)
-    return node_id[:8], str(member["address"]), state, version
+    return node_id[:8], member["address"], state, version
 
 
-def _row(node_id: str, member: dict[str, Any], metrics: dict[str, Any] | None) -> tuple[str, ...]:
+def _row(node_id: str, member: StatusOfMember, metrics: dict[str, Any] | None) -> tuple[str, ...]:
     known = _known(node_id, member, metrics)
     if metrics is None:
         return (*known, "-", "-", "-", "-", "-")
@@ -332,7 +331,7 @@ def _ago(seconds: float | None) -> str:
     return "-" if seconds is None else f"{duration(max(0.0, seconds))} ago"
 
 
-def _latency(seconds: float) -> str:
+def _latency(seconds: float | None) -> str:
     """A latency. Zero means that there were no calls yet."""
     return milliseconds(seconds) if seconds else "-"
 
@@ -363,7 +362,7 @@ class WholeRing:
         self._addresses = addresses
         self._metrics = RingMetrics()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> Status:
         """The status of the member at the given address."""
         return status_of(self._client, self._addresses, 2.0)
 

@@ -27,6 +27,7 @@ from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import DynamoKVError, UsageError
 from dynamokv.util.durations import Duration
+from dynamokv.wire.status import Status
 
 Message: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[Message]]
@@ -84,7 +85,7 @@ class Monitor:
             return web.failure(path, error)
         return web.answer(path, found)
 
-    async def _ring_metrics(self, client: Any, status: dict[str, Any]) -> dict[str, Any]:
+    async def _ring_metrics(self, client: Any, status: Status) -> dict[str, Any]:
         if isinstance(client, BlockingStore):
             return await asyncio.to_thread(self._ring.read, client, status)
         return await self._ring.read_async(client, status)

@@ -22,6 +22,7 @@ from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import Unavailable
 from dynamokv.ring.regions import Stage
 from dynamokv.runtime.reports.status import why_degraded
+from dynamokv.wire.status import Status
 
 try:
     from prometheus_client import CollectorRegistry, generate_latest
@@ -126,7 +127,7 @@ def _ready(ready: bool) -> Metric:
     return GaugeMetricFamily(f"{PREFIX}ready", text, int(ready))
 
 
-def families(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> Iterator[Metric]:
+def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
     """The metrics in the results of ``status()`` and ``metrics()``."""
     yield _ready(status["healthy"])
     yield GaugeMetricFamily(
@@ -224,7 +225,7 @@ def _local_reads(reads: Mapping[str, Any]) -> Iterator[Metric]:
     yield GaugeMetricFamily(f"{PREFIX}borrowed_keys", f"{keys} has on loan.", borrowed)
 
 
-def exposition(status: Mapping[str, Any], metrics: Mapping[str, Any]) -> tuple[str, bytes]:
+def exposition(status: Status, metrics: Mapping[str, Any]) -> tuple[str, bytes]:
     """The type and the text of an answer to Prometheus."""
 
     class Reading:

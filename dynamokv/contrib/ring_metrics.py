@@ -15,10 +15,10 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import defaultdict
-from collections.abc import Mapping
 from typing import Any, Final
 
 from dynamokv.config import ClientConfig
+from dynamokv.wire.status import Status
 
 REQUESTS_MAX: Final = 128
 """Requests of one reading. In a larger ring, each reading renews the figures of some members."""
@@ -53,7 +53,7 @@ class RingMetrics:
         self._reading = threading.Lock()
         self._reading_async = asyncio.Lock()
 
-    def read(self, client: Any, status: Mapping[str, Any]) -> dict[str, Any]:
+    def read(self, client: Any, status: Status) -> dict[str, Any]:
         """The metrics of the ring, through a blocking client. ``status`` names the members."""
         with self._reading:
             missing = _running(status)
@@ -63,7 +63,7 @@ class RingMetrics:
                     break
             return self._combined(status, node_id)
 
-    async def read_async(self, client: Any, status: Mapping[str, Any]) -> dict[str, Any]:
+    async def read_async(self, client: Any, status: Status) -> dict[str, Any]:
         """``read`` through an asyncio client."""
         async with self._reading_async:
             missing = _running(status)
@@ -84,7 +84,7 @@ class RingMetrics:
         self._last[node_id] = now
         return node_id
 
-    def _combined(self, status: Mapping[str, Any], answered: str) -> dict[str, Any]:
+    def _combined(self, status: Status, answered: str) -> dict[str, Any]:
         known = {answered, *status["members"]}
         self._last = {node_id: last for node_id, last in self._last.items() if node_id in known}
         running = {answered, *_running(status)}
@@ -104,11 +104,11 @@ class RingMetrics:
         }
 
 
-def _running(status: Mapping[str, Any]) -> set[str]:
+def _running(status: Status) -> set[str]:
     return {node_id for node_id, one in status["members"].items() if one["state"] != "down"}
 
 
-def _requests(status: Mapping[str, Any]) -> int:
+def _requests(status: Status) -> int:
     """A client asks the members in turn, but other calls may take turns in between."""
     return min(REQUESTS_MAX, 2 * len(status["members"]) + 1)
 

@@ -20,8 +20,9 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from dynamokv.api.background import join_error
-from dynamokv.runtime.reports.status import why_degraded
+from dynamokv.runtime.reports.status import with_degraded
 from dynamokv.util.classes import NamedTuple
+from dynamokv.wire.status import Status
 
 JSON: Final = "application/json"
 PAGE_FILE: Final = "page.html"
@@ -64,7 +65,7 @@ def readiness(ready: bool, reason: str) -> Response:
 def answer(path: str, found: Mapping[str, Any]) -> Response:
     """The answer for a path of ``SHOWN``, built from the results of the path's methods."""
     if path == "/readyz":
-        status = found["status"]
+        status: Status = found["status"]
         ready = status.get("ready", status["healthy"])
         # The status also has a reason for a host that is ready, but not healthy.
         return readiness(ready, "" if ready else status.get("not_ready_because", ""))
@@ -75,9 +76,8 @@ def answer(path: str, found: Mapping[str, Any]) -> Response:
             return Response(501, "text/plain; charset=utf-8", f"{error}\n".encode())
         return Response(200, *prometheus.exposition(found["status"], found["metrics"]))
     if path == "/status.json":
-        degraded = why_degraded(found["status"])  # earlier releases do not report it
-        verdict = {"degraded": bool(degraded), "degraded_because": degraded}
-        return _json(200, {**found, "status": {**found["status"], **verdict}})
+        # Members of earlier releases do not report whether the ring is degraded.
+        return _json(200, {**found, "status": with_degraded(found["status"])})
     page = files(__package__).joinpath(PAGE_FILE).read_bytes()
     return Response(200, "text/html; charset=utf-8", page)
 

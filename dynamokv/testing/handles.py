@@ -9,10 +9,11 @@ A member's object stays valid when its process is restarted.
 
 from __future__ import annotations
 
-from typing import Any, Self
+from typing import Any, Self, cast
 
 from dynamokv.api.calls import Scope
 from dynamokv.api.copies.metrics import with_own_metrics
+from dynamokv.api.generics import StatusT
 from dynamokv.api.handles import AsyncClosing, Closing
 from dynamokv.api.internals import HandleWithSession, Internals
 from dynamokv.api.management import (
@@ -30,6 +31,7 @@ from dynamokv.protocol.membership.health.judgement import phase_of
 from dynamokv.protocol.node import MemberNode
 from dynamokv.runtime.reports import metrics, status
 from dynamokv.testing.session import SimulatedSession
+from dynamokv.wire.status import Status
 
 
 class Participant(HandleWithSession):
@@ -99,16 +101,16 @@ class _SimulatedMember(Participant, MemberRole):
         """This member's id, in hex."""
         return self.session.running().state.node_id.hex()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> StatusT:  # type: ignore[type-var]
         """Return this member's state and its view of the ring, as ``Node.status`` does."""
-        return self._status()[0]
+        return cast("StatusT", self._status()[0])
 
-    def _status(self) -> tuple[dict[str, Any], list[int]]:
+    def _status(self) -> tuple[Status, list[int]]:
         process = self.session.running()
         core, committer = process.core, process.committer
         assert isinstance(core, MemberNode)
         assert committer is not None
-        found, levels = status.status_of(
+        return status.status_of(
             core,
             self.config,
             phase=phase_of(core.life),
@@ -116,7 +118,6 @@ class _SimulatedMember(Participant, MemberRole):
             disk_error=committer.last_error,
             storage=committer.engine.stats(),
         )
-        return {**found, "keys_error": "", "server": "unknown"}, levels
 
     def metrics(self) -> dict[str, Any]:
         """Return the same metrics as ``Node.metrics``. Durations are in virtual time."""

@@ -524,7 +524,7 @@ class SimulatedCaller:
 
     def own_view(self) -> management.RingView | None:
         if self._process.committer is not None:
-            return management.RingView(status.members(self._core.reach), changes(self._core.life))
+            return management.RingView(status.members(self._core), changes(self._core.life))
         return management.RingView({}, {}) if self._process.paused else None
 
     def is_coordinating(self) -> bool:

@@ -171,3 +171,18 @@ async def cached(kv: BlockingStore) -> None:
 
     plain("1")  # type: ignore[arg-type]
     Shop().price.invalidate(1)  # type: ignore[arg-type]
+
+
+def status_has_declared_fields(kv: dynamokv.Node | dynamokv.Client) -> None:
+    status = kv.status()
+    assert_type(status["healthy"], bool)
+    assert_type([member["address"] for member in status["members"].values()], list[str])
+    status["helthy"]  # type: ignore[typeddict-item]
+
+
+async def status_is_also_a_dict(kv: dynamokv.Node, client: dynamokv.AsyncClient) -> dict[str, Any]:
+    assert_type((await client.status())["epoch"], int)
+    status: dict[str, Any] = await client.status()
+    if status["healthy"]:
+        return status
+    return kv.status()

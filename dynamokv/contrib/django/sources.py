@@ -34,6 +34,7 @@ from dynamokv.contrib.django import process
 from dynamokv.errors import ConfigError, JoinTimeout, UsageError
 from dynamokv.util import forks
 from dynamokv.util.logs import get_logger
+from dynamokv.wire.status import Status
 
 log = get_logger("dynamokv.django")
 
@@ -83,7 +84,7 @@ class Source(ABC):
         """Whether ``store`` returns at once, so that an event loop may call it."""
         return forks.origin() in self._of_tests if self._is_isolated() else self._is_open()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> Status:
         """The status of the store, for a probe. Raises why the store is not open."""
         return cast("Client | Node", self.store(hurried=lambda: True)).status()
 
@@ -198,7 +199,7 @@ class Configured(Source):
     def _is_open(self) -> bool:
         return self._opening.opened
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> Status:
         """Only a new worker waits for its store."""
         if not self._is_isolated() and not self._opening.opened:
             self._wait_until(self._began.get() + PROBE_SECONDS)

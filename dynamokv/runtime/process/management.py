@@ -32,6 +32,7 @@ from dynamokv.util.logs import get_logger
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management, Message
+from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember
 
 T = TypeVar("T")
 
@@ -64,13 +65,13 @@ _DEPARTURES: Final = (
 class RingView(NamedTuple):
     """Members and changes by id, as one member sees them. Empty if no member has answered."""
 
-    members: dict[str, dict[str, Any]]
-    changes: dict[str, dict[str, Any]]
+    members: dict[str, StatusOfMember]
+    changes: dict[str, StatusOfChange]
 
     @classmethod
     def decode(cls, document: bytes) -> RingView:
         """The view in a status document."""
-        status = codec.decode(document)["status"]
+        status: Status = codec.decode(document)["status"]
         return cls(status["members"], status["changes"])
 
     def text(self, wanted: Sequence[str]) -> str:

@@ -42,10 +42,10 @@ def local_reads(core: MemberNode) -> dict[str, Any]:
     return _reads(read_counters(core)["local_reads"], leases.misses, leases.borrower, why_not)
 
 
-def with_own_reads(document: dict[str, Any], process: RunningProcess) -> dict[str, Any]:
+def with_own_reads(document: Mapping[str, Any], process: RunningProcess) -> dict[str, Any]:
     """A member's status or metrics, with the reads of this client instead. Any thread may call."""
     if not isinstance(core := process.core, ClientNode):
-        return document
+        return dict(document)
     hits, misses, why_not = 0, dict.fromkeys(MISS_CAUSES, 0), f"this client {NO_LOANS}"
     if borrower := core.borrower:
         hits, why_not = borrower.table_hits, borrower.why_not

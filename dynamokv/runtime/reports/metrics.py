@@ -24,6 +24,7 @@ from dynamokv.runtime.reports.regions import regions
 from dynamokv.runtime.reports.status import horizons, members, status_and_levels, tree_status
 from dynamokv.version import VERSION
 from dynamokv.wire import codec
+from dynamokv.wire.status import Status, StatusOfMember
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
@@ -110,7 +111,7 @@ def metrics_of(
         "horizons": horizons(state),
         "regions": regions(core),
         "storage": dict(storage),
-        "peers": {key: _peer(state, key, value) for key, value in members(core.reach).items()},
+        "peers": {key: _peer(state, key, value) for key, value in members(core).items()},
     }
 
 
@@ -134,10 +135,12 @@ def _replication_lag(core: MemberNode) -> float:
     return max(percentile(recent, 0.99) / 1000, core.anti_entropy.lag_of())
 
 
-def _peer(state: NodeState, key: str, member: dict[str, Any]) -> dict[str, Any]:
+def _peer(state: NodeState, key: str, member: StatusOfMember) -> dict[str, Any]:
     messages, size_bytes = state.load.credit.outstanding(bytes.fromhex(key))
     return {
-        **{name: member[name] for name in ("state", "state_seconds", "loop_lag")},
+        "state": member["state"],
+        "state_seconds": member["state_seconds"],
+        "loop_lag": member["loop_lag"],
         "up": member["state"] != "down",
         "outstanding": messages,
         "outstanding_bytes": size_bytes,
@@ -192,7 +195,7 @@ def document(runtime: Runtime, config: NodeConfig) -> bytes:
     return document_of(*status_and_levels(runtime, config), node_metrics(runtime, config))
 
 
-def document_of(status: dict[str, Any], levels: list[int], metrics: dict[str, Any]) -> bytes:
+def document_of(status: Status, levels: list[int], metrics: dict[str, Any]) -> bytes:
     """Encode the answer; ``api.calls`` decodes it. ``levels``: the consistency levels at which the
     member can serve."""
     return codec.encode({"status": status, "healthy_at": levels, "metrics": metrics})

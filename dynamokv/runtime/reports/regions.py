@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dynamokv.protocol.membership.health.regions import RegionHealth, region_fault, region_healths
 from dynamokv.ring.regions import Stage
+from dynamokv.wire.status import Status, StatusOfRegion
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
 
 
-def regions(core: MemberNode) -> dict[str, dict[str, Any]]:
+def regions(core: MemberNode) -> dict[str, StatusOfRegion]:
     """Each region by its name, as this member sees it. Empty in a ring without regions."""
-    state, found = core.state, {}
+    state, found = core.state, dict[str, StatusOfRegion]()
     for region in region_healths(state):
         trips = [state.round_trip(peer) for peer in region.up - {state.node_id}]
         found[region.name] = {
@@ -39,12 +39,12 @@ def _lag(core: MemberNode, region: RegionHealth) -> float:
     return max(lag, now - max(missing_since.get(member, now) for member in region.members))
 
 
-def region_notices(status: Mapping[str, Any]) -> list[str]:
+def region_notices(status: Status) -> list[str]:
     """What needs an operator, for each region. Members of earlier releases report no regions."""
     return [it["notice"] for it in status.get("regions", {}).values() if it["notice"]]
 
 
-def copies_wanted(status: Mapping[str, Any]) -> int:
+def copies_wanted(status: Status) -> int:
     """How many owners a write should reach: ``n`` in each region that serves."""
     serving = sum(it["stage"] == "serving" for it in status.get("regions", {}).values())
-    return int(status.get("n", 0) * max(1, serving))
+    return status.get("n", 0) * max(1, serving)

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
 from dynamokv.protocol.base.features import needed_level
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.version import PREVIOUS_RELEASE
 from dynamokv.wire.messages.features import PREVIOUS_LEVEL
+from dynamokv.wire.status import StatusOfRollback
 
 
-def rollback(state: NodeState) -> dict[str, Any]:
+def rollback(state: NodeState) -> StatusOfRollback:
     """``kept_open``: a member runs the previous release, or has the setting ``rollback_to``."""
     level, cause = needed_level(state.ring.topology)
     is_open = level <= PREVIOUS_LEVEL
@@ -24,7 +22,7 @@ def rollback(state: NodeState) -> dict[str, Any]:
     }
 
 
-def rollback_text(way: Mapping[str, Any]) -> str:
+def rollback_text(way: StatusOfRollback) -> str:
     """The same in words."""
     if not way["open"]:
         return f"rollback to {way['to']}: not possible, because the ring has {way['closed_by']}"

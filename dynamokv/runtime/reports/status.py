@@ -20,9 +20,6 @@ from dynamokv.config import NodeConfig
 from dynamokv.ports import Stat
 from dynamokv.protocol.membership.agreeing.progress import changes, filling
 from dynamokv.protocol.membership.failure_detector.members import MemberVerdict
-from dynamokv.protocol.membership.failure_detector.reachability import (
-    Reachability,
-)
 from dynamokv.protocol.membership.health import alerts, judgement
 from dynamokv.protocol.membership.health.regions import region_healths, region_title
 from dynamokv.protocol.node_state import NodeState
@@ -37,42 +34,19 @@ from dynamokv.runtime.reports.rollback import rollback
 from dynamokv.runtime.servers.detection import detect
 from dynamokv.types import NodeId
 from dynamokv.version import VERSION
+from dynamokv.wire.status import Status, StatusOfMember
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
 
 
-def members(reach: Reachability) -> dict[str, dict[str, Any]]:
-    """Every member by its id, with its state in this process's failure detector."""
-    state = reach.state
-    if state.ring.topology is None:
+def members(core: MemberNode) -> dict[str, StatusOfMember]:
+    """Every member by its id."""
+    if (topology := core.state.ring.topology) is None:
         return {}
-    moving = newcomers(state.ring.topology)
-    joining = _joining(state.ring.topology, moving)
-    return {
-        member.node_id.hex(): {
-            **_member(reach, member),
-            "filling": member.node_id in moving,
-            "joining": member.node_id in joining,
-        }
-        for member in state.ring.topology.members
-    }
-
-
-def _with_vitals(core: MemberNode) -> dict[str, dict[str, Any]]:
-    """``members``, with what they have told this one. An unknown feature level is None."""
-    state, vitals = core.state, core.reach.vitals
-    levels = {**state.features.levels, state.node_id: state.named_level}
-    ahead_ms = {**vitals.ahead_ms, state.node_id: vitals.own_lead_ms}
-    full = {**vitals.full, state.node_id: state.health.memory_full is not None}
-    found = members(core.reach)
-    for key, member in found.items():
-        node_id = bytes.fromhex(key)
-        member["feature_level"] = levels.get(node_id)
-        member["refused"] = state.features.refused.get(node_id, "")
-        member["clock_ahead"] = ahead_ms.get(node_id, 0) / 1000
-        member["full"] = full.get(node_id, False)
-    return found
+    moving = newcomers(topology)
+    joining = _joining(topology, moving)
+    return {it.node_id.hex(): _member(core, it, moving, joining) for it in topology.members}
 
 
 def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
@@ -88,28 +62,40 @@ def _joining(topology: RingRecord, filling: Collection[NodeId]) -> set[NodeId]:
     return empty.union(takewhile(filling.__contains__, newest_first))
 
 
-def _member(reach: Reachability, member: RingMember) -> dict[str, Any]:
-    state = reach.state
-    verdict, why, since = reach.member_status(member.node_id)
-    if member.node_id in state.peers.displaced:
+def _member(
+    core: MemberNode, member: RingMember, moving: Collection[NodeId], joining: Collection[NodeId]
+) -> StatusOfMember:
+    """A member's state in this one's failure detector, and what it has reported about itself."""
+    state, reach, vitals = core.state, core.reach, core.reach.vitals
+    node_id, is_self = member.node_id, member.node_id == state.node_id
+    verdict, why, since = reach.member_status(node_id)
+    if node_id in state.peers.displaced:
         verdict, why = MemberVerdict.DOWN, "another process has answered at its address"
     return {
         "address": member.address,
         "zone": member.zone,
         "region": member.region,
         "weight": member.weight,
-        "self": member.node_id == state.node_id,
+        "self": is_self,
         "state": verdict.value,
         "why": why,
         "state_seconds": state.clock.monotonic() - since,
-        "loop_lag": reach.loop_lag_of(member.node_id),
+        "loop_lag": reach.loop_lag_of(node_id),
         "membership": member.state.name.lower(),
         "durable": member.durable,
-        "disk_full": member.node_id in state.peers.full,
+        "disk_full": node_id in state.peers.full,
         "in_doubt": bool(state.health.doubt.partitions)
-        if member.node_id == state.node_id
-        else member.node_id in state.peers.in_doubt,
-        "voter": state.ring.topology is not None and member.node_id in state.ring.topology.voters,
+        if is_self
+        else node_id in state.peers.in_doubt,
+        "voter": state.ring.topology is not None and node_id in state.ring.topology.voters,
+        "filling": node_id in moving,
+        "joining": node_id in joining,
+        "feature_level": state.named_level if is_self else state.features.levels.get(node_id),
+        "refused": state.features.refused.get(node_id, ""),
+        "clock_ahead": (vitals.own_lead_ms if is_self else vitals.ahead_ms.get(node_id, 0)) / 1000,
+        "full": state.health.memory_full is not None
+        if is_self
+        else vitals.full.get(node_id, False),
     }
 
 
@@ -143,12 +129,12 @@ def horizons(state: NodeState) -> dict[str, Any]:
     }
 
 
-def node_status(runtime: Runtime, config: NodeConfig) -> dict[str, Any]:
+def node_status(runtime: Runtime, config: NodeConfig) -> Status:
     """What ``Node.status()`` returns."""
     return status_and_levels(runtime, config)[0]
 
 
-def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[dict[str, Any], list[int]]:
+def status_and_levels(runtime: Runtime, config: NodeConfig) -> tuple[Status, list[int]]:
     """The status, and the consistency levels that this member can reach now."""
     assert runtime.committer is not None, "only members have a status of their own"
     core = runtime.member
@@ -189,7 +175,7 @@ def status_of(
     sound: bool,
     disk_error: str,
     storage: Mapping[str, Stat],
-) -> tuple[dict[str, Any], list[int]]:
+) -> tuple[Status, list[int]]:
     """The status of a member whose figures are passed in, and the consistency levels that it can
     reach now. A client checks its own default level against these, which may differ from this
     member's."""
@@ -200,7 +186,7 @@ def status_of(
     verdict = _judge(core, config.consistency, sound, disk_error, storage)
     if phase == "closed":
         verdict = judgement.MemberHealth("this member is closed")
-    found = {
+    found: Status = {
         "node_id": state.node_id.hex(),
         "version": VERSION,
         "address": state.settings.address,
@@ -233,7 +219,7 @@ def status_of(
         "replicas": topology.replicas if topology else 0,
         "write_copies": alerts.write_copies(state),
         "lacks_copies": alerts.lacks_copies(state),
-        "members": _with_vitals(core),
+        "members": members(core),
         "region": state.ring.region,
         "regions": regions(core),
         "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
@@ -246,10 +232,12 @@ def status_of(
         "changes": changes(core.life),
         "away": core.life.changes.removals.status(),
         "storage": dict(storage),
+        "degraded": False,
+        "degraded_because": "",
+        "keys_error": "",  # only a real process knows this and the next
+        "server": "unknown",
     }
-    degraded = why_degraded(found)
-    found |= {"degraded": bool(degraded), "degraded_because": degraded}
-    return found, list(verdict.healthy_at)
+    return with_degraded(found), list(verdict.healthy_at)
 
 
 def why_alone(state: NodeState) -> str:
@@ -262,7 +250,13 @@ def why_alone(state: NodeState) -> str:
     )
 
 
-def why_degraded(status: Mapping[str, Any]) -> str:
+def with_degraded(status: Status) -> Status:
+    """Fill in ``degraded`` and its reason, which follow from the other fields."""
+    reason = why_degraded(status)
+    return {**status, "degraded": bool(reason), "degraded_because": reason}
+
+
+def why_degraded(status: Status) -> str:
     """Why the ring keeps fewer copies than it should, and how many; empty if it keeps all."""
     faults, copies = member_faults(status), status.get("write_copies")
     wanted = copies_wanted(status)
@@ -271,7 +265,7 @@ def why_degraded(status: Mapping[str, Any]) -> str:
     return ", and ".join(filter(None, (faults, alerts.copies_text(copies, wanted))))
 
 
-def member_faults(status: Mapping[str, Any]) -> str:
+def member_faults(status: Status) -> str:
     """Which members do not hold their copies as they should; empty if all do."""
     full = "memory" if status.get("memory_full") else "data directory" if status.get("full") else ""
     cut_off = [name for name, it in status.get("regions", {}).items() if it["cut_off"]]
@@ -281,7 +275,7 @@ def member_faults(status: Mapping[str, Any]) -> str:
     return ", ".join(f"{who} {fault}" for who, fault in faults if fault)
 
 
-def _fault(member: Mapping[str, Any], full: str) -> str:
+def _fault(member: StatusOfMember, full: str) -> str:
     if member["membership"] == "lost":
         return "is lost"
     if member.get("refused"):
@@ -299,7 +293,7 @@ def _fault(member: Mapping[str, Any], full: str) -> str:
     return "refuses puts, because it is full" if member.get("full") else ""
 
 
-def health(status: Mapping[str, Any]) -> str:
+def health(status: Status) -> str:
     """``well``, ``degraded`` (a member is out of order, or copies are missing) or ``not well``."""
     if not status["healthy"]:
         return "not well"

@@ -23,7 +23,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from dynamokv.config import NodeConfig, client_of
 from dynamokv.config.engines import LSM
@@ -43,6 +43,7 @@ from dynamokv.util.system import fcntl
 from dynamokv.wire import codec
 from dynamokv.wire.messages import StatusReply, StatusRequest
 from dynamokv.wire.messages.introductions import newcomer
+from dynamokv.wire.status import Status
 
 REFUSED: Final = "REFUSED"
 
@@ -123,7 +124,7 @@ async def _is_served(config: NodeConfig, own: OwnAddress) -> bool:
     return meet(me, me._replace(member=repr(theirs).encode(), run=1)) is STOP
 
 
-async def _status_at(client: Runtime, address: str) -> dict[str, Any]:
+async def _status_at(client: Runtime, address: str) -> Status:
     """A client asks the members in turn. If the ring has none at this address, any will do."""
     is_listed = address in addresses_of(client.state.ring.topology).values()
     async with asyncio.timeout(STATUS_SECONDS):
@@ -131,7 +132,7 @@ async def _status_at(client: Runtime, address: str) -> dict[str, Any]:
             answer = client.loop.create_future()
             client.calls.submit(StatusRequest(0, 0, round(ANSWER_SECONDS * 1000)), answer)
             if type(reply := await answer) is StatusReply:
-                status: dict[str, Any] = codec.decode(reply.document)["status"]
+                status: Status = codec.decode(reply.document)["status"]
                 if status["address"] == address or not is_listed:
                     return status
             await asyncio.sleep(PAUSE_SECONDS)

@@ -40,7 +40,7 @@ def test_a_change_that_waits_for_the_only_voter_names_its_disk() -> None:
     fill(ring, voter)
     voter.request(put_of("k", "shows that the disk is full"))
     ring.cluster.run_until(lambda: bool(other.state.peers.full))
-    seen = members(other.core.reach)
+    seen = members(other.core)
     assert [it["address"] for it in seen.values() if it["disk_full"]] == [voter.address]
     assert f"the disk refuses writes at {voter.address}" in RingView(seen, {}).text([])
 

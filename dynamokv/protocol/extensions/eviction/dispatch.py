@@ -26,6 +26,7 @@ from dynamokv.wire.messages.submissions import Submit, request_of
 from dynamokv.wire.messages.uses import AskUses, Reads, Uses
 from dynamokv.wire.messages.vitals import CacheRoom
 from dynamokv.wire.schema import is_write
+from dynamokv.wire.status import StatusOfEviction
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 
 NEAR_SHARE: Final = 1 / 2
@@ -114,7 +115,7 @@ class Eviction(Mechanism):
         """The writes that wait for room, each with its ``origin`` and ``message``."""
         return () if self._near is None else self._near[1].writes
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> StatusOfEviction:
         limit_bytes = inf if self._budget is None else self._budget.limit_bytes
         bound = None if limit_bytes == inf else int(limit_bytes)
         return {"eviction_bound": bound, "passed_over": self.is_passed_over}

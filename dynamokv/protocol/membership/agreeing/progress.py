@@ -15,6 +15,7 @@ from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import newcomers
 from dynamokv.ring.regions import have_all_writes
 from dynamokv.types import NodeId
+from dynamokv.wire.status import StatusOfChange
 
 _CHANGES: Final = {
     MemberState.UP: "taking partitions",
@@ -23,7 +24,7 @@ _CHANGES: Final = {
 }
 
 
-def changes(life: Lifecycle) -> dict[str, dict[str, Any]]:
+def changes(life: Lifecycle) -> dict[str, StatusOfChange]:
     """By member in hex: what it is doing, how many partitions and rows are left, how fast they
     move, and what they wait for. The rows are estimated from this member's own partitions; None if
     it has none. Changes that run at once share the rate of the ring, and the time left."""
@@ -34,7 +35,7 @@ def changes(life: Lifecycle) -> dict[str, dict[str, Any]]:
     owned = Counter(owner for owners in topology.owners for owner in owners)
     rows = _rows_of_partition(life.state)
     rate, moving = life.move_rate.per_second(), sum(map(bool, topology.moves))
-    found = {}
+    found: dict[str, StatusOfChange] = {}
     for member in topology.members:
         leaves = member.state is not MemberState.UP
         left = owned[member.node_id] if leaves else coming[member.node_id]

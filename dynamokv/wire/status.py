@@ -1,0 +1,136 @@
+"""The types of ``status()``, whose result is a plain dictionary. ``docs/reference/metrics.md``
+explains the fields. Ids are in hexadecimal, times are in seconds, and a text that gives the reason
+for a fault is empty without that fault.
+
+A client returns the status of the member that it has asked, so both have one type. During a rolling
+upgrade, that member may lack the newer fields: read those with ``get``.
+"""
+
+# No ``from __future__ import annotations``: TypedDict would compile each one at import.
+from typing import Any, TypedDict
+
+
+class StatusOfMember(TypedDict):
+    """One member, as the reporting member sees it."""
+
+    address: str
+    zone: str
+    region: str
+    weight: int
+    self: bool
+    state: str
+    why: str
+    state_seconds: float
+    loop_lag: float
+    membership: str
+    durable: bool
+    disk_full: bool
+    in_doubt: bool
+    voter: bool
+    filling: bool
+    joining: bool
+    feature_level: int | None
+    refused: str
+    clock_ahead: float
+    full: bool
+
+
+class StatusOfRegion(TypedDict):
+    """One region, as the reporting member sees it."""
+
+    stage: str
+    members: int
+    up: int
+    cut_off: bool
+    round_trip: float | None
+    lag: float
+    notice: str
+
+
+class StatusOfChange(TypedDict):
+    """What is left of one member's join, leave or replacement."""
+
+    change: str
+    partitions: int
+    rows: int | None
+    rows_per_second: float | None
+    seconds_left: float | None
+    blocked_by: str
+
+
+class StatusOfRollback(TypedDict):
+    """Whether the ring can go back to the previous release."""
+
+    to: str
+    open: bool
+    kept_open: bool
+    closed_by: str
+
+
+class StatusOfEviction(TypedDict):
+    """The fields of ``Status`` that cache eviction reports."""
+
+    eviction_bound: int | None
+    passed_over: bool
+
+
+class Status(StatusOfEviction):
+    """A member's health, and its view of the ring."""
+
+    # The member.
+    node_id: str
+    version: str
+    address: str
+    region: str
+    state: str
+    data_dir: str
+    durability: str
+    encrypted: bool
+    server: str
+
+    # Its health.
+    healthy: bool
+    ready: bool
+    ready_at: list[int]
+    not_ready_because: str
+    disk_error: str
+    keys_error: str
+    in_doubt: dict[str, Any] | None
+    standing: dict[str, str]
+    full: str
+    memory_full: bool
+    cannot_give: str
+
+    # The ring.
+    cluster: str
+    cluster_id: str
+    epoch: int
+    partitions: int
+    n: int
+    replicas: int
+    clear_marks: int
+    recoveries: int
+    rollback: StatusOfRollback
+    members: dict[str, StatusOfMember]
+    regions: dict[str, StatusOfRegion]
+    changes: dict[str, StatusOfChange]
+
+    # The ring's health.
+    degraded: bool
+    degraded_because: str
+    split: str
+    alone: str
+    seeds_gone: str
+    majority_lost: str
+    write_copies: int
+    lacks_copies: bool
+    away: dict[str, str]
+
+    # The figures of single mechanisms, most of which ``metrics()`` has too.
+    hints: dict[str, dict[str, Any]]
+    filling: dict[str, Any] | None
+    trees: dict[str, Any]
+    horizons: dict[str, Any]
+    local_reads: dict[str, Any]
+    read_leases: dict[str, Any]
+    storage: dict[str, Any]
