@@ -53,8 +53,8 @@ from dynamokv.protocol.repair.range_transfer.backpressure import adapt_rate, on_
 from dynamokv.protocol.repair.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.repair.range_transfer.streams import StreamReceiver
 from dynamokv.protocol.repair.recovery.catching_up import CatchingUp
-from dynamokv.protocol.repair.recovery.marks import MarkTable
-from dynamokv.protocol.repair.recovery.witnesses import Witnesses
+from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
+from dynamokv.protocol.repair.recovery.stale_disk import StaleDiskDetection
 from dynamokv.protocol.repair.tombstone_gc.collector import TombstoneCollector
 from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.protocol.router import Router
@@ -87,7 +87,7 @@ class MemberNode:
         life: founds, joins and leaves the ring, and agrees on its topology.
         reach: the failure detector.
         ring_level: keeps out releases that are too old for the ring.
-        witnesses: detects a stale disk, by asking peers what they remember of this member.
+        stale_disk: detects a stale disk, by asking peers what they remember of this member.
         catching_up: lets a replica that has lost writes count again, once it is repaired.
         feeds: watches of keys, and publish/subscribe channels.
         request_drain: sends clients to other members before a clean shutdown.
@@ -109,8 +109,8 @@ class MemberNode:
         self._pings = Pings(state)
         self.reach = reach = Reachability(state)
         self.collector = collector = TombstoneCollector(state, pending)
-        mark_table, greet = MarkTable(state.reader), collector.gossip.greet
-        self.life = life = Lifecycle(state, stored_topology, votes, mark_table, reach, greet)
+        high_water, greet = HighWaterTable(state.reader), collector.gossip.greet
+        self.life = life = Lifecycle(state, stored_topology, votes, high_water, reach, greet)
         self.why_not_ready: Callable[[], str] = lambda: readiness.why_not_ready(life)
         self.health_log = HealthLog(life)
         self.ring_level = RingLevel(state, life.changes, self._on_peer_down, self._on_peer_up)
@@ -132,7 +132,7 @@ class MemberNode:
             may_write=lambda: life.identity.is_durable,
         )
         self.catching_up = CatchingUp(state, collector.resync.is_open)
-        self.witnesses = Witnesses(state, mark_table, self._on_loss, anti_entropy.wake)
+        self.stale_disk = StaleDiskDetection(state, high_water, self._on_loss, anti_entropy.wake)
         self.read_leases = ReadLeases(state)
         remover = partial(Remover, state, pending, self._coordinate, self._may_write)
         self.eviction = Eviction(state, pending, remover, life.hand_over.leaving_since)
@@ -156,7 +156,7 @@ class MemberNode:
         ring = self.gate, self.reach, self.reach.vitals, self.builder, self.life, self.health_log
         repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
         moves = self.stream_source, self.streams, self.streams.catch_up
-        recovery = self.catching_up, self.witnesses
+        recovery = self.catching_up, self.stale_disk
         calls = self.scans, self.feeds, self.retransmission, self.read_leases
         return (
             *ring,
@@ -197,7 +197,7 @@ class MemberNode:
             m.Features: self._on_features,
             marks.Mark: self._on_mark,
             marks.Marked: lambda peer, message: (
-                self.witnesses.on_marked(peer, message) + self.read_leases.on_witness(NodeId(peer))
+                self.stale_disk.on_marked(peer, message) + self.read_leases.on_witness(NodeId(peer))
             ),
             m.Identify: self._on_identify,
             m.WrongCluster: self._on_other_ring,
@@ -224,7 +224,7 @@ class MemberNode:
         state.acceptor.load(state.dots.next_ceiling(), is_intact=state.health.was_clean)
         state.health.on_start(partitions)
         effects = state.horizons.before(self.life.start())
-        self.witnesses.start()
+        self.stale_disk.start()
         self.read_leases.start()
         self.eviction.check_bound()
         return effects + self.catching_up.tick(state.clock.monotonic())
@@ -334,7 +334,7 @@ class MemberNode:
     def _may_write(self) -> bool:
         """Whether this member may write of its own accord, as eviction does."""
         if self.ready:
-            self.witnesses.distrust_actor()
+            self.stale_disk.distrust_actor()
         return self.ready
 
     # --- the store fails --------------------------------------------------------------------------
@@ -387,20 +387,20 @@ class MemberNode:
             return ping
         if refusal := self.ring_level.refuse_if_too_old(NodeId(peer)):
             return refusal
-        effects = self.witnesses.on_link(NodeId(peer)) + self.read_leases.on_features(NodeId(peer))
+        effects = self.stale_disk.on_link(NodeId(peer)) + self.read_leases.on_features(NodeId(peer))
         return effects + ping
 
     def _on_identify(self, peer: bytes, message: m.Identify) -> list[Effect]:
         """The peer's own connection is new. Its answers may have been lost until now."""
         effects = self.life.on_identify(peer, message)
         effects += self._pings.time(self.state.features.repeat([peer]))
-        return effects + self.witnesses.on_link(NodeId(peer))
+        return effects + self.stale_disk.on_link(NodeId(peer))
 
     def _on_mark(self, peer: bytes, message: marks.Mark) -> list[Effect]:
         """A peer says how far it has written, so that it can detect a stale disk later. The answer
         may have to wait until copies that this member has lent are recalled."""
         waits = self.read_leases.on_mark(NodeId(peer), message)
-        return self.witnesses.on_mark(peer, message) if waits is None else waits
+        return self.stale_disk.on_mark(peer, message) if waits is None else waits
 
     def _on_peer_up(self, event: e.PeerUp) -> list[Effect]:
         state, peer = self.state, NodeId(event.peer)
@@ -410,7 +410,7 @@ class MemberNode:
         greeting = [Send(peer, m.Identify(0)), Send(peer, m.KnownEpoch(state.ring.epoch))]
         question = self._pings.time(state.features.on_peer_up(peer))
         effects = [*greeting, *question, *self.collector.gossip.greet(peer)]
-        return effects + self.reach.on_link(peer, up=True) + self.witnesses.on_peer_up(peer)
+        return effects + self.reach.on_link(peer, up=True) + self.stale_disk.on_peer_up(peer)
 
     def _on_peer_down(self, event: e.PeerDown) -> list[Effect]:
         peer = NodeId(event.peer)

@@ -191,7 +191,7 @@ class Router:
             state.dots.has_new_actor  # its new id in version vectors has to be stored
             or state.horizons.doubtful  # watermarks of tombstone collection have to be deleted
             or self._node.gate.parked  # requests wait for a newer topology
-            or self._node.witnesses.awaited  # a peer has yet to confirm that this disk is current
+            or self._node.stale_disk.awaited  # a peer has yet to confirm that this disk is current
         )
 
     # --- requests on the general path -------------------------------------------------------------
@@ -231,7 +231,7 @@ class Router:
         if (forwarded_or_refused := admit(self._pending, origin, request)) is not None:
             return forwarded_or_refused
         # If this disk may be an old copy, new versions need a new id in version vectors.
-        self._node.witnesses.distrust_actor()
+        self._node.stale_disk.distrust_actor()
         now = self._state.clock.monotonic()
         return self._pending.start(PutOp(self._state.new_id(), origin, request, now), now)
 
@@ -273,7 +273,7 @@ class Router:
         if handler is None:
             state.counters["unexpected_messages"] += 1
             return []
-        if state.peers.unheard and self._node.witnesses.holds_back(peer, message):
+        if state.peers.unheard and self._node.stale_disk.holds_back(peer, message):
             # It comes again when its sender has said whether this member's disk is current.
             return []
         return handler(peer, message)
@@ -281,7 +281,7 @@ class Router:
     def _on_indirect_write(self, peer: bytes, message: Any) -> list[Effect]:
         """Serve a write that one member sends for another, which gets the acknowledgement."""
         node, state = self._node, self._state
-        if state.peers.unheard and node.witnesses.holds_back(peer, message):
+        if state.peers.unheard and node.stale_disk.holds_back(peer, message):
             return node.review([])
         if type(message) in RELAYS:
             # It has crossed to this region once, for all the owners here.

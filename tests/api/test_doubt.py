@@ -37,7 +37,7 @@ def test_a_counter_does_not_go_back(tmp_path, caplog, capsys, lose):
         a.close()
         shutil.copytree(tmp_path / "0", tmp_path / "copy")
         a = start(0)
-        marks = a._running().core.witnesses.high_water
+        marks = a._running().core.stale_disk.high_water
         until(lambda: sum(it.confirmed == it.told > 0 for it in [*marks.values()]) == 2, "they met")
         c.close()
         assert [a.atomic("numbers").incr("invoice") for _ in range(3)] == [1, 2, 3]

@@ -1,11 +1,10 @@
-"""What the clear marks of the ring record mean for one atomic key (``clearing/``).
+"""Hides the atomic keys of a cache that was cleared, until a background sweep has deleted them.
 
-Rules:
-    - A register is cleared if its ballot is of a version before a mark that covers its key. No
-      clock takes part.
-    - A cleared register still says that its requests were applied, but only to the member that
-      wrote it, and only if the clear has waited for that member. Any other writer may have missed
-      the mark, and taken a request after the clear had returned. Such requests become uncertain.
+Clearing a cache adds a ``ClearMark`` to the topology: the keys that it covers, and the topology's
+epoch. An atomic key is stored as a Paxos *register*: its value, its ballot, and the requests that
+were applied to it. A ballot begins with the epoch under which it was taken, and ends with the actor
+id of its proposer. So a register is cleared if its ballot is older than a mark that covers its key.
+No clock takes part.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 from dynamokv.wire.stored.registers import Register, latest
 
 
-def _over(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:
+def _clearing(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMark]:
     """The marks that clear what was written to a row under this ballot."""
     name, version = key[ROW_PREFIX_BYTES:], int.from_bytes(ballot[:8])
     return [mark for mark in marks if version < mark.epoch and mark.covers(name)]
@@ -32,26 +31,30 @@ def _over(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[ClearMa
 def has_cleared_value(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bool:
     """Whether a record would have a value but for these marks."""
     register = latest(record)
-    return bool(register and register.content and _over(marks, key, register.ballot))
+    return bool(register and register.content and _clearing(marks, key, register.ballot))
 
 
 def emptied(
     marks: Sequence[ClearMark], key: bytes, register: Register, node_id: NodeId, actor: Actor
 ) -> Register:
-    """A register as this coordinator has to see it."""
-    over = _over(marks, key, register.ballot)
-    if not over:
+    """A register as this coordinator has to see it: without its value, if that is cleared."""
+    clearing = _clearing(marks, key, register.ballot)
+    if not clearing:
         return register
     register = register._replace(content=b"", expires_ms=0)
-    if register.ballot.endswith(actor) and not any(node_id in mark.absent for mark in over):
+    # The list of applied requests, which answers retries, holds only for the member that wrote it,
+    # and only if the clear has waited for that member.
+    if register.ballot.endswith(actor) and not any(node_id in mark.absent for mark in clearing):
         return register
+    # Any other writer may have missed the mark, and taken a request after the clear had returned.
+    # So the outcome of all requests up to the youngest becomes unknown.
     return register._replace(applied=b"", crowded_ms=register.youngest_ms())
 
 
 def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
     """A record for a listing. Its cleared versions have expired, which every release understands.
     The row stays, because a partition-wide Prepare compares its context."""
-    if not _over(marks, key, b""):
+    if not _clearing(marks, key, b""):
         return record
     versions, context = records.decode(record)
     return records.encode(KeyState(tuple([_listed(marks, key, it) for it in versions]), context))
@@ -59,6 +62,6 @@ def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
 
 def _listed(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
     with suppress(ValueError):
-        if _over(marks, key, registers.decode(version.value).ballot):
+        if _clearing(marks, key, registers.decode(version.value).ballot):
             return version._replace(value=b"", expires_ms=CLEARED_MS)
     return version

@@ -1,14 +1,11 @@
 """Events and effects: what goes into the protocol core's ``step``, and what comes out.
 
-Rules:
-    - An effect says what to do. The runtime carries effects out in the order given, and reports
-      results as events.
-    - ``Write.then`` is released when the write is durable: an acknowledgement to a peer, or an
-      event for this node. So no acknowledgement can overtake its fsync, however the runtime is
-      written.
-    - The rows of a ``Write`` are staged (``Reader.stage``) when they are decided. So whatever the
-      same step does next builds on them, and no update is lost.
-    - Events and effects are named tuples: they are made by the million, and tests compare them.
+The core does no I/O. An *event* says what has happened, and an *effect* what to do. The runtime
+carries effects out in the order given, and reports their results as further events. Both are named
+tuples: they are made by the million, and tests compare them.
+
+The *topology* is the record that names each partition's owners, and its *epoch* rises with every
+change. A *stream* copies a partition to a new owner, in *blocks* of rows.
 """
 
 from __future__ import annotations
@@ -60,7 +57,13 @@ NO_RECORDS: Final = AcknowledgedRecords((), (), (), ())
 
 
 class Coordinated:
-    """A request at its coordinator: the id of its last attempt, and its monotonic times."""
+    """A request at its coordinator. Its times are monotonic seconds.
+
+    Attributes:
+        id: that of its last attempt.
+        turn: when its timer fires next.
+        sent: the effects of that attempt, kept for retransmission.
+    """
 
     sent: Sequence[Effect] = ()
 
@@ -154,13 +157,14 @@ class TopologyStored(NamedTuple):
 
 
 class BallotStored(NamedTuple):
-    """The ballot of this node's next attempt is durable, so no later attempt repeats it."""
+    """The ballot of this node's next attempt to change the topology is durable, so no later attempt
+    repeats it."""
 
     prepare: RingPrepare
 
 
 class Voted(NamedTuple):
-    """This node's answer to its own attempt is durable."""
+    """This node's vote on its own proposal of a topology is durable."""
 
     answer: VoteAnswer
 
@@ -244,7 +248,8 @@ class PromisesStored(NamedTuple):
 
 
 class Confirm(NamedTuple):
-    """What a coordinator has requested is durable. The answer may have to wait for copies."""
+    """What a coordinator has requested is durable. The answer may have to wait until copies that
+    were lent under read leases are invalidated."""
 
     request: Any
     answer: Send | PromiseStored
@@ -264,7 +269,8 @@ class OwnRowsStored(NamedTuple):
 
 
 class HorizonsGone(NamedTuple):
-    """The rows of doubtful horizons are deleted, up to this number of doubts."""
+    """The rows of dropped tombstone collection watermarks are deleted, up to the drop with this
+    serial number."""
 
     doubts: int
 
@@ -372,6 +378,10 @@ NO_ROWS: Final = Staged()
 class Write(NamedTuple):
     """Write these rows atomically, then release ``then``, or ``otherwise`` if the write failed. A
     row without a value is deleted.
+
+    ``then`` is released only when the write is durable, so no acknowledgement can overtake its
+    fsync. The rows come from ``Reader.stage``, which shows them to the rest of the same step, so
+    that no update is lost.
 
     ``synced``: sync to disk first, whatever the node's durability setting.
     """

@@ -170,10 +170,6 @@ class RingMap:
             return []
         return [o for o in self.owners[partition] if o != self.node_id and o in self.member_ids]
 
-    def requested_owners(self, partition: int) -> tuple[NodeId, ...]:
-        """The owners of a partition as ``locate`` returns them."""
-        return self.requested[partition]
-
     def replicas(self, partition: int) -> tuple[NodeId, ...]:
         """The members that take the writes of a partition: its owners, and in a joint move the next
         owners."""

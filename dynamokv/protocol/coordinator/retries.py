@@ -90,7 +90,7 @@ def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Faile
 
 def _needs_of(state: ProcessState, request: Any) -> list[Group]:
     level = request.level if type(request) in _WITH_LEVEL else Consistency.QUORUM
-    owner_sets = set(map(state.ring.requested_owners, _partitions_of(state, request)))
+    owner_sets = {state.ring.requested[it] for it in _partitions_of(state, request)}
     return [group for owners in owner_sets for group in state.needs(level, owners)]
 
 

@@ -64,7 +64,7 @@ from dynamokv.protocol.membership.phase import ENDED, Phase
 from dynamokv.protocol.membership.replies import AS_NEW, no, turn_away
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
-from dynamokv.protocol.repair.recovery.marks import MarkTable
+from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.protocol.repair.recovery.survivors import doubt_after_loss
 from dynamokv.protocol.replica.identity import Identity
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of, withheld
@@ -167,7 +167,7 @@ class Lifecycle(Mechanism):
         state: NodeState,
         stored_topology: RingRecord | None,
         votes: AcceptorState | None,
-        marks: MarkTable,
+        marks: HighWaterTable,
         reach: Reachability,
         greet: Callable[[NodeId], list[Effect]],
     ) -> None:

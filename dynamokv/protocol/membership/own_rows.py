@@ -12,10 +12,10 @@ holds a safe substitute:
     horizons   none; the other owners bring them back (``tombstone_gc/resync.py``)
     copies     none; moves to this member begin again (``range_transfer/leftovers.py``)
     doubt      all partitions are in doubt (``replica/doubt.py``)
-    marks      none; a witness that remembers one puts the member in doubt
-    (``repair/recovery/marks.py``) lending    loans of all keys, for one lease time
-    (``extensions/leases/state/loans.py``) trees      built from the data hints      given up;
-    anti-entropy brings their targets what any owner has
+    marks      none; a witness that remembers one puts the member in doubt (``high_water.py``)
+    lending    loans of all keys, for one lease time (``extensions/leases/state/loans.py``)
+    trees      built from the data
+    hints      given up; anti-entropy brings their targets what any owner has
 
 Rules:
     - The rows are durable before the quarantine is lifted. Until then, a restart finds them
@@ -36,7 +36,7 @@ from dynamokv.protocol.base.effects import Effect, LiftQuarantine, OwnRowsStored
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.leftovers import Leftovers
-from dynamokv.protocol.repair.recovery.marks import MarkTable
+from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.wire import codec
@@ -63,7 +63,7 @@ class OwnRowRepair:
     def __init__(
         self,
         state: NodeState,
-        marks: MarkTable,
+        marks: HighWaterTable,
         ballots: Ballots,
         leftovers: Leftovers,
         write_identity: Callable[[], Effect],

@@ -64,7 +64,7 @@ def new_actor(rng: Rng) -> Actor:
     return Actor(rng.randbytes(ACTOR_BYTES))
 
 
-def next_life(stored: bytes | None, *, forgot: bool, rng: Rng) -> Identity:
+def next_identity(stored: bytes | None, *, forgot: bool, rng: Rng) -> Identity:
     """The identity for a new run on a store with this identity row; ``forgot``: the engine found
     data missing.
 

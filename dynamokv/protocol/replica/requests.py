@@ -1,23 +1,12 @@
-"""The replica side of reads and writes: serves one coordinator's ``Replicate`` or ``Fetch`` in one
-step.
+"""The replica's side of writes, reads and listings: answers a coordinator's ``Replicate``,
+``Fetch`` or ``Scan``, each in one step.
 
-Rules:
-    - Requests of an older epoch are refused with the newer topology. Those of a newer epoch wait
-      for it (``node.py``).
-    - Only durable writes are acknowledged, and only durable records are returned. Otherwise a crash
-      could revoke what a client has seen.
-    - If a write does not cover everything that this replica holds, the acknowledgement carries the
-      context of the rest (``Siblings``). A put without a context must replace that as well, and its
-      coordinator did not know of it.
-    - If a later write has replaced all of that, the coordinator gets this write ahead of the
-      acknowledgement. Reissuing the put would erase a write that had seen it.
-    - A call's write over a damaged record is stored, but not acknowledged: this replica cannot say
-      what the write has to replace.
-    - A call's write below the floor of the key is refused, as one below the horizon is. Its
-      coordinator has lost its watermark, and the merge would take the write for a replaced one.
-    - If one record is malformed, or is stamped too far in the future, the whole message is refused
-      and changes nothing.
-    - What is new in the repair from another region is passed on in this one (``nearby``).
+A *record* holds the concurrent versions of one key, and their vector clock, its *context*. Only
+durable writes are acknowledged, and only durable (*visible*) records are returned. Otherwise a
+crash could revoke what a client has seen.
+
+The caller has checked that the sender's topology agrees with this member's. A message with id 0
+expects no answer. One whose purpose is ``REPAIR`` carries old writes, and counts in no quorum.
 """
 
 from __future__ import annotations
@@ -33,10 +22,11 @@ from dynamokv.causality.vector_clock import FLOOR, Context, KeyState, Version, d
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.cleared import as_listed
 from dynamokv.protocol.base.effects import Effect, Send, Write, Written, refuse
+from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import any_grows, atomic_grows, put_grows
-from dynamokv.protocol.repair.nearby import pass_on
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
@@ -61,7 +51,7 @@ from dynamokv.wire.stored.keys import is_atomic_row, partition_of, partition_ran
 from dynamokv.wire.stored.record import is_passing, last_expiry_ms, time_over
 from dynamokv.wire.stored.registers import is_emptied
 
-_new: Final = tuple.__new__
+_new: Final = tuple.__new__  # makes a named tuple without the cost of calling its constructor
 _STORAGE: Final = RefusedReason.STORAGE
 
 DISK_REFUSED = "the disk refused the write"
@@ -76,7 +66,8 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
         state.counters[full.counter] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, full.text, no_room=True)
     id, _, _, keys, found, purpose = message
-    return (id and supersede(state, peer, id, keys, found, purpose)) or _join(state, peer, message)
+    effects = supersede(state, peer, id, keys, found, purpose) if id else None
+    return effects or _merge(state, peer, message)
 
 
 def grows(state: NodeState, message: Any) -> bool:
@@ -96,80 +87,87 @@ def grows(state: NodeState, message: Any) -> bool:
 def supersede(
     state: NodeState, peer: bytes, id: int, keys: list[bytes], found: list[bytes], purpose: Purpose
 ) -> list[Effect] | None:
-    """The usual write, which needs no merge: each record is one write of another actor, over
-    exactly what this node holds. ``None`` for other records."""
+    """Store the usual write, which needs no merge: each record is one write of another member,
+    directly over what this one holds. Returns ``None`` for other records."""
     reader, wall_ms = state.reader, state.clock.wall_ms()
     try:
+        # ``time_over`` is the timestamp of such a write, and 0 for any other record.
         times = sorted(map(time_over, found, map(reader.newest, keys), repeat(state.dots.actor)))
         earliest, latest = times[0], times[-1]
     except (StorageError, IndexError):
         return None
     if not (earliest and state.horizons.let_in(earliest) and state.hybrid.observe(latest, wall_ms)):
-        return None
+        return None  # also if tombstone collection or clock drift may forbid the write
     if purpose is not REPAIR:
         state.store.lags_ms.append((wall_ms, wall_ms - (latest >> COUNTER_BITS)))
     elif peer in state.ring.abroad:
-        return None
+        return None  # repair from another region has to be passed on
     is_own = peer == state.node_id  # another owner has proposed this member's write
     done = _new(Written, (id,)) if is_own else _new(Send, (peer, _new(Replicated, (id,))))
     refused = _new(Send, (peer, _new(Refused, (id, _STORAGE, DISK_REFUSED, True))))
     return [_new(Write, (reader.stage(zip(keys, found, strict=True)), done, refused, False))]
 
 
-def _join(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
-    ring, store = state.ring, state.store
+def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
+    """Merge any records by their vector clocks. One invalid record refuses the whole message."""
+    ring, store, is_new = state.ring, state.store, message.purpose is not REPAIR
     rows: list[tuple[bytes, bytes]] = []
-    kept_out: set[KeptOut] = set()
+    kept_out: set[KeptOut] = set()  # why records are too old to be stored
     siblings: dict[int, bytes] = {}
-    later: list[Effect] = []
+    repairs: list[Effect] = []
     try:
         for at, (key, incoming) in enumerate(zip(message.keys, message.records, strict=True)):
             theirs = store.validate(incoming)
-            joined = store.merge_valid(key, incoming, theirs)
-            if isinstance(joined, KeptOut):
-                kept_out.add(joined)
+            merged = store.merge_valid(key, incoming, theirs)  # ``None``: nothing is new
+            if isinstance(merged, KeptOut):
+                kept_out.add(merged)
                 continue
-            if joined is not None and message.purpose is not REPAIR:
+            if merged is not None and is_new:
                 _note_lag(state, key, theirs)
-            if joined is not incoming and message.id:
-                held = joined or store.read_for_write(key)
-                if held and message.purpose is not REPAIR and _is_below_floor(held, incoming):
+            must_report = merged is not incoming and message.id
+            if must_report and (held := merged or store.read_for_write(key)):
+                if is_new and _is_below_floor(held, incoming):
                     kept_out.add(KeptOut.OUTDATED)
-                elif held and (context := records.beside(incoming, held)):
+                elif context := records.beside(incoming, held):
+                    # Versions that the coordinator did not know of. A put without a context has
+                    # to replace them as well, so the acknowledgement names them.
                     siblings[at] = context
-                elif held and _has_replaced(held, incoming, message) and _keeps(state, peer, key):
-                    later.append(Send(peer, Replicate(0, ring.version, 0, [key], [held], REPAIR)))
-            if joined is None and message.id:
-                joined = store.unsynced(key)
-            if joined is not None:
-                rows.append((key, joined))
+                elif is_new and _has_replaced(held, incoming) and _has_copy(ring, peer, key):
+                    # The coordinator gets the later write ahead of the acknowledgement. Otherwise
+                    # it might reissue its put, and erase a write that had seen it.
+                    repairs.append(Send(peer, Replicate(0, ring.version, 0, [key], [held], REPAIR)))
+            if merged is None and message.id:
+                # The same record may still await an fsync, which may fail. Then write it again.
+                merged = store.unsynced(key)
+            if merged is not None:
+                rows.append((key, merged))
     except ClockDrift as error:
         return refuse(peer, message.id, RefusedReason.CLOCK_DRIFT, str(error))
     except ValueError as error:
         state.counters["poison_records"] += 1
         return refuse(peer, message.id, RefusedReason.STORAGE, f"damaged record: {error}")
-    if message.purpose is REPAIR and peer in ring.abroad:
-        later += pass_on(state, message.keys, message.records, rows)
+    if not is_new and peer in ring.abroad:
+        # Repair crosses between regions once, and is passed on to the other owners in this one.
+        repairs += pass_on(state.ring, state.peers, message.keys, message.records, rows)
     if message.id == 0:
-        return [*later, Write(state.reader.stage(rows))] if rows else []
+        return [*repairs, Write(state.reader.stage(rows))] if rows else []
     if KeptOut.FENCED in kept_out:
-        # The record may turn out to be deleted and is not stored, so the coordinator must not count
-        # this replica.
+        # A tombstone collection in progress may show the record to be deleted. It is not stored,
+        # so the coordinator must not count this replica.
         return refuse(peer, message.id, RefusedReason.NOT_READY, KeptOut.FENCED.value)
-    # A record without news may still await its fsync. Then it is written once more. In any case the
-    # acknowledgement goes through the log.
-    done = Send(peer, Replicated(message.id))
-    if siblings:
+    if is_new and state.health.why_not(eligibility.COUNT, map(partition_of, message.keys)):
+        # The write met a damaged record, so this replica cannot say what it has to replace.
+        done = Send(peer, Refused(message.id, RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value))
+    elif kept_out:
+        done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
+    elif siblings:
         contexts = [siblings.get(at, b"") for at in range(len(message.keys))]
         done = Send(peer, Siblings(message.id, contexts))
-    if kept_out:
-        # The other records of the message are durable by then, too.
-        done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
-    partitions = map(partition_of, message.keys)
-    if message.purpose is not REPAIR and state.health.why_not(eligibility.COUNT, partitions):
-        done = Send(peer, Refused(message.id, RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value))
+    else:
+        done = Send(peer, Replicated(message.id))
+    # Each of these answers waits until the rows, and all earlier writes, are durable.
     failed = Send(peer, Refused(message.id, RefusedReason.STORAGE, DISK_REFUSED, no_room=True))
-    return [*later, Write(state.reader.stage(rows), done, failed)]
+    return [*repairs, Write(state.reader.stage(rows), done, failed)]
 
 
 def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:
@@ -181,23 +179,26 @@ def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:
 
 
 def _is_below_floor(held: bytes, incoming: bytes) -> bool:
-    """Whether ``held`` lacks the newest write in ``incoming``, and its floor covers that."""
+    """Whether ``held`` lacks the newest write in ``incoming``, and its floor covers that.
+
+    The *floor* of a pruned vector clock covers all writes up to its time, so a merge would take
+    this one for replaced. Its coordinator has lost the record of how old a new write may be.
+    """
     floor, kept = records.context_of(held).get(FLOOR, 0), records.dots_of(held)
     newest = max(records.dots_of(incoming), key=attrgetter("time"), default=None)
     return newest is not None and newest.time <= floor and newest not in kept
 
 
-def _keeps(state: NodeState, peer: bytes, key: bytes) -> bool:
+def _has_copy(ring: RingMap, peer: bytes, key: bytes) -> bool:
     """Whether a peer has a copy of a key. A fallback replica that delivers a hint has none, and
     nothing would ever delete a record that it is sent."""
-    return peer in state.ring.replicas(partition_of(key))
+    return peer in ring.replicas(partition_of(key))
 
 
-def _has_replaced(held: bytes, incoming: bytes, message: Replicate) -> bool:
-    """Whether ``incoming`` is a coordinator's new write, which ``held`` has already replaced."""
+def _has_replaced(held: bytes, incoming: bytes) -> bool:
+    """Whether ``incoming`` is a single version, which ``held`` has already replaced."""
     dots = records.dots_of(incoming)
-    is_new = message.purpose is not REPAIR
-    return is_new and len(dots) == 1 and dots[0] not in records.dots_of(held)
+    return len(dots) == 1 and dots[0] not in records.dots_of(held)
 
 
 def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
@@ -214,7 +215,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
 
 
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
-    """Return the first of the rows."""
+    """Answer with one page of a listing."""
     if state.ring.clears and state.leases.has_outdated_copies:
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
@@ -225,8 +226,8 @@ def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
 
 
 def read_rows(state: NodeState, message: Scan) -> Scanned:
-    """The first of the rows that this node has a copy of: as many as it reads in a millisecond or
-    two.
+    """One page of the requested rows that this node has a copy of, without their values: as many as
+    it reads in a millisecond or two.
 
     Raises:
         StorageError: a partition cannot be read.
@@ -244,9 +245,14 @@ def read_partitions(
     *,
     skips_deleted: bool = False,
 ) -> tuple[Scanned, int]:
-    """``read_rows`` of only these partitions, for as many rows as ``pages`` of its answers have.
-    ``shown`` returns the part of a record that is sent. ``skips_deleted`` leaves out the rows
-    that have no value by any clock. Also returns their number."""
+    """Read rows of these partitions. Returns them, with the key at which the listing goes on, and
+    the number of skipped rows.
+
+    Args:
+        pages: how much to read, in pages of the usual size.
+        shown: returns the part of a record that is sent.
+        skips_deleted: leave out the rows that have no value, whatever the reader's clock says.
+    """
     ring = state.ring
     left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
     keys, found = list[bytes](), list[bytes]()
@@ -254,14 +260,14 @@ def read_partitions(
     for partition in partitions:
         if left <= 0 or room < 0:
             return Scanned(message.id, partition_range(partition)[0], keys, found), skipped
-        left -= limits.TREE_BEGIN_ROWS
+        left -= limits.TREE_BEGIN_ROWS  # the cost of beginning a scan, in rows
         first, end = prefix_range(partition, message.prefix)
         try:
             for key, record in state.reader.scan_visible(max(first, message.start), end):
                 if (left <= 0 or room < 0) and (keys or skipped):
                     return Scanned(message.id, key, keys, found), skipped
                 room -= len(record)
-                if is_passing(record):
+                if is_passing(record):  # a tombstone, or values that expire
                     record = _with_tombstone(key, record)
                     if skips_deleted and last_expiry_ms(record) <= records.LONG_AGO_MS:
                         skipped += 1
@@ -278,7 +284,7 @@ def read_partitions(
 
 def _with_tombstone(key: bytes, record: bytes) -> bytes:
     """A record for a listing. A deleted atomic key is stored as a value that expired when it was
-    deleted. Without its register, only a tombstone can show that no clock makes it live."""
+    deleted. A listing omits values, so only a tombstone can show that no clock makes it live."""
     if not is_atomic_row(key) or not is_emptied(records.only_value(record) or b""):
         return record
     (version,), context = records.decode(record)

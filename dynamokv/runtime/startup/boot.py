@@ -14,7 +14,7 @@ from dynamokv.protocol.membership.agreeing.ballots import read_votes
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.node import MemberNode
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.replica.identity import Identity, next_life
+from dynamokv.protocol.replica.identity import Identity, next_identity
 from dynamokv.ring.legacy.conversion import ConversionError, read_stored
 from dynamokv.ring.record import RingRecord, addresses_of
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -49,7 +49,7 @@ def remembered(engine: StorageEngine, rng: Rng) -> Remembered:
     """
     try:
         before = _identity_row(engine)
-        identity = next_life(before, forgot=engine.forgot, rng=rng)
+        identity = next_identity(before, forgot=engine.forgot, rng=rng)
         was_clean = before is None or Identity.decode(before).actor == identity.actor
         stored = _own_row(engine, row_keys.TOPOLOGY_ROW)
         topology = read_stored(codec.decode(stored)) if stored else None

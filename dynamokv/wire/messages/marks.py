@@ -1,5 +1,5 @@
 """Messages by which members remember how far each other's stores have come
-(``protocol/repair/recovery/witnesses.py``).
+(``protocol/repair/recovery/stale_disk.py``).
 
 Rules: those of ``wire.messages``. They are sent only to members with ``Feature.MARKS``.
 """

@@ -10,7 +10,7 @@ import pytest
 
 from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.errors import StorageError
-from dynamokv.protocol.replica.identity import Identity, next_life
+from dynamokv.protocol.replica.identity import Identity, next_identity
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_loss import Kill, Loss, PowerCut
 from dynamokv.testing.simulation.cluster import Cluster
@@ -28,7 +28,7 @@ CLEAN = Identity(ID, ACTOR, True, NOW)
 
 
 def start(stored: Identity | None, *, forgot: bool = False) -> Identity:
-    return next_life(stored.encode() if stored else None, forgot=forgot, rng=Random(1))
+    return next_identity(stored.encode() if stored else None, forgot=forgot, rng=Random(1))
 
 
 def test_the_row_says_what_it_was_told() -> None:
@@ -72,12 +72,12 @@ DAMAGED = {
 @pytest.mark.parametrize("fields", DAMAGED.values(), ids=DAMAGED)
 def test_a_damaged_identity_is_refused(fields: object) -> None:
     with pytest.raises(ValueError, match=r"identity|CBOR"):
-        next_life(codec.encode(fields), forgot=False, rng=Random(1))
+        next_identity(codec.encode(fields), forgot=False, rng=Random(1))
 
 
 def test_a_truncated_identity_is_refused() -> None:
     with pytest.raises(ValueError, match="CBOR"):
-        next_life(CLEAN.encode()[:-1], forgot=False, rng=Random(1))
+        next_identity(CLEAN.encode()[:-1], forgot=False, rng=Random(1))
 
 
 # --- over its lives -------------------------------------------------------------------------------

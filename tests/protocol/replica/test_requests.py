@@ -404,7 +404,7 @@ def test_a_usual_write_is_taken_in_as_any_other(seed: int) -> None:
             "fenced": random.random() < 0.15,
             "id": random.choice((7, 7, 7, 0)),
         }
-        assert outcome(replica.serve_replicate, case) == outcome(replica._join, case), case
+        assert outcome(replica.serve_replicate, case) == outcome(replica._merge, case), case
 
 
 def test_the_sender_of_an_outdated_hint_is_not_sent_a_key_that_it_does_not_own() -> None:

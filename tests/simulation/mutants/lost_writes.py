@@ -46,7 +46,7 @@ LOST_WRITES = (
     Mutant(
         "the actor survives a crash",
         Edit(
-            "dynamokv.protocol.replica.identity:next_life",
+            "dynamokv.protocol.replica.identity:next_identity",
             "before.clean and not forgot",
             "not forgot",
         ),
@@ -78,8 +78,8 @@ LOST_WRITES = (
     Mutant(
         "a replica answers at once when nothing is new",
         Edit(
-            "dynamokv.protocol.replica.requests:_join",
-            "joined = state.store.unsynced(key)",
+            "dynamokv.protocol.replica.requests:_merge",
+            "merged = store.unsynced(key)",
             "return [Send(peer, Replicated(message.id))]",
         ),
         "protocol/replica/test_requests.py::test_what_is_known_already_is_acknowledged_by_the_log_as_well",
@@ -135,8 +135,7 @@ LOST_WRITES = (
         "what is fetched replaces what is held",
         Edit(
             "dynamokv.protocol.repair.anti_entropy.exchange:ExchangeSession._on_fetched",
-            "taken = state.store.merge_valid(key, record, state.store.validate(record)) if "
-            "record else None",
+            "taken = store.merge_valid(key, record, store.validate(record)) if record else None",
             "taken = record or None",
         ),
         "protocol/repair/anti_entropy/test_scheduler_damage.py::"
@@ -156,7 +155,7 @@ LOST_WRITES = (
         "one source is enough",
         Edit(
             "dynamokv.protocol.repair.range_transfer.copies:PartitionCopies._is_proved",
-            "have_all_writes(state.ring.topology, state.ring.owners[partition], sources)",
+            "have_all_writes(ring.record, ring.owners[partition], sources)",
             "bool(sources)",
         ),
         "protocol/repair/range_transfer/test_copies.py::"
@@ -227,9 +226,9 @@ LOST_WRITES = (
     Mutant(
         "a replica acknowledges a write over damage",
         Edit(
-            "dynamokv.protocol.replica.requests:_join",
-            "not REPAIR and standing",
-            "None and standing",
+            "dynamokv.protocol.replica.requests:_merge",
+            "is_new and state.health",
+            "False and state.health",
         ),
         "protocol/repair/recovery/test_write_over_damage.py::"
         "test_a_put_replaces_the_value_that_an_owner_cannot_read",
@@ -274,7 +273,7 @@ LOST_WRITES = (
         "old writes come in after all",
         Edit(
             "dynamokv.protocol.replica.store:ReplicaStore.merge_valid",
-            "admitted = self.horizons.admit(key, incoming, ours)",
+            "admitted = horizons.admit(key, incoming, ours)",
             "admitted = incoming",
         ),
         "protocol/replica/test_horizons.py::"

@@ -59,7 +59,7 @@ SPLIT_RINGS = (
         "a record of another ring is adopted",
         Edit(
             "dynamokv.protocol.membership.lifecycle:Lifecycle.adopt",
-            "topology.cluster_id != state.ring.topology.cluster_id or topology.epoch",
+            "topology.cluster_id != ring.topology.cluster_id or topology.epoch",
             "topology.epoch",
         ),
         "protocol/membership/test_lifecycle.py::"
@@ -78,7 +78,7 @@ SPLIT_RINGS = (
         "a recovery overrides a newer topology",
         Edit(
             "dynamokv.protocol.membership.agreeing.recovery:Recovery.on_state",
-            "attempt.origin is None and",
+            "not attempt.origins and",
             "False and",
         ),
         "protocol/membership/leaving/test_ended_or_cut_off.py::"
@@ -207,7 +207,7 @@ SPLIT_RINGS = (
         "a newer voter votes",
         Edit(
             "dynamokv.protocol.membership.agreeing.paxos:RingAcceptor.receive",
-            "request.epoch < state.ring.epoch",
+            "request.epoch < state.epoch",
             "False",
         ),
         "protocol/membership/agreeing/test_paxos.py::test_an_epoch_has_one_value",

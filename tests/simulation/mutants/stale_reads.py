@@ -50,7 +50,7 @@ STALE_READS = (
         "a member in doubt answers others",
         Edit(
             "dynamokv.protocol.repair.recovery.abstention:abstain",
-            "not _counts(state, peer, message)",
+            "not _relies_on_this_copy(state.ring, peer, message)",
             "True",
         ),
         "protocol/repair/recovery/test_abstention.py::test_it_shows_and_coordinates_nothing",
@@ -67,11 +67,11 @@ STALE_READS = (
     Mutant(
         "a restarted member counts before it has heard its witness",
         Edit(
-            "dynamokv.protocol.repair.recovery.witnesses:Witnesses.holds_back",
-            "type(message) not in _WAITING",
+            "dynamokv.protocol.repair.recovery.stale_disk:StaleDiskDetection.holds_back",
+            "type(message) not in _QUORUM_MESSAGES",
             "True",
         ),
-        "protocol/repair/recovery/test_witnesses.py::test_no_request_overtakes_the_answer_of_a_witness",
+        "protocol/repair/recovery/test_stale_disk.py::test_no_request_overtakes_the_answer_of_a_witness",
     ),
     Mutant(
         "a put on the fast path waits for no holder",

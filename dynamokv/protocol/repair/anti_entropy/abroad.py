@@ -19,9 +19,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from dynamokv.protocol.base.nearby import delegates
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.nearby import delegates
 from dynamokv.ring.record import MovePhase
 from dynamokv.types import NodeId
 

@@ -26,9 +26,9 @@ from dynamokv.merkle.messages import EDGE, Branches, Compared, CompareRoot, Diff
 from dynamokv.merkle.tree import Sums
 from dynamokv.ports import Reader
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, Write
+from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.rpc import RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.nearby import pass_on
 from dynamokv.protocol.replica.damage import PartitionDamage
 from dynamokv.protocol.replica.horizons import KeptOut
 from dynamokv.protocol.replica.store import ClockDrift
@@ -265,7 +265,11 @@ class ExchangeSession:
         state.counters["copied_bytes"] += size_bytes
         self._hurried_keys = max(1, len(found) * HURRIED_PAGE_BYTES // max(1, size_bytes))
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
-        passed = pass_on(state, sent.keys, found, rows) if self.peer in state.ring.abroad else []
+        passed = (
+            pass_on(state.ring, state.peers, sent.keys, found, rows)
+            if self.peer in state.ring.abroad
+            else []
+        )
         return [*passed, Write(state.reader.stage(rows), stored, stored._replace(stored=False))]
 
     # --- what comes next --------------------------------------------------------------------------

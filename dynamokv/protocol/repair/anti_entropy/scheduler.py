@@ -29,6 +29,7 @@ from dynamokv.merkle.messages import CompareRoot, CompareRoots, Question
 from dynamokv.merkle.tree import Sums
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, LiftQuarantine, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.nearby import is_far
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
@@ -36,7 +37,6 @@ from dynamokv.protocol.repair.anti_entropy.abroad import ComparisonsAbroad, is_p
 from dynamokv.protocol.repair.anti_entropy.exchange import ExchangeSession
 from dynamokv.protocol.repair.anti_entropy.responder import ExchangeResponder
 from dynamokv.protocol.repair.anti_entropy.root_comparison import ROOTS_MAX, RootComparison
-from dynamokv.protocol.repair.nearby import is_far
 from dynamokv.protocol.replica.damage import UnreadableTree
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Refused, RefusedReason

@@ -23,8 +23,8 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import BlockRead, Effect, ReadBlock, Send, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.nearby import is_far
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.nearby import is_far
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.repair.range_transfer.offers import importer_of
 from dynamokv.protocol.repair.range_transfer.window import WINDOW_BLOCKS_MAX

@@ -32,9 +32,9 @@ from dynamokv.ports import Range, Row
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, TableBuilt, TableInstalled
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.nearby import nearest
 from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.nearby import nearest
 from dynamokv.protocol.repair.range_transfer.catch_up import CatchUp
 from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.repair.range_transfer.offers import Offers, importer_of

@@ -1,14 +1,7 @@
-"""Repair from nearby: copies come from the nearest owner, and cross between regions once.
+"""Keeps repair traffic local: copies come from the nearest owner, and cross between regions once.
 
-Rules:
-    - Members of the own region are nearer than all others. Among them, and in a ring without
-      regions, the measured round trip decides.
-    - A region's *delegate* for a partition is its first owner there that is up. Routine comparisons
-      between regions are made by their delegates. Each member judges that for itself: two delegates
-      only repeat work.
-    - An owner passes the repair that it gets from another region on to the other owners in its own.
-      It awaits no answer. An owner that misses it is compared with its neighbours when it returns,
-      or within a round of anti-entropy.
+Members of the own region are nearer than those of others (``ring.abroad``). Among them, and in a
+ring without regions, the measured round trip decides.
 """
 
 from __future__ import annotations
@@ -18,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.base.ring_map import RingMap
-from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.round_trips import RoundTrips
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import REPAIR, Replicate
@@ -37,15 +29,19 @@ def nearest(ring: RingMap, round_trips: RoundTrips, peers: Sequence[NodeId]) -> 
 
 
 def delegates(ring: RingMap, peers: Peers, partition: int) -> dict[str, NodeId]:
-    """The delegate of each region that has a live owner. One with a full disk is the last resort,
-    because it takes no repair."""
+    """For each region, the owner that compares this partition with other regions: the first one
+    that is up. One with a full disk is the last resort, because it takes no repair.
+
+    Each member judges that for itself. If they disagree, two delegates only repeat work.
+    """
     up = [owner for owner in ring.owners_of(partition) if owner in peers.up]
     by_region = ring.record.by_region(up).items()
     return {name: min(its, key=peers.full.__contains__) for name, its in by_region if its}
 
 
 def pass_on(
-    state: NodeState,
+    ring: RingMap,
+    peers: Peers,
     keys: Sequence[bytes],
     received: Sequence[bytes],
     rows: Iterable[tuple[bytes, bytes]],
@@ -54,12 +50,14 @@ def pass_on(
     this one. They go as they were received, because the merged rows are not durable yet."""
     changed = dict(rows)
     news = [it for it in zip(keys, received, strict=False) if it[1] and it[0] in changed]
-    neighbours = state.peers.up - state.ring.abroad - {state.node_id}
+    neighbours = peers.up - ring.abroad - {ring.node_id}
     messages: dict[NodeId, Replicate] = {}
     for key, record in news:
-        for owner in filter(neighbours.__contains__, state.ring.replicas(partition_of(key))):
+        for owner in filter(neighbours.__contains__, ring.replicas(partition_of(key))):
             if owner not in messages:
-                messages[owner] = Replicate(0, state.ring.version, 0, [], [], REPAIR)
+                # Id 0 asks for no answer. An owner that misses this is compared with its neighbours
+                # when it returns, or within a round of anti-entropy.
+                messages[owner] = Replicate(0, ring.version, 0, [], [], REPAIR)
             messages[owner].keys.append(key)
             messages[owner].records.append(record)
     return [Send(owner, message) for owner, message in messages.items()]

@@ -25,7 +25,7 @@ from dynamokv.merkle.messages import CompareRoots, Question, SameRoots
 from dynamokv.protocol.base.effects import NO_ROWS, Effect, Received, Requeue, Send, Write
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.recovery.marks import MarkTable
+from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -48,7 +48,7 @@ _QUORUM_MESSAGES: Final = frozenset(
 """Messages after which this member's copy may count in a quorum."""
 
 
-class Witnesses(Mechanism):
+class StaleDiskDetection(Mechanism):
     """The counters of one member, and the messages that wait for them.
 
     Args:
@@ -63,7 +63,7 @@ class Witnesses(Mechanism):
     def __init__(
         self,
         state: NodeState,
-        high_water: MarkTable,
+        high_water: HighWaterTable,
         on_loss: Callable[[Cause], list[Effect]],
         on_heard: Callable[[], None],
     ) -> None:

@@ -43,7 +43,7 @@ class HighWaterCounters:
     was_unreadable: bool = False
 
 
-class MarkTable(dict[NodeId, HighWaterCounters]):
+class HighWaterTable(dict[NodeId, HighWaterCounters]):
     """The counters by member. Each is read from the store when it is first needed."""
 
     def __init__(self, reader: Reader) -> None:

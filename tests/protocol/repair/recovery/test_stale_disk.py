@@ -9,7 +9,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.get import RETRY_SECONDS
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
-from dynamokv.protocol.repair.recovery.witnesses import GRACE_SECONDS
+from dynamokv.protocol.repair.recovery.stale_disk import GRACE_SECONDS
 from dynamokv.protocol.replica.doubt import Cause
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -86,7 +86,7 @@ def test_kills_and_power_cuts_raise_no_doubt():
 def test_marks_rest_while_nothing_is_written():
     ring = ForgetfulRing()
     ring.cluster.run(3.0)
-    marks = ring["n1"].core.witnesses.high_water.values()
+    marks = ring["n1"].core.stale_disk.high_water.values()
     before = [mark.told for mark in marks]
     ring.cluster.run(10.0)
     assert [mark.told for mark in marks] == before != []
