@@ -140,8 +140,8 @@ class MemberNode:
             state, pending, self.gate, life.changes, self._coordinate, self._may_write
         )
         self.mechanisms = self._in_order()
-        state.topology_listeners.append(pending.on_topology_changed)
-        state.topology_listeners.extend(part.on_topology_changed for part in self.mechanisms)
+        for part in (pending, *self.mechanisms):
+            state.topology_listeners.append(part.on_topology_changed)
         self.router = router = Router(self, self._message_handlers())
         self.request, self.receive = router.request, router.receive
         self._handlers = self._event_handlers()
@@ -158,25 +158,15 @@ class MemberNode:
         moves = self.stream_source, self.streams, self.streams.catch_up
         recovery = self.catching_up, self.stale_disk
         calls = self.scans, self.feeds, self.retransmission, self.read_leases
-        return (
-            *ring,
-            *repair,
-            *moves,
-            *recovery,
-            *calls,
-            self.eviction,
-            self.clearing,
-            self.ring_level,
-        )
+        caches = self.eviction, self.clearing
+        return *ring, *repair, *moves, *recovery, *calls, *caches, self.ring_level
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
-        state, pending, parts = self.state, self.pending, self.mechanisms
+        state, parts = self.state, self.mechanisms
+        callees = self.pending, *parts
         return {
             **{kind: handler for part in parts for kind, handler in part.events.items()},
-            e.Forget: lambda event: (
-                pending.forget(event.ticket)
-                + [it for part in parts for it in part.forget(event.ticket)]
-            ),
+            e.Forget: lambda event: [it for part in callees for it in part.forget(event.ticket)],
             e.PeerUp: self._on_peer_up,
             e.PeerDown: self._on_peer_down,
             e.Undelivered: lambda it: self.router.on_undelivered(NodeId(it.peer), it.message),
@@ -188,6 +178,7 @@ class MemberNode:
 
     def _message_handlers(self) -> dict[type[Any], MessageHandler]:
         life, parts, serve = self.life, self.mechanisms, self.gate.serve
+        vote = self.gate.vote(lambda _, *received: life.ballots.on_request(*received))
         return {
             **{kind: handler for part in parts for kind, handler in part.handlers.items()},
             **{kind: serve(handler) for part in parts for kind, handler in part.gated.items()},
@@ -203,10 +194,7 @@ class MemberNode:
             m.WrongCluster: self._on_other_ring,
             **dict.fromkeys((Inspect, ReadSample, SlowCall), _observe),
             m.StatusRequest: lambda peer, message: [e.Describe(peer, message.id)],
-            **dict.fromkeys(
-                get_args(VoteRequest),
-                self.gate.vote(lambda _, *received: life.ballots.on_request(*received)),
-            ),
+            **dict.fromkeys(get_args(VoteRequest), vote),
         }
 
     @property
@@ -216,10 +204,10 @@ class MemberNode:
     def start(self) -> list[Effect]:
         """The first effects: make this run's identity durable, then reconnect to the ring or join
         one."""
-        state = self.state
-        stored = self.life.stored_topology
+        state, stored = self.state, self.life.stored_topology
         partitions = stored.partitions if stored is not None else limits.PARTITIONS_MAX
         state.horizons.load(forgot=state.health.store_forgot, partitions=partitions)
+        # New versions have to be later than all tombstones that were collected.
         state.hybrid.pass_by(state.horizons.watermark)
         state.acceptor.load(state.dots.next_ceiling(), is_intact=state.health.was_clean)
         state.health.on_start(partitions)
@@ -305,10 +293,8 @@ class MemberNode:
         if now < self._next_upkeep:
             return effects
         # The periodic work: once a second, and more often until the member serves.
-        ready = self.ready
-        self._next_upkeep = (
-            self.state.deadlines.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
-        )
+        ready, deadlines = self.ready, self.state.deadlines
+        self._next_upkeep = deadlines.next_upkeep(now) if ready else now + limits.SEEK_SECONDS
         if not self.state.health.refusal:
             effects += self._pings.time(self.state.features.repeat(self.state.ring.member_ids))
         if ready:

@@ -10,8 +10,8 @@ A request takes the first of three paths that can serve it:
 
 Every handler returns effects: messages to send, rows to write and replies to the application.
 
-After most events, the node reviews its whole state (``MemberNode.review``). That costs nearly as
-much as a request, so the events of requests skip it unless they have met with trouble.
+After most events, the node reviews its whole state (``MemberNode.review``). That would add half to
+the cost of a request, so the events of requests skip it unless they have met with trouble.
 """
 
 from __future__ import annotations
@@ -111,6 +111,7 @@ class Router:
         self._guarded = confirmations.guarded(node.state, self._unguarded)
         self.tables = self.messages, self._unguarded, self._guarded
         self._fast_requests, self._leased = node.fast_path.requests, node.read_leases.reads
+        self._make_room, self._read_leased = node.eviction.see, node.read_leases.read
         self.is_steady = self.uses_fast_path = False
 
     # --- the choice of a path ---------------------------------------------------------------------
@@ -121,13 +122,10 @@ class Router:
         node, state, kind = self._node, self._state, type(message)
         origin = _new(Origin, (LOCAL, ticket))
         # A store that is nearly full notes which keys are read, and lets writes wait for room.
-        if (
-            state.store.note_reads
-            and (held := node.eviction.see(LOCAL, ticket, message)) is not None
-        ):
+        if state.store.note_reads and (held := self._make_room(LOCAL, ticket, message)) is not None:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
-        if is_read and (effects := node.read_leases.read(origin, message)):
+        if is_read and (effects := self._read_leased(origin, message)):
             return effects
         fast = self.uses_fast_path and self._fast_requests.get(kind)
         if fast and (effects := fast(origin, message)):
@@ -141,12 +139,10 @@ class Router:
     def receive(self, peer: bytes, message: Any) -> list[Effect]:
         """Route a message from another member or a client."""
         node, state, kind = self._node, self._state, type(message)
-        if state.store.note_reads and (held := node.eviction.see(peer, None, message)) is not None:
+        if state.store.note_reads and (held := self._make_room(peer, None, message)) is not None:
             return held
         is_read = kind in self._leased and (kind is not m.AtomicRequest or message.action == READ)
-        if is_read and (
-            effects := node.read_leases.read(_new(Origin, (peer, message.id)), message)
-        ):
+        if is_read and (effects := self._read_leased(_new(Origin, (peer, message.id)), message)):
             return effects
         fast = self.uses_fast_path and self._fast.get(kind)
         if fast and (effects := fast(peer, message)) is not None:

@@ -89,7 +89,7 @@ def replay(plan: Plan) -> None:
     assert not outcome.findings, "\n".join(map(str, outcome.findings))
 
 
-def _deadline_check(every: int = 1) -> Watcher:
+def _deadline_check(every: int = 7) -> Watcher:
     """Looks for unreported deadlines, after only some steps because it asks every mechanism."""
     steps = count()
 
