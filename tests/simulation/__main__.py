@@ -62,7 +62,7 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
     which = parser.add_mutually_exclusive_group()
     which.add_argument("--seeds", type=int, help=f"so many of each kind: {SEEDS}, or one year")
     which.add_argument("--seed", type=int, help="only this one, and write its trace")
-    which.add_argument("--minutes", type=float, help="random seeds, for so long")
+    which.add_argument("--minutes", type=float, help="play random seeds for this time")
     parser.add_argument("--first", type=int, default=0, help="the first of --seeds")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     parser.add_argument("--folder", type=Path, default=Path("sim-findings"), help="for traces")
