@@ -121,7 +121,7 @@ class AtomicOp(PaxosRound):
     def _prepare(self, state: NodeState, record: bytes, stage: RoundStage) -> list[Effect]:
         """Ask the owners for a promise, and for their records if these differ from ``record``."""
         self.record, self.differing = record, ()
-        self._enter(state, stage, state.ring.requested_owners(self.partition))
+        self._enter(state, stage, state.ring.requested[self.partition])
         if self.quorum.result is LOST:
             return self._end(*self.quorum.why_not(state))
         message = Prepare(*self._head(state), self.ballot, [self.key], [records.digest(record)])
@@ -208,7 +208,7 @@ class AtomicOp(PaxosRound):
             # The ballot has ended since the Prepare, as by a promise to a rival.
             return self._back_off(state, state.acceptor.promised(self.partition))
         self.record = record
-        self._enter(state, RoundStage.ACCEPTING, state.ring.requested_owners(self.partition))
+        self._enter(state, RoundStage.ACCEPTING, state.ring.requested[self.partition])
         return self._send_accept(
             state, Accept(*self._head(state), self.ballot, [self.key], [record])
         )
