@@ -20,11 +20,12 @@ def why_not_ready(life: Lifecycle) -> str:
 
 
 def _waits_for(life: Lifecycle) -> str:
-    state, health, topology = life.state, life.state.health, life.state.ring.record
+    state, health = life.state, life.state.health
     if life.seeker is not None:
         return f"{_asked(life.seeker)}. {_to_do(state, life.seeker)}"
     if health.refusal or life.phase is Phase.CHECKING:
         return health.refusal or "this member is asking its seeds whether its ring is still theirs"
+    topology = state.ring.record
     mine = topology.member(state.node_id)
     voters = [m.address for m in topology.members if m.node_id in topology.voters]
     if mine is not None and mine.address != state.settings.address:
