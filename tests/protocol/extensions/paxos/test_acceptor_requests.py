@@ -17,7 +17,7 @@ from dynamokv.wire.stored.keys import atomic_name, partition_of
 from tests.protocol.single_node import ELSE, NOW, SingleNode, of, only, record, sent
 from tests.ring.records import ring_record
 
-LOW, TERM, HIGH = (atomic.ballot_of(1, number, Actor(b"another1")) for number in (1, 2, 3))
+LOW, BALLOT, HIGH = (atomic.ballot_of(1, number, Actor(b"another1")) for number in (1, 2, 3))
 VALUE = record((ELSE, NOW, b"value"))
 
 
@@ -28,11 +28,11 @@ class Owner(SingleNode):
         super().__init__(**options)
         self.key = self.state.ring.locate(atomic_name(b"", b"key"))[0]
 
-    def prepare(self, ballot: bytes = TERM, digest: int = 0) -> list[Effect]:
+    def prepare(self, ballot: bytes = BALLOT, digest: int = 0) -> list[Effect]:
         message = Prepare(7, self.state.ring.version, 1_000, ballot, [self.key], [digest])
         return self.receive(self.peers[0], message)
 
-    def propose(self, ballot: bytes = TERM) -> list[Effect]:
+    def propose(self, ballot: bytes = BALLOT) -> list[Effect]:
         message = Accept(8, self.state.ring.version, 1_000, ballot, [self.key], [VALUE])
         return self.receive(self.peers[0], message)
 
@@ -47,8 +47,8 @@ def test_a_promise_is_durable_before_it_is_answered() -> None:
 def test_lower_ballots_are_refused_after_a_promise() -> None:
     one = Owner()
     one.prepare()
-    assert only(Nack, one.prepare(LOW)) == Nack(7, TERM)
-    assert only(Nack, one.propose(LOW)) == Nack(8, TERM)
+    assert only(Nack, one.prepare(LOW)) == Nack(7, BALLOT)
+    assert only(Nack, one.propose(LOW)) == Nack(8, BALLOT)
     assert of(Write, one.last) == []
     one.propose()
     assert only(m.Replicated, one.durable()) == m.Replicated(8)
@@ -92,7 +92,7 @@ def test_an_owner_that_refuses_a_proposal_catches_up_soon(batched: bool) -> None
     one.prepare(LOW)
     assert not compares_soon(one)
     if batched:
-        one.receive(one.peers[0], AcceptAll(8, 1, 1_000, [TERM], [one.key], [VALUE]))
+        one.receive(one.peers[0], AcceptAll(8, 1, 1_000, [BALLOT], [one.key], [VALUE]))
     else:
         one.propose()
     assert compares_soon(one)
@@ -101,9 +101,9 @@ def test_an_owner_that_refuses_a_proposal_catches_up_soon(batched: bool) -> None
 def test_a_proposal_from_before_a_move_is_caught_up_with_too() -> None:
     ring = ring_record(3, partitions=8)
     one = Owner(topology=replace(ring, epoch=2, versions=(2,) * 8))
-    assert only(m.Refresh, one.receive(one.peers[0], Prepare(7, 1, 1_000, TERM, [one.key], [0])))
+    assert only(m.Refresh, one.receive(one.peers[0], Prepare(7, 1, 1_000, BALLOT, [one.key], [0])))
     assert not compares_soon(one)
-    assert only(m.Refresh, one.receive(one.peers[0], Accept(8, 1, 9, TERM, [one.key], [VALUE])))
+    assert only(m.Refresh, one.receive(one.peers[0], Accept(8, 1, 9, BALLOT, [one.key], [VALUE])))
     assert compares_soon(one)
 
 

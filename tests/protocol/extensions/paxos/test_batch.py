@@ -64,7 +64,7 @@ def test_writes_of_one_round_are_one_proposal() -> None:
     assert one.held().content == atomic.integer(8)
 
 
-def test_an_owner_that_is_outbid_has_not_accepted_the_batch() -> None:
+def test_an_owner_that_sends_a_nack_has_not_accepted_the_batch() -> None:
     """Through a relay, the proposal of one key arrives as an ``Accept``, with its answers."""
     one = Together()
     proposal = sent(AcceptAll, one.ask_all(write(), write()))[one.peers[0]]

@@ -82,7 +82,7 @@ def test_the_partition_prepare_waits_until_the_coordinators_own_promise_is_durab
     assert sent(m.Scan, one.durable())
 
 
-def test_a_prepare_that_is_outbid_is_made_again_above_that_ballot_in_the_next_round():
+def test_a_prepare_that_gets_a_nack_is_made_again_above_that_ballot_in_the_next_round():
     one = FarCoordinator()
     prepare, higher = one.any_prepare(), atomic.ballot_of(1, 9, OTHER)
     for peer in one.peers:

@@ -261,7 +261,7 @@ def test_a_partition_prepare_ends_with_its_ballot(cause):
     assert one.proposes_at_once()
 
 
-def test_a_first_increment_under_an_outbid_ballot_counts_once_on_the_rivals_value():
+def test_a_first_increment_under_a_preempted_ballot_counts_once_on_the_rivals_value():
     one = scanned()
     proposal = sent(Accept, one.ask(increment(1)))[one.peers[0]]
     one.durable()
