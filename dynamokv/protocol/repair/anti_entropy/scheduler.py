@@ -496,9 +496,9 @@ class AntiEntropyScheduler(Mechanism):
         elif not failed and session.skipped == session.unpushed:
             # A peer with a full disk takes nothing, but it has given all that it holds.
             self.state.health.doubt.on_equal(peer, partition)
-        self._drop(session)
         self.state.counters["exchanges_given_up" if failed else "exchanges"] += 1
         self._follow_up(session)
+        self._drop(session)  # last, because it marks any session as failed
         return effects
 
     def _follow_up(self, session: ExchangeSession) -> None:
