@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dynamokv.protocol.base.features import needed_level
-from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.version import PREVIOUS_RELEASE
 from dynamokv.wire.messages.features import PREVIOUS_LEVEL
 from dynamokv.wire.status import StatusOfRollback
 
 
-def rollback(state: NodeState) -> StatusOfRollback:
+def rollback(state: ProcessState) -> StatusOfRollback:
     """``kept_open``: a member runs the previous release, or has the setting ``rollback_to``."""
     level, cause = needed_level(state.ring.topology)
     is_open = level <= PREVIOUS_LEVEL

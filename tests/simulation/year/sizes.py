@@ -68,7 +68,7 @@ class MessageSizes:
 
 def table_sizes(process: Process) -> Sizes:
     """All that the production objects of a process refer to. Each container and string counts for
-    the attribute that is nearest on the way to it, such as ``NodeState.up``."""
+    the attribute that is nearest on the way to it, such as ``Peers.up``."""
     sizes = Sizes({"table links": POINTER_BYTES * len(process.endpoint.links)})
     roots = [process.core, process.executor, process.calls, process.committer]
     # The store is counted as rows.

@@ -1,7 +1,7 @@
 """Ring level: the lowest feature level that a member needs, like Kafka's metadata version.
 
 ``features.needed_level`` reads it from the record. Clear marks and regions raise it while they
-last. Whatever else an earlier release would misread asks ``NodeState.may_use`` first, which raises
+last. Whatever else an earlier release would misread asks ``RingMap.may_use`` first, which raises
 it permanently.
 
 Rules:

@@ -10,7 +10,7 @@ Rules:
     - The last member that can vote cannot leave, because no other record could be chosen.
     - Addresses are reused, and a working connection proves only that some process listens. So a
       request for a member's place waits until the link to that member breaks, or another process
-      has answered there (``NodeState.displaced``). It is refused if the member goes on answering.
+      has answered there (``Peers.displaced``). It is refused if the member goes on answering.
     - If a process without a member's data is at its address, it replaces the member. One with a
       data directory may have moved, and still be starting, so it has to be silent for a while
       first. Only one member is replaced so at a time: the others may hold the copies that its
