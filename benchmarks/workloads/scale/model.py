@@ -23,7 +23,7 @@ from benchmarks.micro.samples import Rows
 from dynamokv.causality.hlc import HybridClock
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS, GOSSIP_SECONDS
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.base.process_state import Settings
+from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
 from dynamokv.protocol.membership.failure_detector.gossip import Update, columns
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
@@ -155,7 +155,7 @@ def _spread_seconds(record: RingRecord, newer: RingRecord, random: Random) -> fl
                 assert type(effect.message) is TopologyReply
                 adopt(target.state)
 
-    def adopt(state: NodeState) -> None:
+    def adopt(state: ProcessState) -> None:
         state.ring.topology, state.ring.epoch = newer, newer.epoch
         behind.discard(state.node_id)
 
