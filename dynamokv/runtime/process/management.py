@@ -215,7 +215,7 @@ def _outlook(action: Management, view: RingView, wanted: Sequence[str]) -> str:
     """What becomes of a change that no caller waits for."""
     if not view.members or action not in _DEPARTURES:
         return "has to be repeated unless status() shows it"
-    if any(view.members.get(node_id, {}).get("membership") == "up" for node_id in wanted):
+    if any(it["membership"] == "up" for node_id, it in view.members.items() if node_id in wanted):
         return "continues in the background unless the member that was asked stops"
     return "continues in the background"
 

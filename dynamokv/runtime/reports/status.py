@@ -176,9 +176,8 @@ def status_of(
     disk_error: str,
     storage: Mapping[str, Stat],
 ) -> tuple[Status, list[int]]:
-    """The status of a member whose figures are passed in, and the consistency levels that it can
-    reach now. A client checks its own default level against these, which may differ from this
-    member's."""
+    """The status of a member, and the consistency levels that it can reach now. A client checks its
+    own default level against these, which may differ from this member's."""
     state, topology = core.state, core.state.ring.topology
     full = refusal.text if (refusal := state.health.memory_full) else ""
     if full and isinstance(disk_error, EngineFailure) and disk_error.at_bound:
