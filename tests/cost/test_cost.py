@@ -11,8 +11,8 @@ from tests.cost.requests import REQUESTS
 CALLS_MAX = {
     "core: get": 25,
     "core: put": 40,
-    "core: get on the general path": 95,
-    "core: put with a context": 165,
+    "core: get on the general path": 79,
+    "core: put with a context": 148,
     "core: fetch": 7,
     "core: replicate": 9,
     "core: get for a client": 29,

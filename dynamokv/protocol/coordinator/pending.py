@@ -363,8 +363,6 @@ class PendingRequests(Generic[State]):
     ) -> list[Effect]:
         """Account for one step of a request: take credit for what it sent, and free its slot once
         it is answered."""
-        if not isinstance(operation, ForwardOp):
-            self.state.deadlines.idle_until = -inf
         if Send in map(type, effects):
             if self.state.ring.abroad:
                 # Before the charge, because an owner without credit lacks the write too.

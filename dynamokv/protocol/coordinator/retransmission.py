@@ -77,7 +77,6 @@ class Retransmission(Mechanism):
 
 def _may_repeat(message: Any, id: int) -> bool:
     """Whether this is a question of the present attempt, which does no harm twice."""
-    if type(message) not in _QUESTIONS or message.id != id:
-        return False
+    is_current = type(message) in _QUESTIONS and message.id == id
     # Replicas may get anything twice. But a coordinator could apply a forwarded write twice.
-    return type(message) in _TO_REPLICAS or not is_write(message)
+    return is_current and (type(message) in _TO_REPLICAS or not is_write(message))

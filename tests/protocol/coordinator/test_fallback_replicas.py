@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.coordinator.sloppy_quorum import prefer_owners_until
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
@@ -330,3 +331,13 @@ def test_owners_that_go_during_a_put_get_fallback_replicas_too() -> None:
     lone.id = request_id(lone.last)
     lone.durable()
     assert reply(lone.acknowledge(min(hints))).sloppy
+
+
+def test_a_local_quorum_does_not_wait_for_owners_in_other_regions(monkeypatch):
+    lone = SingleNode(3)
+    state, (near, far) = lone.state, lone.peers
+    state.ring.abroad = frozenset({far})
+    monkeypatch.setattr(type(state), "patience", lambda _, __, asked: 9 if far in asked else 1)
+    now = state.clock.monotonic()
+    assert prefer_owners_until(state, Consistency.LOCAL_QUORUM, [near, far]) == now + 1
+    assert prefer_owners_until(state, Consistency.QUORUM, [near, far]) == now + 9

@@ -156,7 +156,7 @@ def test_a_client_that_has_missed_its_new_region_is_served_by_no_other(knows_all
     with Ring(1, n=1, partitions=2) as ring:
         eu, client = ring[0], ring.client(region="us")
         eu.put("key", "old")
-        before, state = state_of(client).topology, state_of(client)
+        before, state = state_of(client).ring.topology, state_of(client)
         us = ring.add(region="us")
         ring.partition([eu], [us])
         ring.advance(2)
