@@ -30,12 +30,12 @@ CALLS_MAX = {
     "member: put": 93,
     "member: get in company": 24,
     "member: put in company": 33,
-    "ring: atomic write": 207,
-    "ring: atomic write, forwarded": 259,
-    "ring: increment, forwarded": 261,
+    "ring: atomic write": 206,
+    "ring: atomic write, forwarded": 258,
+    "ring: increment, forwarded": 260,
     "ring: atomic read": 112,
-    "ring with leases: atomic write": 220,
-    "ring with leases: atomic write, forwarded": 272,
+    "ring with leases: atomic write": 219,
+    "ring with leases: atomic write, forwarded": 271,
     "ring with leases: atomic read": 54,
 }
 """Calls of Python functions. ``python -m tests.cost`` also reports bytecodes, which have no bound:
