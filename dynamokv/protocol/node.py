@@ -140,8 +140,8 @@ class MemberNode:
             state, pending, self.gate, life.changes, self._coordinate, self._may_write
         )
         self.mechanisms = self._in_order()
-        for part in (pending, *self.mechanisms):
-            state.topology_listeners.append(part.on_topology_changed)
+        state.topology_listeners.append(pending.on_topology_changed)
+        state.topology_listeners.extend(part.on_topology_changed for part in self.mechanisms)
         self.router = router = Router(self, self._message_handlers())
         self.request, self.receive = router.request, router.receive
         self._handlers = self._event_handlers()
@@ -163,10 +163,10 @@ class MemberNode:
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
         state, parts = self.state, self.mechanisms
-        callees = self.pending, *parts
+        cancels = [self.pending.forget, *(part.forget for part in parts)]
         return {
             **{kind: handler for part in parts for kind, handler in part.events.items()},
-            e.Forget: lambda event: [it for part in callees for it in part.forget(event.ticket)],
+            e.Forget: lambda event: [it for cancel in cancels for it in cancel(event.ticket)],
             e.PeerUp: self._on_peer_up,
             e.PeerDown: self._on_peer_down,
             e.Undelivered: lambda it: self.router.on_undelivered(NodeId(it.peer), it.message),
