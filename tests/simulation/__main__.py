@@ -60,7 +60,7 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
     names = ", ".join(KINDS)
     parser.add_argument("kinds", nargs="*", metavar="KIND", help=f"{names}; or all short ones")
     which = parser.add_mutually_exclusive_group()
-    which.add_argument("--seeds", type=int, help=f"so many of each kind: {SEEDS}, or one year")
+    which.add_argument("--seeds", type=int, help=f"seeds of each kind (default: {SEEDS})")
     which.add_argument("--seed", type=int, help="only this one, and write its trace")
     which.add_argument("--minutes", type=float, help="play random seeds for this time")
     parser.add_argument("--first", type=int, default=0, help="the first of --seeds")

@@ -23,7 +23,7 @@ from tests.simulation.watchdog import TooLongError, limited
 from tests.simulation.year import run as year
 
 BOTH_PATHS: Final = 16
-"""One seed in so many is played again without the fast path, which doubles its time."""
+"""Every 16th seed is played again without the fast path, which doubles its time."""
 
 
 class Result(NamedTuple):

@@ -488,7 +488,9 @@ def _is_newcomer(world, at, other):
     if len(mine.store.members) == len(theirs.store.members) == 1:
         is_ahead = mine.store.used > theirs.store.used or mine.started < theirs.started
         return is_original and is_current and is_ahead
-    return is_original and is_ready(world, at) and theirs.phase == STARTING
+    # The record of a ring that has grown wins over its only founder, whoever brings it.
+    has_grown = len(mine.store.members) == 1 and theirs.store.epoch > mine.store.epoch
+    return is_original and is_ready(world, at) and theirs.phase == STARTING and not has_grown
 
 
 def check_one_history(world, at, other):
