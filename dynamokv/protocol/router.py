@@ -96,7 +96,8 @@ class Router:
         }
         # The gate lets a request pass only if its sender and this member agree on the owners.
         gated = node.gate.serve
-        handlers |= {
+        handlers = {
+            **handlers,
             **dict.fromkeys(_KEY_REQUESTS, gated(self._coordinate_for)),
             Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
             m.Replicate: gated(serve_replicate),
