@@ -78,7 +78,7 @@ class _PrepareProgress:
         owners: those that have yet to confirm their lists; the first one is being asked.
         missed: keys of which an owner has a version that this member lacks.
         start: the key at which the next page begins.
-        retry_at: after a failure, when another attempt may replace it, in monotonic seconds.
+        retry_at: when another attempt may replace it, unless it goes on, in monotonic seconds.
     """
 
     partition: int
@@ -144,13 +144,13 @@ class PartitionPrepares:
         return effects
 
     def _ask(self, progress: _PrepareProgress, request: Scan | PrepareAll) -> list[Effect]:
-        progress.retry_at = inf
-        return self._calls.send(progress.partition, progress.owners[0], request, RETRY_SECONDS)
+        # The call has no timeout: on a slow link, the pages of many partitions queue up. A late
+        # answer counts until another attempt replaces this one.
+        progress.retry_at = self._state.clock.monotonic() + RETRY_SECONDS
+        return self._calls.send(progress.partition, progress.owners[0], request)
 
     def _on_outcome(self, call: Rpc[int], answer: RpcResult) -> list[Effect]:
         progress = self._latest[call.subject]
-        # It has failed, unless the handler goes on with it.
-        progress.retry_at = call.deadline
         handler = self._on_page if type(call.request) is Scan else self._on_confirmation
         return handler(progress, answer) + self._ask_for_pages()
 

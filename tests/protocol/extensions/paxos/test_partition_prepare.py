@@ -333,6 +333,14 @@ def test_a_failed_partition_prepare_is_repeated_after_a_pause(failure):
     assert one.proposes_at_once()
 
 
+def test_a_slow_answer_counts_unless_another_attempt_has_begun():
+    one = PartitionPreparer()
+    scan = one.begin()
+    one.after(partition_prepare.RETRY_SECONDS)
+    one.finish(scan)
+    assert one.proposes_at_once()
+
+
 def test_a_partition_prepare_waits_for_the_background_rate():
     one = PartitionPreparer()
     rate = one.state.load.background_rate
