@@ -23,7 +23,9 @@ NAMES_IN_0_4: Final = {
     "dynamokv.protocol.extensions.eviction": "dynamokv.protocol.eviction",
     "dynamokv.protocol.extensions.leases": "dynamokv.protocol.read_leases",
     "dynamokv.protocol.membership.failure_detector": "dynamokv.protocol.failure_detector",
-    "dynamokv.protocol.router import Router": "dynamokv.protocol.node import MemberNode as Router",
+    "dynamokv.protocol.router import RequestRouter": (
+        "dynamokv.protocol.node import MemberNode as RequestRouter"
+    ),
     "dynamokv.wire.messages import loans": "dynamokv.wire import loans",
     "dynamokv.wire.messages import probes": "dynamokv.wire import probes",
     "dynamokv.wire.messages.": "dynamokv.wire.",

@@ -57,7 +57,7 @@ from dynamokv.protocol.repair.recovery.high_water import HighWaterTable
 from dynamokv.protocol.repair.recovery.stale_disk import StaleDiskDetection
 from dynamokv.protocol.repair.tombstone_gc.collector import TombstoneCollector
 from dynamokv.protocol.replica.doubt import Cause
-from dynamokv.protocol.router import Router
+from dynamokv.protocol.router import RequestRouter
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -142,7 +142,7 @@ class MemberNode:
         self.mechanisms = self._in_order()
         state.topology_listeners.append(pending.on_topology_changed)
         state.topology_listeners.extend(part.on_topology_changed for part in self.mechanisms)
-        self.router = router = Router(self, self._message_handlers())
+        self.router = router = RequestRouter(self, self._message_handlers())
         self.request, self.receive = router.request, router.receive
         self._handlers = self._event_handlers()
         self.request_drain = RequestDrain(

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, get_args
+from typing import Any, Final, Protocol, get_args
 
 from dynamokv.merkle.messages import Answer, SameRoots
 from dynamokv.protocol.base import effects as e
@@ -26,16 +26,28 @@ from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send
 from dynamokv.protocol.base.mechanism import MessageHandler
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.inspection import inspect
+from dynamokv.protocol.coordinator.pending import PendingRequests
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.relay import RELAYS, pass_on
 from dynamokv.protocol.coordinator.retries import FailedCall
+from dynamokv.protocol.coordinator.scan import Scans
 from dynamokv.protocol.coordinator.touch import TouchOp
 from dynamokv.protocol.coordinator.write_path import admit
+from dynamokv.protocol.extensions.clearing.dispatch import Clearing
+from dynamokv.protocol.extensions.eviction.dispatch import Eviction
+from dynamokv.protocol.extensions.feeds.server import FeedServer
 from dynamokv.protocol.extensions.leases import confirmations
+from dynamokv.protocol.extensions.leases.dispatch import ReadLeases
 from dynamokv.protocol.extensions.leases.replies import is_nearer
+from dynamokv.protocol.extensions.paxos.dispatch import AtomicCoordinator
+from dynamokv.protocol.fast_path.dispatch import FastPath
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.leaving import shutdown
+from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import ENDED, SERVING, Phase
+from dynamokv.protocol.membership.request_gate import RequestGate
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.recovery.stale_disk import StaleDiskDetection
 from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
 from dynamokv.types import REGIONAL, NodeId
 from dynamokv.wire import messages as m
@@ -47,9 +59,6 @@ from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import write_of
 from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
 from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
-
-if TYPE_CHECKING:
-    from dynamokv.protocol.node import MemberNode
 
 _new: Final = tuple.__new__
 """Makes a named tuple without the cost of calling its constructor."""
@@ -69,7 +78,29 @@ _NEED_AN_ANSWER: Final = having(Trait.ANSWERED_AT_CLOSE)
 """Requests whose senders must be told if they were never sent or served."""
 
 
-class Router:
+class MemberParts(Protocol):
+    """What the router uses of ``MemberNode``."""
+
+    state: NodeState
+    pending: PendingRequests[NodeState]  # the requests under way
+    fast_path: FastPath
+    atomic: AtomicCoordinator  # runs Paxos for atomic keys
+    scans: Scans
+    feeds: FeedServer
+    clearing: Clearing
+    eviction: Eviction
+    read_leases: ReadLeases
+    gate: RequestGate
+    life: Lifecycle  # its place in the ring
+    reach: Reachability  # the failure detector
+    stale_disk: StaleDiskDetection
+    forwards: bool  # its runtime can forward requests after it has left the ring
+
+    def review(self, effects: list[Effect]) -> list[Effect]:
+        """Add to the effects of an event what follows from the member's new state."""
+
+
+class RequestRouter:
     """The routing tables of one member. ``handlers`` are those of its background messages.
 
     Attributes:
@@ -79,7 +110,7 @@ class Router:
         uses_fast_path: it is steady, and the fast path is not switched off.
     """
 
-    def __init__(self, node: MemberNode, handlers: dict[type[Any], MessageHandler]) -> None:
+    def __init__(self, node: MemberParts, handlers: dict[type[Any], MessageHandler]) -> None:
         self._node, self._state, self._pending = node, node.state, node.pending
         self._requests: dict[type[Any], Callable[[Origin, Any], list[Effect]]] = {
             m.GetRequest: self._begin_get,
@@ -213,7 +244,7 @@ class Router:
     def _coordinate_for(self, state: NodeState, peer: bytes, request: Any) -> list[Effect]:
         """Coordinate a request that a client or another member has forwarded."""
         is_able = type(request) is m.GetRequest or state.health.writable
-        if is_able and (self._node.ready or self._node.life.could_serve):
+        if is_able and (self._node.life.phase is SERVING or self._node.life.could_serve):
             return self.coordinate(Origin(peer, request.id), request)
         return [Send(peer, m.Refused(request.id, m.RefusedReason.NOT_READY, "not ready yet"))]
 
@@ -283,14 +314,14 @@ class Router:
         if type(message) in RELAYS:
             # It has crossed to this region once, for all the owners here.
             state.load.queue_delay.passed_on(peer, message.coordinator)
-            return pass_on(state, message) + node.receive(message.coordinator, write_of(message))
+            return pass_on(state, message) + self.receive(message.coordinator, write_of(message))
         # A Paxos proposer lets the caller's member count the votes, which saves one hop.
         accept = accept_of(message)
         if message.caller == state.node_id:
             node.fast_path.on_proposal(message, accept)
         else:
             state.load.queue_delay.passed_on(peer, message.caller)
-        return node.receive(message.caller, accept)
+        return self.receive(message.caller, accept)
 
     def on_answer(self, peer: bytes, message: Any) -> list[Effect]:
         """Pass an answer or a refusal to whoever has sent the request with its id."""

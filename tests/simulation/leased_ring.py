@@ -132,7 +132,9 @@ class LeasedRing:
                     return []
             return receive(peer, message)
 
-        member.core.receive = receive_unless_held
+        # The router of a member passes the writes that it unwraps to itself.
+        router = getattr(member.core, "router", member.core)
+        member.core.receive = router.receive = receive_unless_held
         self._processes.append(member)
         return member
 

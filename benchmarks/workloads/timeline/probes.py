@@ -10,7 +10,7 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Any, Final, NamedTuple
 
-from dynamokv.protocol.router import Router
+from dynamokv.protocol.router import RequestRouter
 from dynamokv.runtime.executor import Executor
 from dynamokv.runtime.shared.unix_stream import UnixStream
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -19,8 +19,8 @@ from dynamokv.transport.zeromq import ZeroMQTransport
 PROBES: Final = {
     "local send": (UnixStream, "send"),
     "local receive": (UnixStream, "receive"),
-    "request": (Router, "request"),
-    "message": (Router, "receive"),
+    "request": (RequestRouter, "request"),
+    "message": (RequestRouter, "receive"),
     "send": (ZeroMQTransport, "send"),
     "frame": (Executor, "on_frame"),
     "log": (LSMEngine, "apply"),

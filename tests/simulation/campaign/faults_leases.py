@@ -140,7 +140,9 @@ class HeldMessages(Family):
             for event in () if are_lost else held:
                 member.feed(event)
 
-        member.core.receive = receive_unless_held
+        # The router of a member passes the writes that it unwraps to itself.
+        router = getattr(member.core, "router", member.core)
+        member.core.receive = router.receive = receive_unless_held
         self.world.after(self.world.plan.read_lease * self.random.choice(HELD_TERMS), end)
 
 

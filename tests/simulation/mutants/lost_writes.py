@@ -69,7 +69,7 @@ LOST_WRITES = (
     Mutant(
         "a refusal counts as done",
         Edit(
-            "dynamokv.protocol.router:Router.on_answer",
+            "dynamokv.protocol.router:RequestRouter.on_answer",
             "if type(message) is m.Refused:",
             "if False:",
         ),
