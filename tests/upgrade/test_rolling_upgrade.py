@@ -61,7 +61,7 @@ class Workload:
 
 
 @pytest.fixture
-def without_claim(monkeypatch):
+def unprepared(monkeypatch):
     """The keys that members in this process have taken for new ones."""
     keys, is_complete = set(), PartitionPrepares.is_complete
 
@@ -94,7 +94,7 @@ def local_reads(member):
     ],
     indirect=True,
 )
-def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, without_claim, tmp_path):
+def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, unprepared, tmp_path):
     addresses, workload = free_addresses(3), Workload()
 
     def start(release, number):
@@ -103,7 +103,7 @@ def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, without_clai
 
     def has_enough_first_writes():
         workload.create(members + clients)
-        return len(without_claim) >= FIRST_WRITES
+        return len(unprepared) >= FIRST_WRITES
 
     def do_without_leases(upgraded):
         workload.read_hot_keys(members + clients)
@@ -128,7 +128,7 @@ def test_a_rolling_upgrade_keeps_all_values_and_counts(old_release, without_clai
             assert not any(map(local_reads, members[:number]))
             members.insert(number, stack.enter_context(start(dynamokv, number)))
             wait_until_all_are_up(members)
-            without_claim.clear()
+            unprepared.clear()
             until(has_enough_first_writes, "first writes take one round trip")
             if number < 2:
                 until(partial(do_without_leases, members[: number + 1]), "leases would pay")

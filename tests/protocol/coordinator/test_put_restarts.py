@@ -336,9 +336,11 @@ def test_a_put_is_forwarded_to_an_owner_that_stays() -> None:
         assert [*sent(m.PutRequest, lone.put())] == [node_id(staying)]
 
 
-def former_owner(level: int = Feature.INVALIDATION) -> tuple[SingleNode, list[e.Effect]]:
+def former_owner(
+    level: int = Feature.INVALIDATION, **settings: float
+) -> tuple[SingleNode, list[e.Effect]]:
     """It loses the key during a put. Members 1 and 2 acknowledge that, and 3 is down."""
-    lone = SingleNode(4, up=[0, 1])
+    lone = SingleNode(4, up=[0, 1], **settings)
     lone.state.features.levels.update(dict.fromkeys(lone.peers[:2], level))
     lone.learn(before := owned_by(lone.topology, *ids(0, 1, 2)))
     id = request_id(lone.put())
@@ -372,6 +374,19 @@ def test_a_former_owner_finishes_its_put_once_it_knows_the_releases_of_new_owner
     lone.state.features.levels.update(dict.fromkeys(lone.peers[:2], Feature.INVALIDATION))
     effects = lone.after(PAUSE_SECONDS)
     for kind in (m.Replicate, Invalidate):
+        id = sent(kind, effects)[node_id(1)].id
+        effects = acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(2), id)
+    assert reply(effects).replicas == [*ids(1, 2)]
+
+
+def test_a_put_that_pauses_during_its_invalidation_repeats_both_rounds() -> None:
+    lone, effects = former_owner(restart_seconds=1.0)
+    id = sent(Invalidate, effects)[node_id(1)].id
+    failure = m.Failed.because(id, FailedCode.READ_FAILED, "a lease runs")
+    effects = lone.receive(node_id(1), failure) + acknowledge(lone, node_id(2), id)
+    effects += lone.after(PAUSE_SECONDS)
+    for kind in (m.Replicate, Invalidate):
+        assert no_reply(effects)
         id = sent(kind, effects)[node_id(1)].id
         effects = acknowledge(lone, node_id(1), id) + acknowledge(lone, node_id(2), id)
     assert reply(effects).replicas == [*ids(1, 2)]

@@ -83,6 +83,24 @@ STALE_READS = (
         "leases",
     ),
     Mutant(
+        "an atomic write on the fast path waits for no holder",
+        Edit(
+            "dynamokv.protocol.fast_path.atomic_write:FastAtomicWrite.start",
+            "written = cached, made,",
+            "written = (), made,",
+        ),
+        "protocol/extensions/leases/test_answers.py::test_an_atomic_write_waits_for_the_holder",
+    ),
+    Mutant(
+        "the coordinator of a submitted write waits for no holder",
+        Edit(
+            "dynamokv.protocol.fast_path.atomic_write:coordinate_for",
+            "delayed(state, submitter, accept, effects)",
+            "effects",
+        ),
+        "simulation/schedules/test_round_trips.py::test_a_holder_goes_without_the_callers_member",
+    ),
+    Mutant(
         "a put waits for no holder",
         Edit("dynamokv.protocol.coordinator.put:PutOp._reply", "if is_seen and", "if False and"),
         "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
