@@ -28,27 +28,29 @@ _ALWAYS_REFUSED: Final = frozenset(
 
 
 def abstain(state: NodeState, peer: bytes, message: Any) -> list[Effect] | None:
-    """The refusal of a request for partitions in doubt; ``None`` if it may be served."""
+    """The refusal of a request; ``None`` if it may be served anyway. The caller, the request gate,
+    has already found that the request concerns a partition in doubt."""
     if not _relies_on_this_copy(state.ring, peer, message):
         return None
     state.counters["abstentions"] += 1
     refusal = refuse(peer, message.id, m.RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value)
     if type(message) is m.Replicate and not state.health.memory_full:
-        # Store the write, so as not to fall further behind. Id 0 suppresses the acknowledgement,
-        # which would also vouch for the earlier versions that a put has to replace.
+        # Store the write, so as not to fall further behind, but with id 0, which asks for no
+        # acknowledgement. The coordinator would conclude from one that the put has replaced all
+        # versions that this member ever acknowledged, although some of them may be lost.
         return serve_replicate(state, peer, message._replace(id=0)) + refusal
     return refusal
 
 
 def _relies_on_this_copy(ring: RingMap, peer: bytes, message: Any) -> bool:
-    """Whether the sender would rely on this member's memory."""
+    """Whether the sender would assume that this copy has every write that it has acknowledged."""
     kind = type(message)
     if kind is m.Fetch or kind is m.Replicate:
         # Repair goes on. Otherwise a ring whose members are all in doubt would never recover.
         return message.purpose is not m.REPAIR
     if kind in _MERKLE_QUESTIONS:
-        # Owners may compare. A member that takes the partition over may not: its copy would count
-        # as complete without the lost writes.
+        # Other owners may compare Merkle trees with this copy. A member that takes the partition
+        # over may not: its own copy would then count as complete, without the lost writes.
         return peer not in ring.owners_of(message.partition)
     # A scan with ``own`` asks for the rows of this member's own copy.
     return message.own if kind is m.Scan else kind in _ALWAYS_REFUSED

@@ -98,7 +98,8 @@ def _own_partitions(state: NodeState) -> list[int]:
 def _owners_to_compare(state: NodeState, partition: int) -> set[NodeId]:
     """The owners that a partition in doubt has yet to be compared with."""
     # A quorum of them is not enough: any one may be the only other holder of a write. Owners that
-    # are in doubt themselves count, because nothing better is left. Lost ones do not.
+    # are in doubt themselves are compared too, because no better copy is left. ``other_owners``
+    # leaves out those that the ring has given up as permanently gone.
     return set(state.ring.other_owners(partition)) - state.health.doubt.partitions[partition]
 
 

@@ -1,4 +1,4 @@
-"""Stores the high-water counters by which members detect a stale disk.
+"""Stores the high-water counters by which members detect a stale disk, such as a restored snapshot.
 
 A member keeps a rising counter for each peer, stores it, and then sends it. The peer remembers the
 highest value. If that is above what the member's store holds, the store has gone back in time.
@@ -28,12 +28,12 @@ class HighWaterCounters:
     """What this member and one other know of each other.
 
     Attributes:
-        told: this member's counter for the peer.
+        told: this member's counter for the peer, which ``stale_disk.py`` raises and sends.
         heard: the highest counter that the peer has sent.
-        confirmed: the value of ``told`` that the peer remembers; ``None`` until it has answered in
-            this run.
+        confirmed: the value of ``told`` that the peer remembers; ``None`` until it has answered
+            since this member started.
         should_rise: the member has started or taken writes since ``told`` was raised.
-        was_unreadable: the row was damaged, so a low ``told`` proves no older copy.
+        was_unreadable: the row was damaged, so a low ``told`` is blamed on that, not on a restore.
     """
 
     told: int = 0

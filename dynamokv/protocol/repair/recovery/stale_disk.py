@@ -10,8 +10,8 @@ time. The member is then *in doubt*, and counts in no quorum until it has caught
 After a start, messages that count in a quorum are held back until the witnesses have answered.
 ``peers.unheard`` are those that have yet to answer.
 
-Not noticed: a copy that lacks only the last second, or that is newer than the last contact with
-each witness that can be reached.
+An older copy goes unnoticed if it lacks only the last second of writes, or if no reachable witness
+has received a counter since the copy was made.
 """
 
 from __future__ import annotations
@@ -71,12 +71,14 @@ class StaleDiskDetection(Mechanism):
         self._state, self.high_water = state, high_water
         self._on_loss = on_loss
         self._on_heard = on_heard
-        self._run = state.load.queue_delay.life  # tells the answers to this run from earlier ones
+        # Identifies this run of the process, so that answers to an earlier run are ignored.
+        self._run = state.load.queue_delay.life
         self._witnesses: list[NodeId] = []
         self._held: list[Received] = []
         self.due = inf
         self._was_in_doubt = False
-        # After any other than a clean stop, the actor id is new already.
+        # The *actor id* names this member in vector clocks. It is taken from the store only after a
+        # clean stop, so only then can it be stale (``distrust_actor``).
         self._first_actor = state.dots.actor if state.health.was_clean else None
 
     def start(self) -> None:
@@ -101,7 +103,8 @@ class StaleDiskDetection(Mechanism):
     # --- holding back -----------------------------------------------------------------------------
 
     def holds_back(self, peer: bytes, message: Any) -> bool:
-        """Whether a message has to wait. If so, it comes again later."""
+        """Keep a message if it has to wait for a witness, and return whether it has to. The router
+        asks this while witnesses are unheard, and gets the message again from ``_release``."""
         state = self._state
         if peer in state.peers.unheard:
             self.awaited.add(NodeId(peer))
@@ -120,7 +123,8 @@ class StaleDiskDetection(Mechanism):
         return peer in state.peers.unheard or (state.health.in_grace and state.ring.is_member(peer))
 
     def tick(self, now: float) -> list[Effect]:
-        """End the wait for all witnesses. Tell them at once if a doubt has begun or ended."""
+        """End the grace period when it is over. Tell the witnesses at once if this member's doubt
+        has begun or ended."""
         effects: list[Effect] = []
         if now >= self.due:
             self.distrust_actor()
@@ -135,8 +139,9 @@ class StaleDiskDetection(Mechanism):
         """Take a new actor id for vector clocks, unless all witnesses have answered. Call it before
         a new version is made.
 
-        A copy that was made after a clean stop has the id of the run that followed. A version under
-        that id would cover that run's writes, and erase them.
+        Suppose that the directory was copied after a clean stop, the member ran on under the same
+        id, and the copy was then restored. The vector clock of a new version under that id would
+        claim to have seen the forgotten writes, and so erase them on the other owners.
         """
         state = self._state
         if state.peers.unheard and state.dots.actor == self._first_actor:
@@ -174,8 +179,8 @@ class StaleDiskDetection(Mechanism):
         self._held = [event for event in self._held if event.peer != peer]
 
     def on_link(self, peer: NodeId) -> list[Effect]:
-        """A member has named its release, or one of the two connections with it is new. An answer
-        needs both."""
+        """Ask a witness again, because it may only now be able to answer. The node calls this when
+        a peer has announced its features, or has connected in either direction."""
         state = self._state
         is_witness = peer in self._witnesses or peer in state.peers.unheard
         return self._ask(peer) if is_witness and peer in state.peers.linked else []
@@ -203,8 +208,8 @@ class StaleDiskDetection(Mechanism):
             return self._stop_waiting_for(peer) if state.features.lacks(peer, Feature.MARKS) else []
         counters, in_doubt = self.high_water[peer], bool(state.health.doubt.partitions)
         if counters.confirmed is None:
-            # 0 only asks. If it raised the counter before the first answer, an older copy could
-            # count up past what the witness remembers.
+            # A mark of 0 only asks what the witness remembers. If the counter rose before the first
+            # answer, a restored store could count past that value, and go unnoticed.
             return [Send(peer, Mark(self._run, 0, in_doubt))]
         is_current = counters.confirmed == counters.told and not counters.should_rise
         if is_current or not state.health.writable:
@@ -218,16 +223,18 @@ class StaleDiskDetection(Mechanism):
         state, peer = self._state, NodeId(peer)
         if not state.ring.is_member(peer):
             # It may be a former member, which will learn that from the topology.
-            return [Send(peer, Marked(message.run, 0, state.ring.epoch))]
+            return [Send(peer, Marked(message.run, mark=0, epoch=state.ring.epoch))]
         counters = self.high_water[peer]
-        if not 0 < message.mark < counters.heard:  # no later message has overtaken this one
+        # A counter below the highest one marks a delayed message, whose ``in_doubt`` is outdated.
+        if not 0 < message.mark < counters.heard:
             (state.peers.in_doubt.add if message.in_doubt else state.peers.in_doubt.discard)(peer)
         counters.heard = max(counters.heard, message.mark)
         answer = Send(peer, Marked(message.run, counters.heard, state.ring.epoch))
         if not message.mark:
-            # The empty write waits for all earlier ones. So this witness has applied what it
-            # coordinated with the member's earlier run, before the member compares with it.
-            return [Write(NO_ROWS, answer, answer)]
+            # The peer has just started. An empty write delays the answer until all queued writes
+            # are applied here. They may include some that the peer has acknowledged and then lost,
+            # and it has to find those when it compares its copy with this one.
+            return [Write(NO_ROWS, then=answer, otherwise=answer)]
         return [self._store(peer, answer, answer)]
 
     def on_marked(self, peer: bytes, message: Marked) -> list[Effect]:
@@ -242,14 +249,19 @@ class StaleDiskDetection(Mechanism):
             is_damaged = state.health.store_damaged or counters.was_unreadable
             effects += self._on_loss(Cause.DAMAGE if is_damaged else Cause.OLDER_COPY)
         if message.epoch > state.ring.epoch and counters.confirmed is None:
-            # The answer counts with the topology that it was given under. The tick asks again.
+            # The witness has a newer topology. Fetch that before its first answer counts;
+            # ``upkeep`` then asks again.
             return [*effects, Send(peer, state.features.topology_request)]
         is_first = counters.confirmed is None
         counters.confirmed = max(message.mark, counters.confirmed or 0)
         return effects + self._stop_waiting_for(peer) + (self._ask(peer) if is_first else [])
 
     def _store(self, peer: NodeId, then: Send, otherwise: Send | None) -> Write:
-        """Write the counters for a member, together with the doubt that they may have caused."""
+        """Write the counters for a peer. Send ``then`` if that succeeds, or else ``otherwise``.
+
+        The partitions in doubt are in the same batch. Once a corrected counter is stored, nothing
+        else would show the loss after a restart.
+        """
         state = self._state
         rows = state.reader.stage([self.high_water.row(peer), *state.health.doubt.rows()])
         return Write(rows, then, otherwise)

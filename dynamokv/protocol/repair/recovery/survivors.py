@@ -1,9 +1,10 @@
-"""Starts replica recovery when the ring gives up most owners of a partition.
+"""Starts replica recovery when the ring gives up most owners of a partition as permanently gone.
 
-An orderly move proves that the next owners have every acknowledged write. Giving up lost owners
-proves nothing: a write may be on one survivor only, and the others would be a quorum without it. So
-each survivor puts the partition *in doubt*: its copy counts in no quorum until it has fetched those
-of all other survivors.
+Normally a partition changes owners by a *move*, in which the next owners prove that they have every
+acknowledged write. Giving up owners proves nothing. For example, A, B and C of five owners have
+acknowledged a write, and A and B are given up. Of the three survivors, D and E are a quorum without
+that write. So each survivor puts the partition *in doubt*: its copy counts in no quorum until it
+has fetched those of all other survivors.
 
 Only the old and the new topology decide this. So the rule is the same for ``dynamokv recover``, a
 dropped region and an automatic removal.
@@ -34,12 +35,14 @@ def doubt_after_loss(
     before, doubted = ring.topology, []
     if before is None:
         return
-    # These are the partitions whose remaining owners may not have all writes among them.
+    # ``incomplete`` lists the partitions of which fewer than N - W + 1 owners of some region are
+    # still members. A write quorum may then have consisted of former members only.
     for partition in GroupService(before, addresses_of(after).keys()).incomplete():
         owners, move = set(after.owners[partition]), before.moves[partition]
+        # The last group of owners whose quorums are known to include every acknowledged write.
         proved = move.next_owners if move and partition in complete else before.owners[partition]
-        # This member stays with others, in a group for which it has no proof. That includes a move
-        # whose end it has missed: it cannot tell whether the former owners left in order.
+        # This member is one of several owners, and they are not that group. This also happens if it
+        # has missed the end of a move: it cannot tell whether the former owners handed over.
         if owners > {ring.node_id} and owners != set(proved):
             doubted.append(partition)
     if doubted:

@@ -1,9 +1,15 @@
-"""Busy round: a collection round (``round``) for partitions that are written all the time. Some
-write is always on its way there, so the Merkle roots of the owners are never equal.
+"""Busy round: tombstone collection for partitions that are written all the time.
 
-The owners compare roots that writes at or above the round's time C do not change (``notes``). The
-*busy keys* are those that change on the driver, from a pause before the other owners begin their
+In a plain round (``RoundDriver``), the owners prove by equal Merkle roots that they hold the same
+writes below a time C. They then ``ADOPT`` C as the partition's *horizon*, and ``COLLECT`` the
+tombstones below it. That fails if some write is always on its way: the roots are never equal.
+
+So here each owner *notes* which keys change. They compare the roots that they had when their notes
+began, in which each *busy key* counts only with its part below C. The busy keys are those that
+change on the *driver*, which leads the round, from a pause before the other owners begin their
 notes until a pause after it. So they include the keys whose writes were on their way then.
+
+A *fence* makes an owner refuse unknown writes below C. A *context* is a record's version vector.
 
 ::
 
@@ -15,7 +21,7 @@ notes until a pause after it. So they include the keys whose writes were on thei
                                            the same root below C?
     ADOPT and COLLECT, as in any round
 
-Why it is safe: what ``round`` proves for a whole partition at once is proved for each key.
+Why it is safe: what a plain round proves for a whole partition at once is proved for each key.
     - A busy key is compared behind the fence, by its part below C: the versions below C, which of
       them are dead below C, and the context up to C. So all owners know the same writes below C,
       also those that a later write has replaced, and agree on whether the row may be deleted.
@@ -23,14 +29,8 @@ Why it is safe: what ``round`` proves for a whole partition at once is proved fo
       the record covers each write below C that its coordinator has stored. Behind its fence, each
       owner checks that the key has gained nothing since that the fence would have refused.
     - Nothing depends on the pauses, or on which keys are listed. If a write takes longer than a
-      pause, the roots differ, and a later round tries again. So they do if a write of a busy key is
-      on its way at ``CONFIRM``, and is the first of its actor since C.
-
-Rules:
-    - Fences are set before the owners are known to be equal. They stand for one step, and for none
-      of the pauses, so repair goes on between them.
-    - The list of busy keys is bounded. The partitions with the lowest horizons come first, so each
-      gets its turn.
+      pause, the roots differ, and a later round tries again. They also differ if a coordinator's
+      first write of a busy key since C is still on its way at ``CONFIRM``.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class BusyRoundDriver(RoundDriver):
         return self._pause(self._ask_to_settle)
 
     def resume(self) -> list[Effect]:
-        """Go on after a pause."""
+        """Go on after a pause. The collector calls this when ``due`` has come."""
         self.due = inf
         return self._after_pause()
 
@@ -89,10 +89,12 @@ class BusyRoundDriver(RoundDriver):
         return []
 
     def _settled(self) -> list[Effect]:
+        """Called by the base class when all members have answered ``SETTLE``."""
         return self._pause(self._list_busy_keys)
 
     def _list_busy_keys(self) -> list[Effect]:
         room, adopted = BUSY_BYTES_MAX, self.state.horizons.adopted
+        # The list is bounded. Partitions with the lowest horizons come first, so each gets a turn.
         for partition in sorted(self.left, key=lambda p: (adopted.get(p, 0), p)):
             keys = self._notes.changed(partition)
             size = sum(map(len, keys)) + KEY_COST_BYTES * len(keys)
@@ -101,6 +103,8 @@ class BusyRoundDriver(RoundDriver):
                 self._keys += keys
             else:
                 self.left.remove(partition)
+        # ``super()._settled`` begins ``CONFIRM``. Its fences are set before the owners are known to
+        # be equal, and refuse repairs too. So all pauses come before it.
         return self._pause(super()._settled) if self.left else self.give_up()
 
     def _present_roots(self) -> dict[int, bytes]:
@@ -109,10 +113,12 @@ class BusyRoundDriver(RoundDriver):
     def _round(
         self, id: int, step: RoundStep, target: NodeId, partitions: set[int]
     ) -> Round | BusyRound:
+        """The message of a step. Only ``SETTLE`` and ``CONFIRM`` for other members differ from
+        those of a plain round."""
         if target == self.state.node_id or step not in (RoundStep.SETTLE, RoundStep.CONFIRM):
             return super()._round(id, step, target, partitions)
         if step == RoundStep.SETTLE:
-            return BusyRound(id, self.epoch, step, self.time, sorted(partitions), [], [])
+            return BusyRound(id, self.epoch, step, self.time, sorted(partitions), roots=[], keys=[])
         owned = {p for p in partitions if target in self.state.ring.owners[p]}
         keys = [key for key in self._keys if partition_of(key) in owned]
         asked = sorted(owned)

@@ -1,24 +1,16 @@
-"""Horizon gossip: members exchange their horizons and write watermarks, so that a member that is
-behind can catch up.
+"""Spreads the results of tombstone collection, so that a member that has missed or lost them can
+catch up. A *statement*, the message ``Horizons``, has the sender's Merkle roots and these times:
 
-Rules:
-    - If a member is behind, but holds the same records as a peer that is not, it adopts the peer's
-      horizon. It sets a fence first, and compares again when all earlier writes are applied.
-      Otherwise an old write in progress could slip in below the horizon.
-    - If a member is behind and holds other records, it is resynchronized from the peer
-      (``resync``).
-    - If a member receives a horizon that is behind its own, it answers with its own, once.
-    - A member that owns nothing yet adopts any write watermark, whatever its own clock shows. It
-      took no part in the rounds that set it. Its copy of a partition counts only with the
-      watermarks of the owners that it was compared with.
-    - Other members have made their own promise. They ignore a watermark that is far ahead of their
-      clock, because a peer's wrong clock must not advance theirs.
-    - A horizon is different: every member has promised to create no write below it. If a member
-      receives a horizon above its own watermark, it has lost that promise, with its disk or in a
-      restore. It renews the promise however slow its clock is. Otherwise the others would drop its
-      new writes as deleted.
-    - A statement describes its sender at the time of sending. It remains valid if the sender has
-      lost data since.
+    - Its *write watermark*: it has promised to create no write below this time.
+    - The *horizon* of each partition: the owners have agreed on all writes below it. So an unknown
+      version below it must have been deleted, and is refused.
+    - The *collected* time of each: all owners have such a horizon, so older tombstones may go.
+
+A member whose horizon is behind adopts the peer's if both hold the same records. Otherwise it may
+hold deleted values, which ``Resync`` removes first.
+
+A statement describes its sender at the time of sending. It remains valid if the sender has lost
+data since.
 """
 
 from __future__ import annotations
@@ -43,8 +35,8 @@ class HorizonGossip:
         self.resync = resync
 
     def greet(self, peer: NodeId) -> list[Effect]:
-        """The first statement over a new connection, also without a watermark. So the peer knows
-        that there is none."""
+        """The first statement over a new connection. It is sent even if this member has no
+        watermark, because a peer that copies a partition from it waits to hear that."""
         return self.show(peer) or [Send(peer, self._statement([]))]
 
     def show(self, peer: NodeId) -> list[Effect]:
@@ -73,6 +65,7 @@ class HorizonGossip:
         )
 
     def on_horizons(self, peer: bytes, message: Horizons) -> list[Effect]:
+        """Catch up where the peer's statement is ahead, and answer where it is behind."""
         state, ring, horizons = self.state, self.state.ring, self.state.horizons
         if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
@@ -82,15 +75,19 @@ class HorizonGossip:
         effects: list[Effect] = []
         same = self._same(peer, message)
         if rows or same:
+            # ``on_write_barrier`` continues when all queued writes are applied.
             then = WriteBarrier(peer, _part(message, same), horizons.drawn) if same else None
             effects.append(Write(self.state.reader.stage(rows), then, synced=bool(rows)))
         ours = horizons.adopted
         theirs = list(zip(message.partitions, message.horizons, strict=True))
+        # Where the horizons are equal, take over the peer's collected time. ``agrees`` checks that
+        # both members' topologies name the same owners.
         equal = {
             p: collected
             for (p, horizon), collected in zip(theirs, message.collected, strict=True)
             if horizon == ours.get(p) and ring.agrees(p, message.epoch)
         }
+        # The answer names only horizons that are above the peer's, so it is not answered in turn.
         lower = [p for p, horizon in theirs if horizon < ours.get(p, 0)]
         ahead = [p for p in lower if ring.agrees(p, message.epoch) and self._both_own(p, peer)]
         effects += self.collect(equal)
@@ -103,18 +100,23 @@ class HorizonGossip:
         if watermark <= state.horizons.watermark:
             return []
         if not state.ring.owns_data:
+            # A newcomer took no part in the promise, but has to keep it once it is an owner. So it
+            # advances its hybrid logical clock, however far ahead the watermark is.
             state.hybrid.pass_by(watermark)
         elif not state.hybrid.observe(watermark, state.clock.wall_ms()):
+            # The watermark is far ahead, and a peer's wrong clock must not advance this one.
             if agreed <= state.horizons.watermark:
                 return []
+            # But a horizon needs the promise of every member. So this one has lost its promise, as
+            # in a restore. Unless it renews it, the others drop its new writes as deleted.
             watermark = agreed
             state.hybrid.pass_by(watermark)
             state.counters["promises_recalled"] += 1
         return state.horizons.promise(watermark)
 
     def _same(self, peer: bytes, message: Horizons) -> list[int]:
-        """Indexes of partitions in which this member is behind, and holds the same records.
-        Resynchronize the partitions in which the records differ."""
+        """Handle the partitions whose horizons are behind the peer's: fence those with the same
+        records, and resynchronize the others. Returns the fenced ones' indexes in the message."""
         ring = self.state.ring
         horizons, same = self.state.horizons, []
         for at, (partition, root) in enumerate(zip(message.partitions, message.trees, strict=True)):
@@ -124,6 +126,8 @@ class HorizonGossip:
             if not ring.agrees(partition, message.epoch) or ring.is_moving(partition):
                 continue
             if self.state.trees.root(partition) == root:
+                # A *fence* refuses unknown writes below the horizon for a while. One may be queued
+                # for the disk already, so ``on_write_barrier`` compares the roots again.
                 horizons.fence(partition, horizon, peer)
                 same.append(at)
             else:
@@ -139,6 +143,8 @@ class HorizonGossip:
         times: dict[int, int] = {}
         for at, partition in enumerate(message.partitions):
             horizon = message.horizons[at]
+            # The fence must have stood throughout. Fences are numbered, and ``drawn`` was the last
+            # number when the statement arrived.
             if not horizons.is_fenced(partition, horizon, peer, drawn):
                 continue
             if self.state.trees.root(partition) == message.trees[at]:

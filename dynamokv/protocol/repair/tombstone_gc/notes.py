@@ -1,14 +1,12 @@
-"""Change notes: an owner notes which keys change during a busy round (``busy_round``), so that it
-can compute a Merkle root that writes at or above the round's time C do not change.
+"""Computes a Merkle root that owners can compare while a partition is being written.
 
-The *root below C* is the root at the start of the notes, in which each busy key counts with the
-present part of its record below C (``horizon_rules.part_below``), instead of its record.
+To drop tombstones below a time C, the owners have to prove that they hold the same writes below C.
+Under constant writes their present roots never agree. So in a *busy round* of tombstone collection,
+each owner's tree keeps *notes*: the keys that change, each with its record before the first change.
+The leader of the round names the keys that have changed in its own copy, the *busy keys*.
 
-Rules:
-    - There is no such root if any other key has gained a version below C since, or a dead version
-      lives longer. The fence would have refused that, and the compared root does not show it.
-    - Notes belong to the tree. If it is dropped or replaced, as after a damaged row, they end.
-    - Notes end when they are used, or after ``FENCE_SECONDS``, so a failed round leaves none.
+The *root below C* is the root at the start of the notes, in which the record of each busy key is
+replaced by the part of its present record that is older than C.
 """
 
 from __future__ import annotations
@@ -65,17 +63,21 @@ class ChangeNotes:
         return roots
 
     def expire(self, now: float) -> None:
-        """End the notes of rounds that have failed."""
+        """End the notes that are older than ``FENCE_SECONDS``, because their rounds have failed."""
         for partition in [p for p, (_, until) in self._begun.items() if until <= now]:
             self._end(partition)
 
     def _root_below(self, time: int, partition: int, busy: set[bytes]) -> bytes | None:
         tree, visible = self._state.trees.tree(partition), self._state.reader.visible
+        # The notes are lost if the tree was dropped or replaced, as after a damaged row.
         if tree is None or (noted := tree.notes()) is None:
             return None
         for key, earlier in noted.items():
+            # The root has the earlier record of a key that is not busy. So it proves nothing if
+            # that key has since gained a version below C, or an expired one has been extended.
             if key not in busy and gains_below(earlier, visible(key), time):
                 return None
+        # For each busy key: the digest to take out of the first root, and the one to put in.
         changes = []
         for key in sorted(busy):
             held = visible(key)

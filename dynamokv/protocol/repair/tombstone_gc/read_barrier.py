@@ -1,16 +1,13 @@
-"""The read barrier of a round, a grace period as in read-copy-update (RCU): a member agrees that
-tombstones are dropped once the reads that it began earlier have ended.
+"""Read barrier: a member agrees to the collection of tombstones only when the reads that it began
+earlier have ended, like the grace period of read-copy-update (RCU).
 
 A read merges answers of different moments. Without the barrier, one answer could show a value whose
 deletion had not reached its owner yet. Another could come from after the tombstone was dropped.
 Merged, they return the deleted value.
 
-Rules:
-    - The order of events makes it hold, not time. No clock is compared, and a read may take any
-      time. While a coordinator is paused it does not agree, so nothing is dropped.
-    - An answer is held for ``READ_BARRIER_SECONDS`` at most. Then the partitions that earlier reads
-      still need leave the round. So a read with a timeout of minutes delays only the collection of
-      its own partitions.
+So the tombstone collector passes its last answer, ``Agreed``, through this barrier. Tombstones are
+dropped only in the partitions that every member's answer lists. Safety depends on no clock: a read
+may take any time, and a member that is paused does not answer.
 """
 
 from __future__ import annotations
@@ -56,6 +53,7 @@ class ReadBarrier:
     def hold(self, peer: bytes, answer: Agreed, now: float) -> None:
         """Delay this answer until all reads that are in progress now have ended."""
         until = now + limits.READ_BARRIER_SECONDS
+        # Request ids rise, so all reads in progress have ids below a new one.
         self._held.append(_HeldAnswer(peer, answer, self._new_id(), until))
         self.due = now
 
@@ -70,6 +68,8 @@ class ReadBarrier:
             if read and now < until:
                 waiting.append(held)
             else:
+                # After the time limit, agree without the partitions that are still being read. So a
+                # read with a timeout of minutes delays only the collection of its own.
                 released.append((peer, Agreed(id, [p for p in partitions if p not in read])))
         self._held = waiting
         self.due = now + limits.COLLECT_STEP_SECONDS if waiting else math.inf

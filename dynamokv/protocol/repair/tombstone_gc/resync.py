@@ -6,7 +6,7 @@ has lost it. It may then hold deleted values, which an ordinary merge would brin
 it checks its rows against a peer with a newer horizon, one page of one partition at a time::
 
     Fetch   ->   the peer's records of the keys that have versions below its horizon here
-    HOLD    ->   does the peer still have that horizon?
+    HOLD    ->   does the peer still have that horizon? If so, ``Agreed`` lists the partition
     delete the versions below the horizon that the peer does not know; merge the others as usual
 
 This only deletes and updates local rows. Anti-entropy and hints bring the missing ones. When both
@@ -40,6 +40,8 @@ BUDGET_MS = round(ANSWER_SECONDS * 1000)
 class Resync:
     """The resynchronization of one member, one partition at a time.
 
+    Horizon gossip calls ``begin``, and the tombstone collector calls ``step`` on its ticks.
+
     Attributes:
         due: when ``step`` has something to do, in the clock's monotonic seconds.
     """
@@ -54,6 +56,7 @@ class Resync:
         self._partition = 0
         self._horizon = 0
         self._cursor = b""
+        # The keys of the page in progress, and the peer's records of them (``b""`` for none).
         self._keys: list[bytes] = []
         self._found: list[bytes] = []
 
@@ -83,6 +86,7 @@ class Resync:
         if now < self.due:
             return []
         background_rate = self.state.load.background_rate
+        # Background work takes turns at a rate limit, which protects requests.
         if not background_rate.turn(now, "catching up"):
             self.due = now + background_rate.pause(now)
             return []
@@ -107,6 +111,7 @@ class Resync:
             return []
         rows = list(islice(self.state.reader.scan(self._cursor, end), limits.CATCH_UP_ROWS))
         self._cursor = rows[-1][0] + b"\0" if len(rows) == limits.CATCH_UP_ROWS else b""
+        # An empty vector clock knows nothing, so this finds any version below the horizon.
         return [row for row in rows if horizon_rules.unknown_below(row[1], {}, self._horizon)]
 
     def _ask(self, message: Fetch | Round) -> list[Effect]:
@@ -137,20 +142,23 @@ class Resync:
     def _on_outcome(self, _: Rpc[int], message: RpcResult) -> list[Effect]:
         now = self.state.clock.monotonic()
         match message:
-            case DigestMatch():
+            case DigestMatch():  # the peer has the same records: go on with the next page
                 self.due = now
             case Fetched(records=found) if 0 < len(found) <= len(self._keys):
                 self._found = found
                 self.state.load.background_rate.spend(now, message_bytes(message), len(found))
                 if len(found) < len(self._keys):
+                    # The answer had no room for all records. The next page begins with the rest.
                     self._cursor = self._keys[len(found)]
                 # A peer that has lost data meanwhile has dropped its horizon. Then a version that
                 # it lacks need not have been deleted.
                 time, partitions = self._horizon, [self._partition]
                 step = RoundStep.HOLD
                 epoch = self.state.ring.epoch
-                return self._ask(Round(self.state.new_id(), epoch, step, time, partitions, []))
-            case Agreed(partitions=[_]):
+                return self._ask(
+                    Round(self.state.new_id(), epoch, step, time, partitions, roots=[])
+                )
+            case Agreed(partitions=[_]):  # the peer still has the horizon
                 self.due = now
                 return self._rebuild()
             case _:
@@ -182,5 +190,7 @@ class Resync:
         if held is None:
             return (key, joined) if joined is not None else None
         known = records.context_of(theirs) if theirs else {}
+        # Keep the versions from the horizon on, and older ones that the peer's vector clock covers.
+        # If nothing is left, the row's value is ``None``, which deletes it.
         left = horizon_rules.admit(joined or held, known, self._horizon)
         return None if left == held else (key, left or None)

@@ -1,8 +1,11 @@
 """Tombstone collection round: all owners prove that they hold the same writes below a time C, so
 that tombstones below C can be dropped.
 
-The *driver* is the member that leads the round. A *root* is that of a partition's Merkle tree. An
-owner's *fence* refuses unknown writes below C during the round, and its *horizon* does so for good.
+This is the side of the *driver*, the member that leads the round. ``TombstoneCollector`` starts it,
+passes it the answers, and performs the steps on each member, the driver included.
+
+A *root* is that of a partition's Merkle tree. An owner's *fence* refuses unknown writes below C
+during the round, and its *horizon* does so for good.
 
 ::
 
@@ -51,11 +54,16 @@ Serve = Callable[[bytes, Round | BusyRound], list[Effect]]
 class RoundDriver:
     """One round, on the member that drives it.
 
+    Args:
+        serve: performs a step on this member, as if it had arrived in a message.
+        time: C, a time of the hybrid logical clock.
+
     Attributes:
         left: partitions that are still in the round.
-        dropped: partitions that have left it.
+        dropped: partitions that were removed from it.
         calls: the requests of the present step that await an answer, by member.
-        due: when a pause of a ``busy_round`` ends, in the clock's monotonic seconds.
+        due: always infinity here. The subclass ``BusyRoundDriver`` pauses between steps, and sets
+            it to the end of the pause, in the clock's monotonic seconds.
         done: the round has ended, successfully or not.
     """
 
@@ -95,10 +103,13 @@ class RoundDriver:
         return effects if self.calls.open else effects + self._finish_step(call.peer)
 
     def on_fenced(self, message: Round | BusyRound, fenced: list[int]) -> list[Effect]:
-        """This node has set its fences, and applied all earlier writes. Ask the other owners to
-        compare their roots with its present ones."""
+        """Send ``CONFIRM`` to the other owners, with this member's present roots.
+
+        The collector calls this in place of ``on_agreed`` when the driver has performed its own
+        ``CONFIRM``: the partitions ``fenced`` have their fences, and earlier writes are applied.
+        """
         if (message.id, self.state.node_id) not in self.state.calls.open:
-            return []  # of an earlier round
+            return []  # the message belongs to an earlier round
         effects = self._drop(self.left - set(fenced))
         effects += self._drop(self._record_roots())
         others = [owner for owner in self._owners(self.left) if owner != self.state.node_id]
@@ -128,6 +139,7 @@ class RoundDriver:
         fenced = self.step in (RoundStep.CONFIRM, RoundStep.ADOPT)
         effects: list[Effect] = []
         for owner in self._owners(dropped) if fenced else ():
+            # Id 0, because no answer is awaited.
             message = self._round(0, RoundStep.ABANDON, owner, dropped)
             here = owner == self.state.node_id
             effects += self._serve(owner, message) if here else [Send(owner, message)]
@@ -136,6 +148,7 @@ class RoundDriver:
         return effects
 
     def _finish_step(self, last: bytes) -> list[Effect]:
+        """All who were asked have agreed, ``last`` as the last one. Begin the next step."""
         match self.step:
             case RoundStep.SETTLE if last != self.state.node_id:
                 # The driver settles last. If its own clock is wrong, the others refuse C, and it
@@ -156,6 +169,7 @@ class RoundDriver:
         return self._ask(RoundStep.SETTLE, [self.state.node_id])
 
     def _settled(self) -> list[Effect]:
+        """All members have settled. The driver confirms first, and continues in ``on_fenced``."""
         return self._ask(RoundStep.CONFIRM, [self.state.node_id])
 
     def _adopt(self) -> list[Effect]:
@@ -186,6 +200,7 @@ class RoundDriver:
     def _round(
         self, id: int, step: RoundStep, target: NodeId, partitions: set[int]
     ) -> Round | BusyRound:
+        """The message of a step for one member. Steps for owners name only its own partitions."""
         asked = sorted(partitions)
         if step not in (RoundStep.SETTLE, RoundStep.ADOPT):
             asked = [p for p in asked if target in self.state.ring.owners[p]]
@@ -195,6 +210,7 @@ class RoundDriver:
 
 
 def agreed(state: NodeState, peer: bytes, message: Agreed) -> Send | WriteBarrier:
-    """The answer to the driver. On the driver itself, a write barrier takes the place of a
-    message."""
+    """The answer to the driver ``peer``, which the collector attaches to a disk write, to be
+    released when that is durable. A member cannot send to itself, so the driver gets its own answer
+    as a ``WriteBarrier``, the local event that reports the end of a write."""
     return WriteBarrier(peer, message) if peer == state.node_id else Send(peer, message)

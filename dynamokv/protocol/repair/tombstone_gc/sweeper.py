@@ -1,13 +1,13 @@
-"""Tombstone sweeper: deletes the rows of a partition that are dead below its horizon.
+"""Tombstone sweeper: deletes the rows that tombstone collection has released.
 
-The partition's expiry index (``replica/expiry_index.py``) says where they are. The sweeper reads
-the rows that it lists one by one, and scans only the spans that the horizon has reached.
+A row is *dead* if all its versions were deleted or had expired before the partition's *horizon*:
+here, the time up to which all owners have agreed to drop such rows. The tombstone collector calls
+``begin`` when that time has risen, and ``step`` on its ticks.
 
-Rules:
-    - A row is read and deleted in the same step, so no write can come in between and be lost.
-    - A listed row stays listed until the store has deleted it. If the disk refuses to delete the
-      rows of a scan, their keys become a span again. So a later sweep tries again.
-    - A partition without a Merkle tree has no index, and is swept when its tree has been built.
+A partition's *expiry index* says where rows will die. It *lists* some by key, and knows others only
+by a *span*, a range of keys. A sweep first scans the spans that may have dead rows, and then reads
+the listed rows one by one. A row is read and deleted in the same step, so no write can come in
+between and be lost.
 """
 
 from __future__ import annotations
@@ -73,6 +73,7 @@ class TombstoneSweeper:
         while self._sweeps and left > 0:
             partition = next(iter(self._sweeps))
             try:
+                # Beginning with a partition costs as much as reading some rows.
                 left -= limits.TREE_BEGIN_ROWS + self._sweep(partition, left, effects)
             except StorageError:
                 self.state.health.on_failed_read([partition])
@@ -81,7 +82,8 @@ class TombstoneSweeper:
         return effects
 
     def on_refused(self, refused: SweepRefused) -> list[Effect]:
-        """The disk has refused to delete the dead rows that a scan found."""
+        """The disk has refused to delete the dead rows that a scan found. Their range becomes a
+        span again, due at once, so that a later sweep retries."""
         partition = partition_of(refused.first)
         if (index := self.state.trees.expiry_index(partition)) is not None:
             index.cover(KeySpan(0, *refused))
@@ -95,6 +97,7 @@ class TombstoneSweeper:
     def _sweep(self, partition: int, count: int, effects: list[Effect]) -> int:
         """Read up to ``count`` rows, and delete the dead ones. Returns how many were read."""
         index, horizon = self.state.trees.expiry_index(partition), self._horizon(partition)
+        # The index is built with the Merkle tree. The partition is swept when it has one again.
         if index is None:
             del self._sweeps[partition]
             return 0
@@ -109,6 +112,7 @@ class TombstoneSweeper:
             keys = index.dead(horizon)
         keys, self._sweeps[partition] = keys[:count], keys[count:]
         if dead := [key for key in keys if self._is_dead(index, key, horizon)]:
+            # A refusal needs no handling: a row stays listed until the store has deleted it.
             effects.append(self._delete(dead, None))
         if not self._sweeps[partition]:
             del self._sweeps[partition]
@@ -121,6 +125,7 @@ class TombstoneSweeper:
         dead, staged = [], self.state.reader.staged
         for key, record in page:
             at = collectable_at(record)
+            # A *staged* key has a write on its way to the disk, which the scan has not seen.
             if at is not None and at <= horizon and key not in staged:
                 dead.append(key)
             elif at is not None:
