@@ -12,8 +12,8 @@ Everything else is left to the *general path*, the operations of ``coordinator/`
   topology. The table of pending requests then calls its ``full()``, which returns the general
   operation at the same stage.
 
-Both paths give the same records and answers, and tests and simulations compare them. So that they
-cannot diverge, rules about owners, versions and load are called here, and defined elsewhere.
+Both paths give the same records and answers, and tests and simulations compare them. The rules
+about owners, versions and load are defined outside this package, and both paths call them.
 
 =====================  ===================================================================
 ``dispatch.py``        ``FastPath``: the tables of handlers, which are all the router sees

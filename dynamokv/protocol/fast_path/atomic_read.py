@@ -5,8 +5,13 @@ majority holds it, and has promised no later ballot than that of the value. So t
 another owner a Prepare with the ballot that it has promised itself, and a digest of its record. If
 the digest matches, ``finish`` replies. At any other answer, a general operation takes over.
 
-Any owner reads for its own application. A peer's request has come here because this member is the
-key's *coordinator*, the owner that proposes its writes, and is read under this member's own ballot.
+The read has one of two origins. A read of this process's application can be served by any owner,
+and sends a ``PrepareAll``, which only checks an existing promise. A peer's read (``origin.peer``)
+has come here because this member is the key's *coordinator*, the owner that proposes its writes. It
+sends a ``Prepare``, whose ballot has to be this member's own.
+
+A *read lease* lets a member serve reads from its own copy. So a value is returned only when no
+holder of such a lease has an older one.
 """
 
 from __future__ import annotations
@@ -46,13 +51,15 @@ class FastAtomicRead(FastRead):
             found = may_be_decided(state, key)
         except StorageError:
             return None
-        # A value of an earlier ballot must be proposed again, and a lock expires by its own rules.
+        # ``found`` is ``None`` if the value or the promise is of an outdated ballot. That needs a
+        # full round, as does a newer promise that is not yet on disk, or the expiry timer of a
+        # lock.
         if found is None or found[0] != state.acceptor.promised(partition) or is_lock_row(key):
             return None
         ballot, record, _ = self.found = found
         id = state.requests.last_id + 1  # the one that ``pending.enter`` gives it
         header = id, state.ring.version, self.request.budget_ms
-        # Each sends the message that its general operation would, so that this can take over.
+        # Send the same message as the general operation would, so that it can take over midway.
         if not self.origin.peer:
             self.prepare = _new(PrepareAll, (*header, [ballot], [key], [digest(record)]))
         elif ballot == state.proposer.ballot(partition) and _is_newest(state, key, record):
@@ -62,7 +69,7 @@ class FastAtomicRead(FastRead):
 
         asked = state.read_order(others, id, self.began)
         if not state.leases.granted:
-            # One peer makes the majority. Only holders of read leases would all have to confirm.
+            # One peer completes the majority. All are asked only if there are read leases.
             del asked[1:]
         hedge_at = self.began + state.load.hedging.delay
         if state.round_trips.distances:
@@ -74,13 +81,14 @@ class FastAtomicRead(FastRead):
         return self.sent
 
     def finish(self, state: NodeState) -> list[Effect] | None:
-        """Reply with the confirmed value, once no cache under a read lease has an older one."""
+        """Reply with the value. ``FastQuorums`` calls this when a peer's digest has matched."""
         _, record, register = self.found
         outcome = read(register, state.clock.wall_ms())
         if outcome is None or self.epoch != state.ring.epoch:
             return None  # the value has expired, which takes a write, or the topology has changed
         if self.origin.peer and not _is_newest(state, self.keys[0], record):
             return None
+        # The fields are: keys, records, confirmed, awaited, is_read, is_new.
         held = _new(AcknowledgedRecords, (self.keys, [record], self.yes, self.asked, True, False))
         return acknowledge(state, self, _new(AtomicDone, (self.origin.id, *outcome)), held)
 

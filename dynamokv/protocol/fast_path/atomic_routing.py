@@ -5,7 +5,9 @@ writes go to the first owner, the *coordinator*, so that proposers do not compet
 *submits* a write there, and counts the acceptors' answers itself, which saves half a round trip. A
 member without a copy *forwards* its request, and waits for the coordinator's reply.
 
-A result of ``None`` leaves the request to the general path, before it has had any effect.
+The fast path takes only *usual* requests: first attempts, while the owners are healthy and have
+room. A result of ``None`` leaves the request to the general path, which handles every case, before
+it has had any effect.
 """
 
 from __future__ import annotations
@@ -30,7 +32,8 @@ _new: Final = tuple.__new__  # makes a named tuple without the cost of its Pytho
 _ONE_ROUND_TRIP: Final = int(Feature.ONE_ROUND_TRIP)
 
 _OWN, _FORWARDED, _SUBMITTED = range(3)
-"""How a request has come. Only an own one is sent on, so that no request travels in circles."""
+"""The source of a request: this process's application, or a peer that has forwarded or submitted
+it. Only the first kind is sent on, so that no request travels in circles."""
 
 
 class AtomicRouting:
@@ -52,6 +55,8 @@ class AtomicRouting:
             is_read = request.action == READ
             size = MESSAGE_BYTES + len(names[0]) + len(request.content)
         elif len(names) > 1 and request.calls[0][0] != READ and not any(map(is_lock_row, keys)):
+            # The first byte of an encoded call is its action. A read later in the batch is noticed
+            # when the calls are applied.
             is_read, size = False, message_bytes(request)
         else:
             return None  # a batch is usual only if it has several writes, and none of a lock
@@ -60,6 +65,7 @@ class AtomicRouting:
             return None
         others = self._healthy_others[owners]  # empty unless this is an owner, and all are healthy
 
+        # An own request goes to the coordinator, unless it is a read and this member has a copy.
         if source == _OWN and not (is_read and state.node_id in owners):
             first = state.ring.owners[partition_of(keys[0])][0]
             if first != state.node_id:
@@ -70,6 +76,7 @@ class AtomicRouting:
                 submission = submitted.FastSubmission(state, origin, request, keys, owners, size)
                 return submission.start(pending, first)
 
+        # From here on, this member serves the request: it reads, or it is the coordinator.
         if not others or state.health.why_not(eligibility.PROPOSE, map(partition_of, keys)):
             return None  # an owner is unwell, or this member's copy may lack a decided value
         updater = self._general.updater
@@ -89,6 +96,7 @@ class AtomicRouting:
         if state.load.queue_delay.late_since is not None:
             return general.begin(origin, request)  # messages queue up: it may have to shed load
         if state.round_trips.distances and passes_on(state, peer, request.names[0]):
+            # The peer has chosen this member as its nearest owner, and the coordinator is far away.
             return general.begin(origin, request, self.submit_for)
         if not general.is_new((peer, request.id, request.version)):
             return []  # a duplicate
@@ -114,7 +122,8 @@ class AtomicRouting:
         return not state.load.credit.is_silent(first, state.clock.monotonic())
 
     def _support_submit(self, others: Owners) -> bool:
-        """Whether the releases of these one or two members know submitted writes."""
+        """Whether submitted writes are enabled, and these one or two members run a release that
+        understands them."""
         lowest = min(map(self._state.features.levels.get, others, (0, 0)))  # 0 if unknown
         return lowest >= _ONE_ROUND_TRIP and self._state.settings.one_round_trip
 
@@ -129,7 +138,9 @@ class AtomicRouting:
         )
         self._pending.track(operation, now, size)
         state.load.retries.earn()  # each request pays for a fraction of a retry
+        # Flow control counts the message as in flight until it is answered.
         state.load.credit.take_from((first,), id, (size, now, operation.deadline), fetches=False)
+        # The same request, with this member's id for it and its topology version.
         send: Effect = _new(Send, (first, _new(type(request), (id, ring.version, *request[2:]))))
         operation.sent = [send]  # for retransmission
         return [send]

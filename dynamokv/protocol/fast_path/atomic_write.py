@@ -4,9 +4,10 @@ An atomic key is a register that its owners (replicas) decide by Paxos, and its 
 owner that proposes. As in Multi-Paxos, a coordinator whose ballot a majority has promised knows the
 latest value. So it computes the next one, logs it, and sends the Accept at once.
 
-Either it counts the answers itself (``FastAtomicWrite``), or they go to the owner that has
-submitted the write (``coordinate_for``). A result of ``None`` leaves the write to the general path,
-which runs both phases, before it has had any effect.
+Usually the coordinator counts the answers itself (``FastAtomicWrite``). But another owner may
+*submit* its application's write: then all answers go straight to that owner, which saves half a
+round trip (``coordinate_for``). A result of ``None`` leaves the write to the general path, which
+runs both phases, before it has had any effect.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class FastAtomicWrite(FastWrite):
         state, request = pending.state, self.request
         if (proposed := updater.apply_without_prepare(self.keys, calls_of(request))) is None:
             return None
-        ballots, keys, made, self.outcomes = proposed
+        ballots, keys, made, self.outcomes = proposed  # ``made``: the new record of each key
         id = pending.enter(self, others, sum(map(len, keys + made), MESSAGE_BYTES))
         header, cached = (id, state.ring.version, request.budget_ms), keys
         if type(request) is m.AtomicRequest:
@@ -60,7 +61,8 @@ class FastAtomicWrite(FastWrite):
             self.reply = m.AtomicBatchDone(self.origin.id, encoded)
         self.updater, self.coordinator = updater, state.node_id
         self.asked, self.yes = self.owners, []
-        # The reply waits until no cache under a read lease has older records than these.
+        # The reply waits until no holder of a read lease, which serves reads from its own copy, has
+        # older records. The fields are: keys, records, confirmed, awaited, is_read, is_new.
         written = cached, made, self.yes, self.owners, False, True
         self.written = _new(e.AcknowledgedRecords, written)
         self.sent = replicate(state, id, zip(keys, made, strict=True), self.accept, others)
@@ -92,12 +94,14 @@ def coordinate_for(
     rows = state.reader.stage(zip(keys, made, strict=True))
     stored = _new(e.Send, (submitter, _new(m.Replicated, (id,))))
     not_stored = _new(e.Send, (submitter, _new(m.Failed, (id, *_NOT_STORED))))
-    # A ``Write`` names rows, what follows its success, and what follows its failure. Both this
-    # member and the submitter must learn of a failure, so an empty one shares the commit.
+    # The fields of a ``Write`` are: rows, what follows success, what follows failure, and whether
+    # to force an fsync. A failure has to reach both this member and the submitter, but a ``Write``
+    # names only one. So a second one without rows joins the same commit, and fails with it.
     effects: list[e.Effect] = [
         _new(e.Write, (rows, stored, _WRITE_FAILED, False)),
         _new(e.Write, (e.NO_ROWS, None, not_stored, False)),
-        *replicate(state, id, None, accept, others),
+        *replicate(state, id, None, accept, others),  # without rows, this only sends
     ]
-    # ``stored`` waits for any holders of read leases that the submitter does not know of.
+    # The submitter waits for the holders of read leases that it knows of. If this member knows of
+    # others, ``delayed`` holds ``stored`` back until they cannot serve an older value.
     return delayed(state, submitter, accept, effects)

@@ -1,7 +1,9 @@
 """The entrance to the fast path: its handlers, by type of request and of message.
 
-The router tries these first while this member is healthy. A handler returns the effects to carry
-out, or ``None`` to leave its event to the general path, which can handle every case.
+The fast path serves the common requests of a healthy ring with less CPU time. The router, which
+receives all of a member's events, tries these handlers first while this member is healthy. A
+handler returns the effects to carry out, or ``None`` to leave its event to the general path, which
+can handle every case.
 """
 
 from __future__ import annotations
@@ -24,10 +26,10 @@ from dynamokv.wire.messages.submissions import Submit
 _new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
 FastStart: TypeAlias = Callable[[Origin, Any], "list[Effect] | None"]
-"""Takes a request, after its origin: the peer or the local call that gets the reply."""
+"""Called with (origin, request). The origin is the peer or the local call that gets the reply."""
 
 FastHandler: TypeAlias = Callable[[bytes, Any], "list[Effect] | None"]
-"""Takes a message, after its sender."""
+"""Called with (sender, message)."""
 
 _ANSWERS: Final = m.DigestMatch, m.Siblings, Promise, Nack, m.AtomicDone, m.AtomicBatchDone
 
@@ -38,10 +40,12 @@ class FastPath:
     Attributes:
         requests: handlers of the requests of this process's application.
         messages: handlers of what clients and other members send.
-        on_stored: counts that an owner, such as this member, has a write on its disk.
-        on_proposal: notes the Paxos Accept for a write that this member gave to its coordinator.
+        on_stored: called when an owner (a replica), such as this member, has stored a write.
+        on_proposal: called when the Paxos Accept arrives for an atomic write that this member has
+            handed to the key's coordinator (its proposer), and whose answers it counts.
         submit_for: passes a client's atomic write on to its coordinator, which is far away.
-        healthy_others: a cache, to be cleared after any event that may change a peer's health.
+        healthy_others: a cache of the peers that the fast path can use. The router clears it after
+            any event that may change a peer's health.
     """
 
     def __init__(self, pending: PendingRequests[NodeState], general: AtomicCoordinator) -> None:

@@ -1,8 +1,9 @@
 """A get of ordinary keys on the fast path: a digest read with R = 2.
 
 This member reads its own records, and sends their digests to one other owner (replica). If that
-answers that they match, ``FastGet.finish`` replies. If they differ or the answer is late, the
-general ``GetOp`` takes over, which asks further owners, merges versions and repairs.
+answers that they match, ``FastQuorums`` calls ``FastGet.finish``, which replies. If they differ or
+the answer is late, the general ``GetOp`` takes over, which asks further owners, merges versions and
+repairs.
 """
 
 from __future__ import annotations
@@ -28,12 +29,14 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     if request.level not in LEVELS or state.peers.slow or state.peers.returned:
         return None
     keys, owners = state.ring.locate_all(names)  # no owners if they differ between the keys
+    # ``others`` is empty unless this member is one of two or three owners, all of them healthy.
     others, size = owners and quorums.healthy_others[owners], sum(map(len, names), MESSAGE_BYTES)
     if not (owners and others and quorums.pending.admits(size, reads=True)):
         return None
     get = FastGet(state, origin, request, keys, owners, size)
 
-    # Choose the peer: the quickest or nearest if they differ, and else each in turn.
+    # Choose the peer. If some members are slower or farther away than others, take the best one.
+    # Otherwise use round robin.
     load, now, rotation = state.load, get.began, state.requests.read_turn
     if load.answer_times.lags or state.ring.far or state.round_trips.distances:
         peer = state.read_order(others, rotation, now)[0]
@@ -51,8 +54,9 @@ def start(quorums: FastQuorums, origin: Origin, request: GetRequest) -> list[Eff
     get.yes = [state.node_id]  # the owners that agree so far
     get.turn = min(get.deadline, now + get.hedge_delay)  # when its timer fires
     state.requests.read_turn = rotation + 1
-    load.hedging.budget.earn()  # each read pays for a fraction of a hedged one
+    load.hedging.budget.earn()  # hedged requests are limited to a share of all reads
     id = quorums.pending.enter(get, (peer,), sum(map(len, keys), MESSAGE_BYTES))
+    # ``CALL`` marks it as an application's read, as opposed to a repair.
     fetch = _new(Fetch, (id, get.version, request.budget_ms, keys, [*map(digest, found)], CALL))
     get.sent = [_new(Send, (peer, fetch))]
     return get.sent
@@ -63,8 +67,8 @@ class FastGet(FastRead):
 
     Attributes:
         found: this member's records.
-        version: of the topology when they were read.
-        collections: how often the watermarks of tombstone collection had risen by then.
+        version: the version of the topology when they were read.
+        collections: the value then of a counter that rises when tombstone collection advances.
         hedge_delay: seconds after which a further owner is asked.
     """
 
@@ -80,12 +84,14 @@ class FastGet(FastRead):
             return None  # tombstones may have been collected since: the general path reads again
         found = self.found
         if self.origin.peer and len(found) > 1:
-            found = fitting(found)  # into one message; the remote caller asks again for the rest
+            # Send as many as fit into one message. The remote caller asks again for the rest.
+            found = fitting(found)
         if state.leases.leased:
             # Under a read lease, this member may serve the next reads of these records alone.
             state.leases.after_read(self.began, self.keys, found, self.yes)
-        # A seal is the checksum of a causal context, with which the caller can write back.
+        # A caller that means to write back asks for *seals*: checksums of the causal contexts.
         seals = seals_of(state, self.keys, found) if self.request.sealed else []
+        # The fields are: id, epoch, needed, replicas (those that agree), records, seals.
         done = _new(GetDone, (self.origin.id, self.epoch, MAJORITY, self.yes, found, seals))
         return [answer(self.origin, done)]
 

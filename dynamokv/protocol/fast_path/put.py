@@ -1,8 +1,9 @@
 """A put of ordinary keys on the fast path: a write without a causal context, with W = 2.
 
-This member makes versions that replace all that it holds, logs them, and sends them to the other
-owners (replicas). ``FastQuorums`` counts the confirmations, and sends the reply that is prepared
-here. If an owner fails, is late or reports siblings, the general ``PutOp`` takes over.
+For each key, this member makes a new version that supersedes all the versions that it holds. It
+writes the new records to its disk, and sends them to the other owners (replicas). ``FastQuorums``
+counts the confirmations, and sends the reply that is prepared here. If an owner fails, is late or
+reports siblings, the general ``PutOp`` takes over.
 """
 
 from __future__ import annotations
@@ -34,22 +35,30 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     if not state.health.writable or state.health.memory_full or not pending.admits(size):
         return None
     keys, owners = state.ring.locate_all(request.names)  # no owners if they differ between the keys
+    # ``others`` is empty unless this member is one of two or three owners, all of them healthy.
     if not (owners and (others := quorums.healthy_others[owners])):
         return None
 
     put = FastPut(state, origin, request, keys, owners, size)
+    # ``make_plain`` reads each key's stored record. It returns the record that replaces it, and the
+    # causal context for the caller.
     put.versions = make_plain(state, request, keys, request.values)
     records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
     id = pending.enter(put, others, sum(map(len, keys + records), MESSAGE_BYTES))
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.
     put.coordinator, put.asked, put.yes = state.node_id, owners, []
+    # The fields are: id, epoch, needed, replicas, sloppy, hinted, contexts, errors.
     put.reply = _new(PutDone, (origin.id, put.epoch, MAJORITY, put.yes, False, [], contexts, []))
+    # The reply waits until no holder of a read lease, which serves reads from its own copy, has
+    # older records. The fields are: keys, records, confirmed, awaited, is_read, is_new.
     put.written = _new(AcknowledgedRecords, (keys, records, put.yes, owners, False, True))
+    # ``CALL`` marks it as an application's write, as opposed to a repair.
     message = _new(Replicate, (id, state.ring.version, request.budget_ms, keys, records, CALL))
     put.sent = effects = replicate(state, id, zip(keys, records, strict=True), message, others)
 
-    # A member takes a new actor id in version vectors when it finds that it has lost data. Here,
-    # a record that the put replaces was damaged, so this copy must not count towards the quorum.
+    # ``make_plain`` may have found a stored record damaged. The sign of that is a new actor id
+    # (this member's name in version vectors), which a member takes when it has lost data. If its
+    # copy is then unfit for a quorum, ``PutOp`` takes over, and counts only the other owners.
     has_lost_data = state.dots.has_new_actor
     if has_lost_data and state.health.why_not(eligibility.COUNT, map(partition_of, keys)):
         cast(PutOp, pending.full_operation(id)).abstain(state)

@@ -35,8 +35,9 @@ OWNER_COUNTS: Final = (2, 3)
 
 
 class HealthyOthers(dict[Owners, Owners]):
-    """A cache from the owners of a key to those beside this member; to ``()`` if the fast path
-    cannot use them. The router clears it after any event that may change a peer's health."""
+    """A cache that maps the owners of a key to the same owners without this member, or to ``()`` if
+    the fast path cannot use them. The router clears it after any event that may change a peer's
+    health."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
@@ -49,7 +50,7 @@ class HealthyOthers(dict[Owners, Owners]):
             and len(owners) in OWNER_COUNTS
             and type(owners) is not JointOwners  # a moving partition needs two quorums
             and state.ring.abroad.isdisjoint(others)  # all are in this region
-            and not any(map(state.why_not, others))  # there is no reason to pass one over
+            and not any(map(state.why_not, others))  # none is down or out of credit
         )
         self[owners] = others if qualify else ()
         return self[owners]
@@ -79,7 +80,8 @@ class FastWrite(_Counted):
     Attributes:
         coordinator: the owner that makes the new records, which need not be this member.
         reply: what the caller gets at the quorum; ``None`` until the records are known here.
-        written: those records. The reply waits until no cache under a read lease has older ones.
+        written: those records. ``acknowledge`` holds the reply back until no holder of a read
+            lease, which serves reads from its own copy, has older ones.
     """
 
     coordinator: NodeId
@@ -88,7 +90,8 @@ class FastWrite(_Counted):
 
 
 class FastQuorums:
-    """Counts the answers to one member's fast requests, which wait in the table ``pending``."""
+    """Counts the answers to one member's fast requests, which wait in the table ``pending``. The
+    router calls ``on_stored`` and ``on_answer`` before it tries the general path."""
 
     def __init__(self, pending: PendingRequests[NodeState]) -> None:
         self.state, self.pending = pending.state, pending
@@ -102,6 +105,7 @@ class FastQuorums:
         if not isinstance(write, FastWrite) or not write.reply or owner not in write.asked:
             return self.on_answer(owner, stored)
         yes, is_own = write.yes, owner == state.node_id
+        # With this answer, at least two owners have the write, and the coordinator is one of them.
         has_quorum = bool(yes) and (owner == write.coordinator or write.coordinator in yes)
         if owner in yes or (has_quorum and not is_own and state.node_id not in yes):
             # A duplicate, or both peers were quicker than this member's disk. The general path
@@ -130,13 +134,14 @@ class FastQuorums:
                 return None
             self.pending.end(id, now)
         elif operation is not None:
-            # A light operation, such as a forwarded request, causes no background work. So it can
-            # have its answer without the router's checks for that.
+            # The answer is for a general operation. After such an answer, the router checks whether
+            # background work is due. A *light* operation, such as a forwarded request, never causes
+            # any, so it gets its answer directly.
             return self.pending.reply(id, peer, answer) if operation.is_light else None
         elif (id, peer) in state.calls.open:
-            return None  # a background task has asked
+            return None  # it answers a background request, such as one of repair
         else:
-            # The third owner answers after the quorum.
+            # The request has ended. Usually this is the third owner, answering after the quorum.
             state.counters["late_replies"] += 1
             if state.ring.abroad:  # writes to other regions are tracked until they are confirmed
                 state.unacknowledged.on_acknowledged(peer, id)

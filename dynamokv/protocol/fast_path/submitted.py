@@ -11,8 +11,9 @@ saves the way back through the coordinator::
                         <-------------------------------    Replicated
 
 The write is decided when the coordinator and one more owner have stored it. The reply then waits
-until no cache under this member's read leases has an older value. A coordinator that cannot propose
-at once runs both phases of Paxos, and replies itself.
+until no holder of a *read lease* from this member, which serves reads from its own copy, has an
+older value. A coordinator that cannot propose at once runs both phases of Paxos, and replies
+itself.
 
 The write starts as a ``FastSubmission``, which expects only the messages above. At any other event,
 a ``SubmittedWrite`` takes over.
@@ -40,8 +41,8 @@ from dynamokv.wire.stored.keys import is_lock_row
 _new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
 OWN_DISK_SECONDS: Final = 0.02
-"""How long a decided write waits for this member's disk, if this member holds read leases. Its next
-read of the key is local only if it has waited."""
+"""How long a decided write waits for this member's disk, if this member holds read leases. Once the
+write is stored here, the next read of the key needs no message."""
 
 LOST_SECONDS: Final = 1.0
 """A proposal that has not come this long after the third owner's answer is lost."""
@@ -74,8 +75,8 @@ class FastSubmission(FastWrite):
 def on_proposal(
     quorums: FastQuorums, proposal: SubmittedAccept, accept: Accept | AcceptAll
 ) -> None:
-    """The coordinator has proposed a write that this member has submitted, so all owners will
-    answer. ``accept`` is the plain Accept for which the proposal stands."""
+    """Prepare to count the owners' answers. The router calls this when the ``SubmittedAccept`` for
+    a write of this member arrives. ``accept`` is the same proposal as an ordinary Accept."""
     state, write = quorums.state, quorums.pending.operations.get(proposal.id)
     if (
         type(write) is FastSubmission
@@ -87,6 +88,7 @@ def on_proposal(
         write.sent = _await_owners(state, write, accept, others)
         write.reply = answer_to(write.origin.id, write.request, proposal)
         cached = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
+        # The fields are: keys, records, confirmed, awaited, is_read, is_new.
         written = cached, proposal.records, write.yes, write.owners, False, True
         write.written = _new(AcknowledgedRecords, written)
     elif type(write := quorums.pending.full_operation(proposal.id)) is SubmittedWrite:
@@ -103,8 +105,9 @@ def _await_owners(
     flow-control credit from ``others``, and return the messages, for retransmission."""
     size = sum(map(len, accept.records), MESSAGE_BYTES)
     sent_at = (write.began + state.clock.monotonic()) / 2  # an estimate
-    # Without a deadline, a proposal that the coordinator's link has lost does not make the third
-    # owner pass for silent, and any later answer returns its credit.
+    # ``-inf`` stands for no deadline. The proposal may be lost between the coordinator and the
+    # third owner, which must not count as unresponsive for that. Any later answer from that owner
+    # returns the credit.
     state.load.credit.take_from(others, write.id, (size, sent_at, -inf), fetches=False)
     sent: list[Effect] = []
     for owner in (write.coordinator, *others):
@@ -115,9 +118,10 @@ def _await_owners(
 class SubmittedWrite(ForwardOp):
     """A submitted write that handles every event.
 
-    Until there is a sign of a proposal, it is a forwarded request like any other: ``asked`` has the
-    owner whose reply is awaited, and ``untried`` those to try next. Afterwards, a failure goes back
-    to the caller as ``REPEAT``. That is safe, because a key remembers the tokens of recent calls.
+    Until the proposal or an owner's answer to it arrives, it is a forwarded request like any other:
+    ``asked`` has the owner whose reply is awaited, and ``untried`` those to try next. Afterwards, a
+    failure goes back to the caller as ``REPEAT``, which makes it retry. That is safe, because a key
+    remembers the unique ids (*tokens*) of its recent writes, and applies none twice.
 
     Attributes:
         yes, no: the owners that have stored the proposal, and those that will not.
@@ -164,7 +168,8 @@ class SubmittedWrite(ForwardOp):
                 self.asked = []
             return self._settle(state)
         if type(message) is Nack:
-            # The repetition lets the coordinator find the higher ballot.
+            # Only this member gets the Nack. The coordinator learns of the higher ballot when the
+            # caller retries.
             return self._repeat("another coordinator took over the keys")
         return super().on_reply(state, peer, message)
 
@@ -183,7 +188,8 @@ class SubmittedWrite(ForwardOp):
         if self.yes and self.proposal is None:
             return self._repeat(_LOST)
         if self.proposal:
-            # A slow disk is no reason to repeat it: many later writes could crowd out its token.
+            # Wait until the deadline for slow disks. A retry could end as uncertain, because later
+            # writes may have pushed its token out of the key's list.
             self.turn = self.deadline
         return super().on_timer(state, now)
 
@@ -196,6 +202,7 @@ class SubmittedWrite(ForwardOp):
         yes, me = self.yes, state.node_id
         if self.coordinator not in yes:
             if yes and self.proposal is None:
+                # The third owner's answer has overtaken the proposal. Wait a while for that.
                 self.turn = min(self.turn, state.clock.monotonic() + LOST_SECONDS)
             return []
         if self.proposal is None:

@@ -15,8 +15,8 @@ was chosen, and no value of a lower ballot is chosen afterwards.
 Three things differ from the paper:
     - A ballot covers a whole partition, and lasts for many writes, as in Multi-Paxos. A proposer
       skips the Prepare if it knows that it has the latest value, so a write takes one round trip.
-    - A ballot begins with the version of its partition, which rises when the owners change. So
-      what the next owners choose is above all unchosen values that were copied to them.
+    - A ballot begins with the version of its partition, which rises when the owners change. So a
+      value that the new owners choose outranks any unchosen value that they have inherited.
     - Anti-entropy and moves copy records as for other keys, whatever is promised. That restores an
       owner that missed a value. A copy is no vote: only the answers to an Accept count.
 

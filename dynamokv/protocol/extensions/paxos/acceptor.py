@@ -1,7 +1,8 @@
 """The Paxos acceptor of atomic keys: the ballots that this member has promised.
 
-A promise covers all keys of a partition, and is stored in one row. Accepted values are not kept
-here: they are ordinary records, which ``acceptor_requests.py`` reads and writes.
+An atomic key is a register that its *owners* (replicas) decide by Paxos. A promise covers all keys
+of a partition, and is stored in one row. Accepted values are not kept here: they are ordinary
+records, which ``acceptor_requests.py`` reads and writes.
 
 A ballot is (version of the partition, counter, proposer), encoded so that ballots compare as bytes.
 The version rises when the owners of the partition change.
@@ -38,7 +39,8 @@ class Acceptor:
         self.refused_counter = 0
 
     def load(self, unused_counter: int, *, is_intact: bool) -> None:
-        """Read the promises of earlier runs. ``is_intact``: the store has lost nothing since."""
+        """At startup, read the stored promises. ``is_intact`` says that the store has lost nothing.
+        If it may have, this calls ``on_data_loss(unused_counter)``."""
         rows = self._reader.scan(BALLOTS, END_OF_BALLOTS)
         try:
             for key, ballot in rows:
@@ -50,8 +52,8 @@ class Acceptor:
             self.on_data_loss(unused_counter)
 
     def on_data_loss(self, unused_counter: int) -> None:
-        """Refuse all ballots so far. ``unused_counter`` is above the counter of each: callers take
-        it from the hybrid clock."""
+        """Refuse every ballot that may have been used so far. ``unused_counter`` has to be above
+        all their counters. Callers pass a timestamp of the hybrid logical clock."""
         self.refused_counter = max(self.refused_counter, unused_counter)
 
     def promised(self, partition: int) -> bytes:
@@ -70,7 +72,8 @@ class Acceptor:
 
     def promise_all(self, ballots: Iterable[tuple[int, bytes]]) -> list[Effect]:
         """Promise and store the ballots of several partitions, except those that are too low.
-        Nobody gets an answer: read leases, which need this, ask later what is durable."""
+        Unlike a Prepare, this sends no answer. Its caller, the read-lease mechanism, looks at
+        ``durable`` later."""
         new = {it: ballot for it, ballot in ballots if ballot >= self.promised(it)}
         rows = [row for it, ballot in new.items() for row in self.promise(it, ballot)]
         return [Write(self._reader.stage(rows), PromisesStored(new))] if rows else []
@@ -81,6 +84,6 @@ class Acceptor:
         return []
 
     def rows(self) -> list[Row]:
-        """The rows of all partitions. They include ``refused_counter``, so a later run that trusts
-        its disk refuses all that this run refuses."""
+        """The promise of each partition, as rows for the caller to store. They reflect
+        ``refused_counter``, so those ballots stay refused after a clean restart."""
         return [(ballot_row(it), self.promised(it) or None) for it in range(len(self._ring.owners))]

@@ -37,12 +37,13 @@ def awaits_repair(state: NodeState, key: bytes, use: eligibility.Use = eligibili
     """Whether this member's copy of a key may lack data, and is unfit for this use. If the copy is
     damaged, this also starts its repair.
 
-    Such an owner reports nothing until all others have restored it. The first of them may bring an
-    older value, and the two would be a majority without the chosen one.
+    Such an owner answers no Prepare until it has been repaired from *all* other owners. Suppose
+    that A and B hold the chosen value, and C an older one. If A loses its copy and is repaired only
+    from C, then A and C are a majority that hides the chosen value.
     """
     unfit = state.health.why_not(use, map(partition_of, (key,)))
-    # A partition without a Merkle tree is left to the tree builder, which finds any damage that
-    # remains: the repair may just have ended.
+    # A partition without a Merkle tree may just have been repaired, so it is not reported again.
+    # Rebuilding its tree reads all its records, and finds any damage that remains.
     if unfit is eligibility.DAMAGED and partition_of(key) in state.trees.by_partition:
         state.health.on_failed_read([partition_of(key)])
     return unfit is not None
@@ -80,7 +81,8 @@ def serve_prepare(state: NodeState, peer: bytes, message: Prepare) -> list[Effec
 def on_promise_stored(
     state: NodeState, event: PromiseStored, on_own: MessageHandler
 ) -> list[Effect]:
-    """Send the answer that has waited for the disk. ``on_own`` gets one to this member itself."""
+    """Send the answer to a Prepare, once its write has succeeded or failed. If this member is the
+    proposer itself, the answer is passed to ``on_own``."""
     state.acceptor.on_stored(event.ballots)
     if event.peer == state.node_id:
         return on_own(event.peer, event.answer)
@@ -127,9 +129,11 @@ def serve_accept(
         # The other owners may choose the value all the same. Anti-entropy then fetches it.
         catch_up_soon(state, message)
         return [Send(peer, Nack(id, promised))]
+    # Only ``_store`` enforces the memory limit, and starts the expiry timer of a lock.
     if state.health.memory_full or is_lock_row(keys[0]):
         return _store(timers, state, peer, message)
-    # The usual record replaces the stored one, which ``supersede`` does without a merge.
+    # ``supersede`` is a shortcut for a record that directly follows the stored one, and so needs no
+    # merge. It returns ``None`` for any other. ``CALL``: an application's write, not a repair.
     return supersede(state, peer, id, keys, proposed, CALL) or _store(timers, state, peer, message)
 
 
@@ -156,5 +160,5 @@ def _store(
             if is_lock_row(key) and (register := latest(record or records.ABSENT)) is not None:
                 timers.start(key, register, ttl_ms_of(register))
     else:
-        catch_up_soon(state, message)
+        catch_up_soon(state, message)  # nothing is stored, so anti-entropy has to fetch it
     return effects

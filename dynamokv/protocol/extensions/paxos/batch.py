@@ -10,7 +10,10 @@ The Prepare is skipped if all calls write keys whose latest values this member i
 
 After any failure, the sender retries each call as a single request. The outcome ``ALONE`` asks the
 same for one call. A call's unique token, stored with its key, keeps it from being applied twice.
-The base class sends the messages and counts the answers.
+
+A key's stored *record* holds its *register*: the value, the ballot that wrote it, and the recent
+tokens. The base class sends the messages and counts the answers in ``quorum``. It calls
+``_on_promised`` or ``_on_accepted`` when a phase has its majority.
 """
 
 from __future__ import annotations
@@ -40,8 +43,8 @@ class AtomicBatchOp(PaxosRound):
     """The round of one ``AtomicBatch``.
 
     Attributes:
-        keys, calls, outcomes: of each call. A key may occur several times.
-        ballots: by key.
+        keys, calls, outcomes: parallel lists, with one entry for each call. A key may repeat.
+        ballots: by key, this member's ballot for its partition.
         records, registers: by key, what this member had stored at the start, and the same decoded.
         changed: by key, the records that are proposed.
     """
@@ -66,6 +69,8 @@ class AtomicBatchOp(PaxosRound):
         if self.epoch:  # it is started a second time, under a new topology
             return self._fail("the owners of the keys changed during the request")
         self.keys, owners = state.ring.locate_all(self.request.names)
+        # ``owners`` is ``None`` if they differ between the keys. ``why_not_here`` returns a reason
+        # if this member's copy may lack data.
         if owners is None or state.node_id not in owners or why_not_here(state, self.keys):
             return self._fail("the keys have other owners now")
         self.epoch, self.owners = state.ring.epoch, owners
@@ -100,7 +105,8 @@ class AtomicBatchOp(PaxosRound):
             return self._fail("the coordinator has no Paxos ballot for these keys yet")
         self._enter(state, RoundStage.PREPARING, self.owners)
         self.quorum.add(state.node_id)
-        # The answer to a read would wait for the holders of read leases anyway.
+        # Holders of read leases serve reads from their own copies, so they have to confirm a value
+        # before a caller sees it. Ask all owners at once in that case, and not only a majority.
         awaits_holders = bool(state.leases.granted) and not is_write(self.request)
         to_all = awaits_holders and self.quorum.result is not WON
         prepares = self._send_prepare(state, message, state.load.hedging.delay, to_all=to_all)
@@ -110,7 +116,8 @@ class AtomicBatchOp(PaxosRound):
         ahead: list[Effect] = []
         for key, call in zip(self.keys, self.calls, strict=True):
             if call.action != READ:
-                # In the background, so that later writes to the partition can skip this phase.
+                # This may start a background Prepare of the whole partition, after which later
+                # writes skip this phase.
                 ballot, record = self.ballots[key], self.records[key]
                 ahead += self._updater.prepare_ahead(key, ballot, record, self.quorum.yes)
         return self._decide(state, has_promises=True) + ahead
@@ -131,8 +138,8 @@ class AtomicBatchOp(PaxosRound):
             held = self.registers[key] if record == self.records[key] else latest(record)
             if held is not None and held.ballot > ballot:
                 return self._fail(_PREEMPTED)
-            # Only a single request can wait for all owners, check a possible duplicate with its
-            # sender, or report an error.
+            # Three kinds of call are left to a single request: a read that has to hear from all
+            # owners, a write that may be a delayed duplicate, and a call that ends in an error.
             needs_all = call.action == READ and reads_from_all(state, key, held, ballot)
             if self._updater.late_attempts.is_suspect(key, held, call, ballot) or needs_all:
                 self.outcomes.append(ALONE)
@@ -148,7 +155,8 @@ class AtomicBatchOp(PaxosRound):
                 # Without an Accept for this key, only a Prepare proves that its value is current.
                 return self._prepare(state)
             elif record != self.records[key]:
-                # It is newer than what the majority has confirmed, so it may not be chosen yet.
+                # The call has seen a newer record than the majority has confirmed. That record may
+                # not be chosen yet, so it is proposed before the caller learns of it.
                 self.changed[key] = record
             self.outcomes.append(atomic.encode_outcome(*outcome))
         return self._accept(state) if self.changed else self._on_accepted(state)
@@ -166,7 +174,8 @@ class AtomicBatchOp(PaxosRound):
     def _on_accepted(self, state: NodeState) -> list[Effect]:
         changed, calls = self.changed, zip(self.keys, self.outcomes, strict=True)
         shown = {key: changed.get(key) or self.records[key] for key, it in calls if it != ALONE}
-        # Whether the last phase was about all keys of the answer: an Accept has only changed ones.
+        # ``shown`` has the records on which the answer rests. The last phase has covered them all,
+        # unless it was an Accept that left out unchanged keys.
         is_covered = not changed or len(changed) == len(shown)
         done = atomic.AtomicBatchDone(self.origin.id, self.outcomes)
         return self._answer(state, done, shown, is_covered=is_covered)
@@ -176,7 +185,8 @@ class AtomicBatchOp(PaxosRound):
     def on_reply(self, state: NodeState, peer: bytes, message: Message) -> list[Effect]:
         """Count an owner's answer, this member's own among them."""
         if type(message) is Nack:
-            # A relay in another region passes an ``AcceptAll`` of one key on as an ``Accept``.
+            # An owner that relays an ``AcceptAll`` within its region turns it into an ``Accept`` if
+            # it has only one key. That is why a batch can get a Nack.
             return self.on_failure(state, peer, "has promised a higher ballot", untouched=True)
         self.quorum.add(NodeId(peer))
         return self._advance(state)
@@ -185,11 +195,12 @@ class AtomicBatchOp(PaxosRound):
         """An owner is late: ask the remaining ones. At the deadline, fail."""
         if now >= self.deadline:
             return self._fail("the owners did not answer before the timeout")
-        self.turn = self.deadline
+        self.turn = self.deadline  # when the timer fires next
         return self._send_spare()
 
     def _fail(self, reason: str = "no majority of the owners accepted the batch") -> list[Effect]:
-        """Have the sender retry each call alone. ``REPEAT`` says that it may have been applied."""
+        """Have the sender retry each call alone. ``REPEAT`` says that the calls may have been
+        applied, and ``REGROUP`` that they were not."""
         self.done = True
         code = FailedCode.REPEAT if self.proposed else FailedCode.REGROUP
         failed = self.quorum.failed_as(self.origin.id, code, reason)

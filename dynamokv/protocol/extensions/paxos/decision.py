@@ -5,8 +5,9 @@ A request reads, writes (an empty content deletes), increments, or touches (sets
 
 Writes are idempotent. Each has a *token*, a unique id with the time at which it began, and a retry
 is marked by ``again``. The register keeps the tokens and results of its last writes, and in
-``crowded_ms`` the latest time of any token that it has dropped. Wrong clocks can so make the result
-of a retry unknown, but never apply it twice.
+``crowded_ms`` the latest time of any token that it has dropped. A retry that began after that time,
+and whose token is missing, has certainly not been applied. A wrong clock can make the result of a
+retry unknown, but never causes a write to be applied twice.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ REQUESTS_KEPT: Final = 64
 """Requests that a register remembers."""
 
 REFUSED: Final = -atomic.INTEGER_MAX - 1
-"""The number of a remembered request that did nothing. No increment results in it."""
+"""A number is stored with each token: the result of an increment, or this one if the condition of
+the request did not hold. No increment results in it."""
 
 KEPT_MS: Final = 60_000
 """How long a register remembers a request."""
@@ -34,11 +36,12 @@ _IDEMPOTENT: Final = (READ, TOUCH)
 
 _NOTHING: Final = Register(b"", 0, 0, 0, b"", b"")
 
-_new: Final = tuple.__new__
+_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
 
 class Outcome(NamedTuple):
-    """The fields of ``AtomicDone``, without the id."""
+    """What the caller is told. ``applied`` says that the write took place or, for a read or a
+    touch, that the key has a value. ``expires_ms`` is 0 for never."""
 
     applied: bool
     version: int
@@ -51,7 +54,7 @@ class Decision(NamedTuple):
 
     Attributes:
         outcome: what its caller is told, once it is decided.
-        register: what has to be written for that; None for what is there.
+        register: the new state, which has to be chosen first; ``None`` if nothing changes.
     """
 
     outcome: Outcome
@@ -69,11 +72,11 @@ def read(found: Register | None, wall_ms: int) -> Outcome | None:
 
 
 def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms: int) -> Decision:
-    """The decision about a request.
+    """Apply a request to a register. Returns the caller's result and the new register.
 
     Args:
         found: what the key holds; None if it was never written.
-        version: of the register, if the request changes it.
+        version: the version that the key gets if the request changes its value.
 
     Raises:
         ValueError: the request does not fit the value. The text says why.
@@ -93,16 +96,20 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
     expires_ms = wall_ms + request.ttl_ms if request.ttl_ms else 0
     if action in _IDEMPOTENT:
         if action == TOUCH and held.content:
-            # A large value is stored in parts, which this key (their head) lists. The caller has to
-            # extend those first, and shows by the expected version that it has.
+            # A large value is split over several keys, and this one (the *head*) lists the parts.
+            # The caller has to touch the parts first, so that they do not expire before the head.
+            # It shows that it has done so by naming the head's version.
             if held.content.startswith(HEAD_KINDS) and not _fits(request, held):
                 return Decision(_shown(held, applied=False))
             held = rewritten = held._replace(expires_ms=expires_ms)
         return _new(Decision, (_shown(held, applied=bool(held.content)), rewritten))
+    # What remains is a write or an increment. ``requests_with`` adds its token to the register's
+    # list (``applied``), and drops the tokens from before ``oldest`` or beyond ``REQUESTS_KEPT``.
     content, number, oldest = request.content, 0, time_at(wall_ms - KEPT_MS)
     if not _fits(request, held):
         if request.again:
-            # Remember the refusal. The first attempt may still arrive, and fit by then.
+            # Remember the refusal. The first attempt may still arrive, and its condition may hold
+            # by then.
             crowded_ms, applied = held.requests_with(
                 request.token, version, REFUSED, oldest, REQUESTS_KEPT
             )
@@ -128,7 +135,8 @@ def decide(found: Register | None, request: AtomicRequest, version: int, wall_ms
 def may_be_forgotten(
     register: Register, request: AtomicRequest, until_ms: int, wall_ms: int
 ) -> bool:
-    """Whether a write began by ``until_ms``, and may have been applied and then dropped."""
+    """Whether a write that began by ``until_ms`` may have been applied, although the register does
+    not have its token. False for a write that began later."""
     return (
         request.action not in _IDEMPOTENT
         and _began_ms(request, wall_ms) <= min(until_ms, register.crowded_ms)

@@ -1,8 +1,11 @@
-"""Starts the general operation for a request for atomic keys, or sends the request on.
+"""Starts the Paxos round that serves a request for atomic keys, or forwards the request.
 
 An atomic key is a register that its owners (replicas) decide by Paxos. Any owner can read it for
 its own application. Other requests go to the *coordinator*, the first owner that is up, so that
 proposers do not compete.
+
+The router calls ``AtomicCoordinator.begin`` for each request that the fast path has not taken. A
+request's ``origin`` says who gets the reply: a peer, or this process's application (``LOCAL``).
 """
 
 from __future__ import annotations
@@ -30,10 +33,10 @@ from dynamokv.wire.schema import Trait, having
 _Submit = Callable[[Origin, Any], "list[Effect] | None"]
 
 REQUESTS: Final = having(Trait.ATOMIC)
-"""What applications ask for."""
+"""The types of message with which applications read and write atomic keys."""
 
 SEEN_MAX: Final = 4096
-"""Requests of others that a coordinator recognises if they arrive twice."""
+"""How many of its peers' latest requests a coordinator remembers at least, to drop duplicates."""
 
 
 def _leads(state: NodeState, name: bytes) -> bool:
@@ -44,8 +47,9 @@ def _leads(state: NodeState, name: bytes) -> bool:
 
 
 def passes_on(state: NodeState, sender: bytes, name: bytes) -> bool:
-    """Whether this node serves a peer's request as one of its own. A peer without a copy sends
-    it to its nearest owner if the coordinator is far away."""
+    """Whether this node treats a peer's request like one of its own application, and does not
+    coordinate it. A peer that is no owner sends its request to the nearest owner if the coordinator
+    is far away. ``distances`` lists only the members that are far away."""
     _, owners = state.ring.locate(name)
     is_far = state.proposer.coordinator_of(name) in state.round_trips.distances
     return is_far and state.node_id in owners and sender not in replicas_of(owners)
@@ -56,14 +60,15 @@ class AtomicCoordinator:
 
     def __init__(self, pending: PendingRequests[NodeState], updater: RegisterUpdater) -> None:
         self._state, self._pending, self.updater = pending.state, pending, updater
-        # What a coordinator asks the owners, and how they serve it.
+        # The acceptor's handlers, by type of message. The router and the fast path call them.
         self.questions: dict[type[Any], Handler] = {
             Prepare: acceptor.serve_prepare,
             PrepareAll: acceptor.serve_prepare_all,
             Accept: partial(acceptor.serve_accept, updater.lock_timers),
             AcceptAll: partial(acceptor.serve_accept_all, updater.lock_timers),
         }
-        # By sender, id and version. When the first set is full, it takes the place of the second.
+        # The recent requests of peers, as (sender, id, topology version), in two generations. When
+        # the first set is full, it replaces the second.
         self._seen: tuple[set[tuple[bytes, int, int]], ...] = (set(), set())
 
     def begin(self, origin: Origin, request: Any, submit: _Submit | None = None) -> list[Effect]:
@@ -85,6 +90,7 @@ class AtomicCoordinator:
         if is_own and only_reads(request) and state.ring.owns(request.names[0]):
             kind = AtomicReadsOp
         else:
+            # A peer has chosen this node as the coordinator, so its request is not forwarded again.
             leads = not is_own or _leads(state, request.names[0])
             if (effects := admit(pending, origin, request, is_first=leads)) is not None:
                 return effects
@@ -102,8 +108,9 @@ class AtomicCoordinator:
         return submitted or pending.forward(origin, request)
 
     def is_new(self, request: tuple[bytes, int, int]) -> bool:
-        """Whether a request comes for the first time. If one that did nothing came again later, it
-        might do something, which its sender would never know."""
+        """Whether a request comes for the first time. Duplicates have to be dropped: a
+        compare-and-set that has failed could succeed the second time, after its sender was told
+        that it had failed."""
         last, before = self._seen
         if request in last or request in before:
             return False

@@ -28,11 +28,13 @@ TIMERS_MAX: Final = 65_536
 """Timers that a node keeps, at about 300 bytes each. A released lease needs none."""
 
 _UNTIMED_MS: Final = 1
-"""The value of the leases of earlier releases. Such a lease ends at its wall time."""
+"""Earlier releases store this value in place of the ``ttl``. Such a lease gets no timer, and ends
+at its stored wall time."""
 
 
 class _Timer(NamedTuple):
-    """Of one renewal, which ``version`` and ``expires_ms`` identify. ``deadline`` is monotonic."""
+    """The timer of one renewal of a lease. ``version`` and ``expires_ms`` are those of the
+    register, and identify the renewal. ``deadline`` is in monotonic seconds."""
 
     version: int
     expires_ms: int
@@ -56,20 +58,24 @@ def ttl_ms_of(register: Register) -> int:
 
 
 def kept_until_ms(register: Register, time: int, drift_max_ms: int) -> int:
-    """The earliest horizon at which a lease that is written at this hybrid time may be collected.
+    """The wall time until which garbage collection has to keep the record of a lease.
 
-    The *horizon* is the time up to which expired records are removed, which ends a lease too.
-    Every member has to agree to it, and does so only if it is at most ``drift_max_ms`` ahead of its
-    clock. So the ``ttl`` has passed here by then.
+    ``time`` is the hybrid-clock timestamp of the write. Removing the record would end the lease
+    too. Collection removes what has expired before a time to which all members agree, and each
+    agrees only to a time at most ``drift_max_ms`` ahead of its clock. Adding that margin ensures
+    that the ``ttl`` has passed on this node's clock by then.
     """
     return max(register.expires_ms, wall_ms_of(time) + ttl_ms_of(register)) + drift_max_ms
 
 
 class LockTimers:
-    """The timers of one node, by row, the least recently started first.
+    """The timers of one node, by key, the least recently started first.
+
+    Proposer and acceptors call ``start`` when they write a lease. The proposer calls ``localize``
+    before it applies a request to one.
 
     Args:
-        read: returns the record of a row.
+        read: returns the stored record of a key; ``None`` if there is none.
     """
 
     def __init__(
@@ -94,8 +100,8 @@ class LockTimers:
                 del timers[next(iter(timers))]
 
     def localize(self, key: bytes, register: Register, wall_ms: int, *, own: bool) -> Register:
-        """The lease with its expiry by this node's wall clock, which shows ``wall_ms``. ``own``: no
-        other node can have written it."""
+        """Return the register with ``expires_ms`` set to the present (``wall_ms``) plus what is
+        left on its timer. ``own`` says that no other node can have written it."""
         ttl_ms = ttl_ms_of(register)
         if not ttl_ms:
             return register
@@ -107,8 +113,8 @@ class LockTimers:
         return register._replace(expires_ms=wall_ms + max(0, left_ms))
 
     def _drop_collected(self, now: float) -> None:
-        """Drop old timers of leases that nobody released. One whose row is still there has to stay:
-        without it, the lease would seem to run again."""
+        """Drop the two oldest timers, if they have run out and their records have been collected.
+        While the record exists, its timer has to stay, or ``localize`` would start it anew."""
         for key, timer in list(islice(self._timers.items(), 2)):
             with suppress(StorageError):
                 if timer.deadline < now and self._read(key) is None:

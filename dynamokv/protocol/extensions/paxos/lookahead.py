@@ -1,5 +1,7 @@
-"""Lookahead: a coordinator whose majority is far away runs phase 1 of Paxos before a write needs
-it.
+"""Lookahead: runs phase 1 of Paxos before any write needs it, if the acceptors are far away.
+
+The *owners* (replicas) of a partition are the acceptors for its atomic keys. The first of them is
+the *coordinator*, which proposes. A ballot covers a whole partition.
 
 A Prepare costs a write one more round trip, and each partition needs one for each ballot. Between
 regions, the first thousand writes after a start or a move would take twice as long. So once a write
@@ -30,20 +32,21 @@ from dynamokv.wire.messages.atomic import Nack, Prepare
 from dynamokv.wire.stored.keys import partition_of
 
 PREPARES_MAX: Final = 128
-"""Prepares under way at once. They bypass flow control, and may have to wait at an owner for a
-topology, where they must leave room for requests (``limits.PARKED_MAX``)."""
+"""Prepares under way at once. They bypass flow control. An owner that lacks the sender's topology
+queues them, and that queue (``limits.PARKED_MAX``) must keep room for other requests."""
 
 
 class Lookahead:
-    """The Prepares that one member makes ahead."""
+    """One member's passes over its partitions. ``RegisterUpdater`` calls ``begin`` whenever the
+    Prepare of a write has needed a far owner."""
 
     def __init__(self, state: NodeState, partitions: PartitionPrepares) -> None:
         self._state, self._partitions = state, partitions
         # The undecided requests, by id. Each has a call to every owner that has yet to answer.
         self._open: dict[int, Quorum] = {}
         self._calls = RpcCaller(state.calls, self._on_outcome)
-        self._left: Iterator[int] = iter(())
-        # Of the last pass: the version of the topology, and when another pass may replace it.
+        self._left: Iterator[int] = iter(())  # the partitions that this pass has yet to visit
+        # The topology version under which the last pass began, and when another may replace it.
         self._version, self._retry_at = 0, -inf
 
     def begin(self) -> list[Effect]:
@@ -73,6 +76,8 @@ class Lookahead:
     def _prepare(self, key: bytes, ballot: bytes) -> list[Effect]:
         state = self._state
         quorum = quorum_of(state, Consistency.QUORUM, *state.ring.owner_sets([key]))
+        # ``[0]`` is the digest of an absent record. No owner has this key, so each one that
+        # promises answers ``DigestMatch``, the short form of a Promise.
         prepare = Prepare(state.new_id(), state.ring.version, BUDGET_MS, ballot, [key], [0])
         self._open[prepare.id] = quorum
         effects: list[Effect] = []
@@ -81,7 +86,9 @@ class Lookahead:
                 quorum.leave_out(owner, why_not)
             elif owner != state.node_id:
                 effects += self._calls.send((prepare.id, owner), owner, prepare)
-        # The own acceptor is called directly. It answers at once, or when its promise is durable.
+        # This member's acceptor is called directly, so the call is only registered, and its message
+        # is dropped. The acceptor answers at once with a ``Send``, or returns a ``Write``, after
+        # which its answer arrives through that call.
         self._calls.send((prepare.id, state.node_id), state.node_id, prepare)
         for effect in serve_prepare(state, state.node_id, prepare):
             effects += self._count(prepare, *effect) if type(effect) is Send else [effect]

@@ -10,8 +10,11 @@ nothing skips the Accept if the Prepare shows that the value is chosen.
 
 The *owners* of the key are the acceptors, this member among them. Each stores a *record*, which
 holds the *register*: the value, its ballot, and the ids (*tokens*) of the last requests. The base
-class sends the messages and counts the answers. A failure with ``REGROUP`` tells the sender to
-route the request again.
+class sends the messages, counts the answers in ``quorum``, and calls ``_on_promised`` or
+``_on_accepted`` at a majority. It sets ``proposed`` once an Accept has been sent.
+
+A failure with ``REGROUP`` tells the sender to route the request again. A *read lease* lets a member
+serve reads from its own copy, so ``_answer`` waits until no such copy is older than the answer.
 """
 
 from __future__ import annotations
@@ -59,6 +62,7 @@ def reads_from_all(state: NodeState, key: bytes, register: Register | None, ball
         return False
     if state.ring.clears or is_lock_row(key):
         return False  # a cleared cache or a lock's timer may have ended the stored value
+    # All owners have to be up, and to run a release with ``SUMMARIES``, a feature of read leases.
     owners, lacks = state.ring.owners[partition_of(key)], state.features.lacks
     return all(it in state.peers.up and not lacks(it, Feature.SUMMARIES) for it in owners)
 
@@ -79,6 +83,8 @@ class AtomicOp(PaxosRound):
     differing: tuple[bytes, ...] = ()
 
     def _restore(self, keys: list[bytes], sent: Prepare | Accept, own: Any) -> None:
+        """Continue a request of the fast path. After an Accept, ``own`` is a list with its outcome.
+        After a Prepare, it is this member's (ballot, record, register)."""
         self.key, self.partition, self.ballot = keys[0], partition_of(keys[0]), sent.ballot
         if isinstance(sent, Accept):
             self.record, self.outcome = sent.records[0], own[0]
@@ -94,7 +100,8 @@ class AtomicOp(PaxosRound):
             return self._end(FailedCode.REGROUP, "the key has other owners now")
         previous, self.ballot = self.ballot, state.proposer.ballot(self.partition)
         if self.proposed and previous == self.ballot:
-            # It counts as a retry. Under a new ballot, ``is_suspect`` guards it instead.
+            # The earlier proposal may have been applied, so mark the request as a retry. Under a
+            # new ballot, the check for late attempts in ``_decide`` covers that case.
             self.request = self.request._replace(again=True)
         if (record := self._read_own(state)) is None:
             return self._end(FailedCode.UNAVAILABLE, UNREADABLE)
@@ -151,12 +158,14 @@ class AtomicOp(PaxosRound):
             and not self.quorum.failed
         ):
             if len(self.quorum.yes) < len(self.quorum.owners):
-                return []
+                return []  # all agree so far: wait for the remaining owners
+            # All owners hold the value, so it needs no Accept, unless it has expired (``None``).
             if outcome := read(latest(record), state.clock.wall_ms()):
                 self.outcome = outcome
                 return self._on_accepted(state)
         ahead: list[Effect] = []
         if self.request.action != READ:
+            # This may start a background Prepare of the whole partition, for later writes.
             ahead = self._updater.prepare_ahead(self.key, self.ballot, record, self.quorum.yes)
         for other in filter(None, self.differing):
             record = records.join_records(record or None, other)
@@ -175,7 +184,9 @@ class AtomicOp(PaxosRound):
         if register is not None and register.ballot > ballot:
             return self._back_off(state, register.ballot)
         if (late := self._updater.late_attempts).is_suspect(key, register, request, ballot):
-            # A retry may have overtaken this request, and the register has dropped its token.
+            # This first attempt may have been overtaken by its own retry, whose token the register
+            # has dropped since. It is applied only if its sender resends it when asked, which shows
+            # that there was no retry.
             if self.proposed:
                 return self._end(FailedCode.INDETERMINATE, MAYBE_APPLIED)
             if not late.was_asked(request.token, ballot):
@@ -194,18 +205,21 @@ class AtomicOp(PaxosRound):
         if not has_promises:
             return self._prepare(state, record, RoundStage.PREPARING)
         done = AtomicDone(self.origin.id, *self.outcome)
+        # No Accept is needed if a majority has no value, or this very record. ``is_covered`` says
+        # that the owners that have promised are known to hold the record.
         if register is None or self._all_hold(record):
             return self._answer(state, done, {key: self.record}, is_covered=self._all_hold(record))
         if not register.content and has_ended(state.horizons, key, record) is KeptOut.OUTDATED:
-            # All owners had this delete. Those that have collected it would refuse an Accept.
+            # The key is deleted, and tombstone collection has passed the delete, so all owners have
+            # had it. Those that have removed the tombstone would refuse an Accept of it.
             return self._answer(state, done, {}, is_covered=False)
-        return self._accept(state, record)
+        return self._accept(state, record)  # the owners differ: have the value chosen first
 
     # --- phase 2 ----------------------------------------------------------------------------------
 
     def _accept(self, state: NodeState, record: bytes) -> list[Effect]:
         if self.ballot != state.proposer.ballot(self.partition):
-            # The ballot has ended since the Prepare, as by a promise to a rival.
+            # The ballot has ended since the Prepare, for example by a promise to a rival.
             return self._back_off(state, state.acceptor.promised(self.partition))
         self.record = record
         self._enter(state, RoundStage.ACCEPTING, state.ring.requested[self.partition])
@@ -235,7 +249,7 @@ class AtomicOp(PaxosRound):
         return self._advance(state)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
-        """Handle the timer, which fires at ``turn`` and at the deadline."""
+        """Handle the timer, which fires at the time in ``self.turn``, and at the deadline."""
         if now >= self.deadline:
             for owner in self.quorum.owners:
                 self.quorum.fail(owner, "no answer in time")
@@ -244,12 +258,13 @@ class AtomicOp(PaxosRound):
         if self.stage is RoundStage.BACKING_OFF:
             return self.start(state)
         if self.stage is RoundStage.AWAITING_ALL:
-            self.stage = RoundStage.PREPARING  # a majority has to do
+            self.stage = RoundStage.PREPARING  # stop waiting for all, and settle for a majority
             return self._advance(state)
         return self._send_spare()  # an owner is late, so ask the remaining ones
 
     def _back_off(self, state: NodeState, rival: bytes) -> list[Effect]:
-        """Yield to a higher ballot: leave the request to the coordinator, or begin again soon."""
+        """Yield to a higher ballot: begin again after a random pause if this member is still the
+        *coordinator*, the first owner that is up. Otherwise leave the request to that owner."""
         state.proposer.on_rival(self.partition, rival)
         state.counters["atomic_outbid"] += 1
         if state.proposer.coordinator(self.partition) != state.node_id:

@@ -2,14 +2,16 @@
 
 A proposer's own record of a key proves nothing, because it may have missed a write of an earlier
 ballot. An ordinary Prepare finds that out for one key. This module finds it out for all keys of a
-partition, in the background. It asks a majority of the owners that has promised the ballot::
+partition, in the background. It asks a majority of the *owners* (the replicas, which are the
+acceptors) that has promised the ballot::
 
     proposer                     each of these owners in turn
     Scan                   ->    list the partition's atomic keys and their versions, page by page
     PrepareAll, ballot B   ->    is B still the promise, and has nothing been lost?
 
 The proposer notes the keys of which an owner has a version that it lacks. Its copy of any other key
-is *complete*: a Prepare answered by this majority would have added nothing to it.
+is *complete*: a Prepare answered by this majority would have added nothing to it. So a write of
+such a key can safely skip its Prepare:
 
     - *Earlier ballots.* An owner lists its keys after its promise is durable, and so after all that
       it has accepted under lower ballots. A chosen value is on a majority, and so in one of the
@@ -22,8 +24,8 @@ is *complete*: a Prepare answered by this majority would have added nothing to i
     - *Moves.* A ballot belongs to one version of the partition. While that has old and new owners,
       the promises come from a majority of each.
 
-If it fails, writes go on with their own Prepares, and one of them begins it again. Members of all
-releases understand these messages.
+If the partition-wide Prepare fails, writes go on with their own Prepares, and one of them begins it
+again. Members of all releases understand these messages.
 """
 
 from __future__ import annotations
@@ -55,7 +57,8 @@ MISSED_MAX: Final = 256
 later one finds them repaired."""
 
 ROW_BYTES: Final = limits.BACKGROUND_ROW_BYTES // 2
-"""What a listed key costs of the background rate. Both sides read it, and neither writes."""
+"""The bytes charged for a listed key to the *background rate*, which limits background work. It is
+half the usual charge, because both sides only read the key."""
 
 BUDGET_MS: Final = round(RETRY_SECONDS * 1000)
 
@@ -133,12 +136,14 @@ class PartitionPrepares:
         return self._ask_for_pages()
 
     def _ask_for_pages(self) -> list[Effect]:
-        """Go on with as many partitions as the background rate allows. The next answer or Prepare
-        comes back for the others."""
+        """Go on with as many partitions as the background rate allows. There is no timer: the
+        others stay queued until the next answer, or the next call of ``begin``."""
         state, effects = self._state, list[Effect]()
         while self._queued and state.load.background_rate.take(state.clock.monotonic(), PAGE_BYTES):
             progress = self._queued.pop(next(iter(self._queued)))
             head = state.new_id(), state.ring.version, BUDGET_MS
+            # The fields are: own (list your own copies, and ask no quorum), the first key, the
+            # partition at which to stop, and the prefix of the names (any).
             scan = Scan(*head, True, progress.start, progress.partition + 1, b"")
             effects += self._ask(progress, scan)
         return effects
@@ -157,9 +162,10 @@ class PartitionPrepares:
     def _on_page(self, progress: _PrepareProgress, page: RpcResult) -> list[Effect]:
         """Compare a page with this node's records. After the last one, have the list confirmed."""
         state = self._state
+        # ``following`` is the key at which the next page begins.
         if type(page) is not Scanned or page.following <= progress.start:
             return []
-        # The page was paid for before its size was known.
+        # ``PAGE_BYTES`` were charged in advance. Correct that by the real size.
         cost = len(page.keys) * ROW_BYTES
         state.load.background_rate.spend(state.clock.monotonic(), cost - PAGE_BYTES)
         for key, record in zip(page.keys, page.records, strict=True):
@@ -171,12 +177,14 @@ class PartitionPrepares:
             self._queue(progress, page.following)
             return []
         head = state.new_id(), state.ring.version, BUDGET_MS
-        # An owner that has lost data may have listed too little, and refuses this. What it loses
-        # afterwards is in its list already.
+        # Ask whether the ballot is still promised. An owner that has lost data may have listed too
+        # little, and refuses. What it loses afterwards is in its list already. The message needs a
+        # key and its digest, so it names an unused key, with the digest of an absent record (0).
         unused = unused_key(progress.partition)
         return self._ask(progress, PrepareAll(*head, [progress.ballot], [unused], [0]))
 
     def _on_confirmation(self, progress: _PrepareProgress, message: RpcResult) -> list[Effect]:
+        # ``PrepareAll`` only checks an existing promise. Its "yes" is ``DigestMatch``.
         if type(message) is DigestMatch:
             del progress.owners[0]
             self._next_owner(progress)
@@ -195,7 +203,8 @@ class PartitionPrepares:
         """Whether this node durably holds all versions of a listed record, or their successors.
 
         Having the key is not enough: the own record may be a tombstone that is older than the
-        listed value. If it covers that value, its later collection means that the key has none.
+        listed value. A tombstone that is newer is safe even if it is collected later, because the
+        key then really has no value.
         """
         try:
             own = self._state.reader.visible(key)

@@ -6,7 +6,7 @@ can. While it does, it knows every value of that ballot, because it stores what 
 messages of each request are sent by a ``PaxosRound`` (``round.py``).
 
 A ballot is (version of the partition, counter, proposer), in 8 bytes each, and compares as bytes.
-The version rises when the owners of the partition, its replicas, change.
+The version rises when the partition's *owners* change: its replicas, which are the acceptors.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ class Proposer:
 
     def on_rival(self, partition: int, ballot: bytes) -> None:
         """Learn of another proposer's ballot, usually by a Nack. The next own one is above it."""
-        # Nobody is told of this promise, so it need not be stored.
+        # ``ballot()`` stays above what the local acceptor has promised. Nobody is told of this
+        # promise, so it need not be stored.
         self._acceptor.promise(partition, ballot)
 
     def retire_ballots(self) -> None:

@@ -1,14 +1,16 @@
-"""Linearizable reads of atomic keys at any owner (Paxos acceptor), without the coordinator or a
-write.
+"""Linearizable reads of atomic keys at any owner (a replica, and so a Paxos acceptor).
+
+Such a read writes nothing, and does not involve the *coordinator*, the owner that proposes.
 
 A value is chosen and current if a majority holds it, and has promised no higher ballot than the one
 that wrote it. No proposer of another ballot can then have chosen anything else, and the proposer of
 that ballot builds on all that it has proposed.
 
 So an owner reads its own durable copy, and has a majority confirm that they have the same promise
-and the same record. That is the Prepare phase of a batch, from which this operation inherits.
-A key that cannot be read this way gets the outcome ``ALONE``: its caller asks the coordinator for
-it. If no majority confirms, the same goes for all keys.
+and the same record. That is the Prepare phase of a batch, from which this operation inherits: the
+base class calls ``_read_own``, sends the question in ``_prepare``, and calls ``_on_promised`` once
+a majority has confirmed. A key that cannot be read this way gets the outcome ``ALONE``: its caller
+asks the coordinator for it. If no majority confirms, the same goes for all keys.
 """
 
 from __future__ import annotations
@@ -27,9 +29,13 @@ from dynamokv.wire.stored.registers import Register, latest
 
 
 def may_be_decided(state: NodeState, key: bytes) -> tuple[bytes, bytes, Register | None] | None:
-    """This member's durable promise for a key, its durable record, and the register in that.
-    ``None`` if a majority with the same would prove nothing, so that the coordinator has to
-    read."""
+    """Return this member's promised ballot for a key, its record, and the register (the value with
+    its ballot) in that record, all as they are on disk.
+
+    Returns ``None`` if the value is of another ballot than the promised one, or the promise was
+    made under other owners. A majority that agrees proves nothing then, and the coordinator has to
+    read.
+    """
     assert state.ring.topology is not None
     partition, record = partition_of(key), state.reader.visible(key) or records.ABSENT
     ballot, register = state.acceptor.durable.get(partition, b""), latest(record)
@@ -52,6 +58,7 @@ class AtomicReadsOp(AtomicBatchOp):
         for key in dict.fromkeys(self.keys):
             if found := may_be_decided(state, key):
                 self.ballots[key], self.records[key], self.registers[key] = found
+        # If no key can be read here, there is nothing to confirm, and all outcomes are ``ALONE``.
         return self._prepare(state) if self.records else self._on_promised(state)
 
     def _on_promised(self, state: NodeState) -> list[Effect]:
@@ -65,12 +72,14 @@ class AtomicReadsOp(AtomicBatchOp):
         if self.outcomes == [ALONE]:
             return self._fail("only the key's coordinator can serve this read")
         done = decode_outcome(self.origin.id, self.outcomes[0])
+        # ``is_covered``: the owners that have confirmed are known to hold these records.
         return self._answer(state, done, self.records, is_covered=True)
 
     def on_timer(self, state: NodeState, now: float) -> list[Effect]:
         """An owner is late: ask the remaining (``spare``) ones, or leave the read to the
         coordinator."""
-        # Owners that are only late get half of the time: the coordinator would wait for them too.
+        # Once all owners are asked, give up if one has failed. If they are only slow, wait for half
+        # of the request's time, because the coordinator would have to wait for them too.
         halfway = (self.began + self.deadline) / 2
         if not self.spare and (self.quorum.failed or now >= halfway):
             return self._fail("no majority of the owners confirmed the value before the timeout")

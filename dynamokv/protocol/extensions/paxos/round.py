@@ -7,7 +7,8 @@ propose, and makes the answer::
     start -> PREPARING -> _on_promised -> ACCEPTING -> _on_accepted -> answer
 
 Either phase may be skipped. A round does no I/O: it is told of each answer, failure and timer, and
-returns effects. Its timer fires at ``turn``, and for the last time at ``deadline``.
+returns effects. The table of pending requests makes these calls. It fires the round's timer at the
+time in ``turn``, and for the last time at ``deadline``.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class PaxosRound(QuorumOperation):
         proposed: an Accept was sent, so the request may take effect even if it fails.
     """
 
-    is_light = True  # its steps give background mechanisms no work
+    is_light = True  # the router need not check for background work after an answer to it
     stage = RoundStage.PREPARING
     proposed = False
 
@@ -68,6 +69,7 @@ class PaxosRound(QuorumOperation):
         """Continue a request that the fast path, which handles only a healthy ring, cannot finish.
 
         Args:
+            fast: the request. It has sent ``sent`` to ``fast.asked``, and ``fast.yes`` have agreed.
             quorum: the answers so far.
             sent: the Prepare of a read, or the Accept of a write.
             own: for a read, the local ballot, record and register; for a write, its outcomes.
@@ -119,6 +121,7 @@ class PaxosRound(QuorumOperation):
         ``seconds``, plus the time for their distance."""
         now = state.clock.monotonic()
         others = state.read_order(self.others, self.id, now)
+        # This member's own promise counts towards the majority, even if it is still to come.
         awaited = () if state.node_id in self.quorum.yes else (state.node_id,)
         needed = len(others) if to_all else self.quorum.missing(awaited, others)
         self.spare = [Send(owner, message) for owner in others[needed:]]
@@ -135,7 +138,8 @@ class PaxosRound(QuorumOperation):
             return self._fail()
         self.proposed = True
         if self.quorum.failed:
-            # Atomic keys have no hints. Anti-entropy has to bring these owners the value.
+            # Atomic keys use no hinted handoff. Note that anti-entropy has to bring these owners
+            # the value.
             state.hints.add_unhinted(self.quorum.failed, message.keys)
         rows = zip(message.keys, message.records, strict=True)
         return replicate(state, self.id, rows, message, self.others)
@@ -145,7 +149,8 @@ class PaxosRound(QuorumOperation):
     def on_failure(
         self, state: NodeState, peer: bytes, reason: str, *, untouched: bool
     ) -> list[Effect]:
-        """Count an owner that has refused, or will not answer."""
+        """Count an owner that has refused, or will not answer. ``untouched`` (it has certainly
+        stored nothing) is not needed here, because any sent Accept counts as possibly applied."""
         self.quorum.fail(NodeId(peer), reason)
         if peer == state.node_id:
             return self._fail(reason)
@@ -176,13 +181,15 @@ class PaxosRound(QuorumOperation):
         """
         self.done = True
         keys = [*filterfalse(is_lock_row, shown)]  # locks are never read under a read lease
+        # ``acknowledge`` does the waiting. It is told which owners are known to hold the records
+        # (``yes``), and whose answers in this phase would show that (``asked``).
         unasked = [*self.quorum.failed, *[prepare.peer for prepare in self.spare]]
         asked = [owner for owner in self.quorum.owners if owner not in unasked]
         yes, asked = (self.quorum.yes, asked) if is_covered else ([state.node_id], [])
-        # This member may keep the result of a read as its own leased copy. If it lacks the lease
-        # of some owner, a majority has to hold that result.
+        # ``reads`` lets this member serve the result again under its own read leases. If some owner
+        # has granted it no lease, that is safe only if a majority holds the result.
         reads = not is_write(self.request) and (is_covered or not state.leases.lacks_a_grantor)
         held = AcknowledgedRecords(
-            keys, [shown[it] for it in keys], yes, asked, reads, self.proposed
+            keys, [shown[it] for it in keys], yes, asked, is_read=reads, is_new=self.proposed
         )
         return acknowledge(state, self, done, held)

@@ -27,7 +27,7 @@ from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_lock_row, partition_of
 from dynamokv.wire.stored.registers import Register, latest
 
-_new: Final = tuple.__new__
+_new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
 
 
 class RegisterUpdater:
@@ -63,11 +63,14 @@ class RegisterUpdater:
             held = held and self._with_local_expiry(key, held, ballot, wall_ms)
         inherited = None
         if held is not None and held.ballot != ballot:
+            # The value is inherited from an earlier ballot. The hybrid logical clock observes the
+            # timestamps in its version vector, so that the new write comes after them.
             held = inherited = self._without_cleared_value(key, held, call)
             state.hybrid.observe(max(records.context_of(record).values()), wall_ms)
         elif call.action == READ and (found := read(held, wall_ms)):
             return found, b""
 
+        # The timestamp of the write, above the last one of this member (``actor``) in the record.
         time = state.hybrid.tick(wall_ms, records.time_of(record, actor) if record else 0)
         # Versions are the fencing tokens of locks, so they grow even if the clock is far behind.
         version = time if held is None or time > held.version else held.version + 1
@@ -80,14 +83,16 @@ class RegisterUpdater:
         if change.ballot != ballot:
             change = _new(Register, (ballot, *change[1:]))
 
-        # When the record may be collected; 0 for never. Without a value it is like a tombstone.
+        # When garbage collection may remove the record; 0 for never. A register without a value
+        # stands for a delete, so it counts as expired from the start.
         collect_ms = change.expires_ms if change.content else wall_ms
         if is_lock:
             self.lock_timers.start(key, change, change.expires_ms - wall_ms)
             if change.expires_ms:
                 collect_ms = lock_timers.kept_until_ms(change, time, state.hybrid.drift_max_ms)
         if collect_ms and version > time:
-            # It stays until the clocks have passed its version, so that later versions are higher.
+            # The version is ahead of the clock. Keep the record until the clocks have passed it, or
+            # a key that is created anew could get a lower version.
             collect_ms = max(collect_ms, wall_ms_of(version) + 1)
         proposal = records.encode_over(
             record, actor, time, change.encode(), tombstone=False, expires_ms=collect_ms
@@ -134,7 +139,8 @@ class RegisterUpdater:
         if not self._state.round_trips.distances.keys().isdisjoint(majority):
             # An owner is far away, so each Prepare is slow. Prepare the other partitions too.
             return self.partitions.begin(key, ballot, majority) + self._lookahead.begin()
-        # If keys are being created, each new one would need a Prepare.
+        # With near owners it pays only if keys are being created (this one has no ``record``),
+        # because each new key would need a Prepare of its own.
         return [] if record else self.partitions.begin(key, ballot, majority)
 
     def _with_local_expiry(
@@ -147,9 +153,11 @@ class RegisterUpdater:
         return self.lock_timers.localize(key, lock, now_ms, own=is_sole_writer)
 
     def _without_cleared_value(self, key: bytes, held: Register, call: AtomicRequest) -> Register:
-        """A register of an earlier ballot, emptied if its cache has been cleared since."""
+        """A register of an earlier ballot, without its value if the application has since cleared
+        the cache to which the key belongs."""
         state = self._state
         left = emptied(state.ring.clears, key, held, state.node_id, state.dots.actor)
+        # ``applied`` is the register's list of tokens, which clearing may have dropped as well.
         if held.outcome_of(call.token) and not left.applied:
             raise Uncertain  # the call's first attempt was cleared too, and may have been chosen
         return left
