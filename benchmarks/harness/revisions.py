@@ -23,6 +23,7 @@ NAMES_IN_0_4: Final = {
     "dynamokv.protocol.extensions.eviction": "dynamokv.protocol.eviction",
     "dynamokv.protocol.extensions.leases": "dynamokv.protocol.read_leases",
     "dynamokv.protocol.membership.failure_detector": "dynamokv.protocol.failure_detector",
+    "dynamokv.protocol.replica.trees": "dynamokv.protocol.stored.trees",
     "dynamokv.protocol.router import RequestRouter": (
         "dynamokv.protocol.node import MemberNode as RequestRouter"
     ),
@@ -32,6 +33,10 @@ NAMES_IN_0_4: Final = {
     "dynamokv.wire.stored": "dynamokv.wire",
     "state.peers.": "state.",
     "state.ring.": "state.",
+    "m.DigestMatch": "m.Same",
+    # The workload ``timeline`` names messages in strings.
+    '"Accept': '"Propose',
+    '"SubmittedAccept': '"Proposal',
 }
 """The internal names that workloads use, and what release 0.4 and earlier ones call them."""
 

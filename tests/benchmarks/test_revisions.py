@@ -101,3 +101,11 @@ def test_a_wrong_revision_is_refused_before_the_first_run(release, others, messa
     with pytest.raises(SystemExit, match="2"):
         main(["writes", *(f"--against={other}" for other in others)])
     assert message in capsys.readouterr().err.splitlines()[-1]
+
+
+def test_the_micro_benchmarks_find_their_names_in_0_4():
+    if not revisions.exists(RELEASE_0_4):
+        pytest.skip(f"the commit {RELEASE_0_4} is not in this checkout's history")
+    program = "from benchmarks.micro import test_frame, test_schema, test_step, test_trees"
+    with revisions.unpacked(RELEASE_0_4) as root:
+        subprocess.run([sys.executable, "-Ec", program], cwd=root, check=True)
