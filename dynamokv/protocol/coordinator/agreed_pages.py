@@ -6,6 +6,10 @@ acknowledged at a quorum before the comparison began. So one of them can list th
 
 A *fingerprint* is a keyed hash of a root. A backup stores it with the partition's rows, and the
 next backup skips the partition if its fingerprint is the same.
+
+The coordinator of a scan (``scan.py``) takes its ``roots_of`` the page's partitions, and asks the
+other owners through a ``Comparison``. It then calls ``read`` for the partitions before the first
+one that differs.
 """
 
 from __future__ import annotations
@@ -23,11 +27,13 @@ from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_range
 
 PAGES_AT_ONCE: Final = 4
-"""Size of such a page at the full background rate, in merged pages: some 4 ms of work."""
+"""A page from one replica is up to this many times as large as one that is merged from several:
+some 4 ms of work. It shrinks when background work is throttled."""
 
 
 def roots_of(state: NodeState, partitions: Iterable[int]) -> dict[int, bytes]:
-    """The roots of the first partitions, as far as this node counts for them and has a tree."""
+    """The local Merkle roots of these partitions, up to the first one of which this node is no
+    replica, or has no tree."""
     roots = {}
     for partition in partitions:
         root = state.trees.root(partition)
@@ -58,7 +64,8 @@ class Comparison:
 
     @property
     def end(self) -> int:
-        """The first partition that this node cannot show alone."""
+        """The first partition that this node cannot list alone: another owner's root differs, or
+        the local tree has been dropped since."""
         known = self._state.trees.by_partition
         others = (it for it in self._roots if it in self._differing or it not in known)
         return next(others, max(self._roots) + 1)
@@ -87,7 +94,8 @@ def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:
     """The fingerprints of the partitions that ``read`` has just shown, wholly or in part. They
     describe what was read, which may be newer than what was compared."""
     shown = [it for it in scan.partitions if partition_range(it)[0] < rows.following]
-    # The store may show a write under way before the tree does. A later backup would trust that.
+    # A write in progress may be in the rows before it is in the tree. The fingerprint would then
+    # not describe the rows, and a later backup could skip the partition wrongly.
     return [
         UNKNOWN if state.reader.is_changing(*partition_range(it)) else _fingerprint(state, root)
         for it, root in roots_of(state, shown).items()

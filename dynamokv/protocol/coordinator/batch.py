@@ -3,6 +3,9 @@ peer.
 
 Grouping is pure and runs in the caller's process, where the topology is known. Each group succeeds
 or fails on its own, and one invalid key fails alone.
+
+A *name* is a key with its bucket. Its *owners* are the N members that store it. A process that is
+not among them forwards its puts to the first owner.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ def first_owner(state: ProcessState, name: bytes) -> NodeId:
 def common_owners(state: ProcessState, name: bytes, *, writes: bool) -> object:
     """The grouping key that ``group`` uses: two names can share a request if it is equal for
     both. It is ``None`` if all names can."""
+    # This node owns every partition; or all partitions have the same owners, and this is a read.
     if state.ring.owns_all or (state.ring.shared_owners is not None and not writes):
         return None
     owners = state.ring.locate(name)[1]
@@ -44,7 +48,8 @@ def group(
         sizes: bytes that each name adds to the message (its value).
         writes: forwarded puts of one group also share their coordinator (``first_owner``).
     """
-    # Owners are compared as they are: those of a partition that moves differ from plain ones.
+    # The owners of a moving partition include its next owners, so its keys are grouped apart from
+    # those of a partition that has the same owners and stays.
     by_owners: defaultdict[object, list[int]] = defaultdict(list)
     if names and common_owners(state, names[0], writes=writes) is None:
         by_owners[None] += range(len(names))

@@ -23,7 +23,8 @@ _QUESTIONS = having(Trait.TAKES_CREDIT)
 def charge(
     state: ProcessState, operation: PendingOperation[Any], effects: list[Effect], now: float
 ) -> list[Effect]:
-    """Take credit for each message to a peer, and fail those for which there is none."""
+    """Take credit for the messages among the effects of an operation's step. Returns the effects to
+    carry out: a message without credit is replaced by the operation's reaction to its failure."""
     take, id, size, last = state.load.credit.take, operation.id, 0, None
     refused: list[Send] = []
     for effect in effects:

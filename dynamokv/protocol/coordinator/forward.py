@@ -6,7 +6,12 @@ own the key, if its disk refuses writes, or if it is full. It coordinates its re
 near owner can save them a long way.
 
 The owners are tried in turn, each once per topology, within one deadline. A read goes to the next
-owner after any failure. A put does so only if it certainly was not applied.
+owner after any failure. A put does so only if it certainly was not applied. A late read is
+*hedged*: it is sent to the next owner too, and the first answer counts.
+
+Other requests that come here are a ``Touch``, which extends an expiry, and those for *atomic* keys,
+which are decided by Paxos. The table of pending requests calls ``start`` and the ``on_`` methods;
+``turn`` is when it calls ``on_timer`` next.
 """
 
 from __future__ import annotations
@@ -35,15 +40,15 @@ from dynamokv.wire.schema import (
     is_write,
 )
 
-_new: Final = tuple.__new__
+_new: Final = tuple.__new__  # builds a named tuple faster than its constructor
 
 MILLISECOND: Final = 0.001
 """The unit of budgets on the wire. By rounding, an owner may see a budget as spent up to this much
 early."""
 
 STOPPED: Final = "the member has stopped before it answered"
-"""Why a member that closed in order has not answered. Its put may have waited for other owners,
-and a worker looks it up (``lost_write.py``)."""
+"""The reason given if a coordinator shuts down cleanly without answering. It may have applied the
+put. ``lost_write.py`` recognises this text, and reads the keys to find out."""
 
 _LOST: Final = "the connection to the coordinator was lost before it answered"
 
@@ -74,9 +79,11 @@ class ForwardOp(PendingOperation[ProcessState]):
         failures: for the error message, the owners that did not serve it, and why.
         short: owners that were passed over, because they have too many unanswered requests of this
             process: their flow-control *credit* is used up.
-        version: of the ring, when it chose the owners. One that has left since refuses it.
-        starts: one, and one more for each newer topology.
-        refusal: the answer if no owner serves it: the last refusal, at first this member's own.
+        version: the version of the ring under which it chose the owners. It is sent along, so that
+            a member that has lost the keys since then refuses the request.
+        starts: how often it has chosen owners: once, and again after each change of them.
+        refusal: the latest refusal, which is the reply if no owner serves the request. A member
+            that forwards a write because it is full passes in its own.
         has_lost_attempt: an owner may have carried it out, and its answer was lost or late.
     """
 
@@ -126,19 +133,21 @@ class ForwardOp(PendingOperation[ProcessState]):
         if state.peers.connecting and (until := self._link_due(state, owners)) > now:
             # Otherwise a client's first call after a change of the ring would fail.
             return self._hold(until)
-        # Puts leave their usual coordinator if owners lag or are far. A put then has to follow this
-        # process's unanswered puts of its keys. Elsewhere it could be applied first, and be lost.
+        # Keep this process's puts of one key in order. Usually they all go to the first owner. But
+        # if owners are slow or far, a put may be *rerouted* to another, where it could overtake an
+        # earlier put, and be overwritten by it. So a put goes to the coordinator of the unanswered
+        # puts ``ahead`` of it. Until ``rerouted_until``, a rerouted put may still be in flight.
         ahead, may_reroute = None, state.load.answer_times.lags or state.round_trips.distances
         if (may_reroute or now < requests.rerouted_until) and type(request) is m.PutRequest:
             ahead = self._coordinators_ahead(state, request, now)
             usual = first_owner(state, request.names[0])
             if (len(ahead) > 1 or None in ahead) and now + MILLISECOND < self.deadline:
-                # There is no single coordinator to follow yet.
+                # The earlier puts are at several coordinators, or not sent yet. Wait for them.
                 requests.rerouted_until = max(requests.rerouted_until, self.deadline)
                 return self._hold(now + MILLISECOND)
         self.stage, self.epoch, self.version = ASK, state.ring.epoch, state.ring.version
         self.starts += 1
-        state.load.retries.earn()
+        state.load.retries.earn()  # Each request adds to the budget for retries.
         if not owners:
             # The sender groups the names again: no owner has done anything yet.
             return self._end(FailedCode.REGROUP, "the keys have different owners now")
@@ -147,6 +156,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             return self._end(FailedCode.UNAVAILABLE, text)
         self.untried, hedge_after = route(state, request, owners, self.id, now)
         if not self.untried:
+            # The level is ``LOCAL_QUORUM``, and this region has no owner.
             text = no_copies_in(state.ring.topology, state.ring.region)
             return self._end(FailedCode.UNAVAILABLE, text)
         if ahead is not None:
@@ -164,7 +174,8 @@ class ForwardOp(PendingOperation[ProcessState]):
         return self._next(state, now)
 
     def _hold(self, until: float) -> list[Effect]:
-        # Epoch 0: it has started under no topology yet, so it can restart under this one.
+        """Send nothing yet. The timer calls ``start`` again at ``until``."""
+        # The table restarts a request only if its epoch differs from the ring's, as 0 always does.
         self.stage, self.turn, self.epoch = HOLD, until, 0
         return []
 
@@ -197,7 +208,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         if kind is m.AtomicDone:
             # Under a read lease, a member may cache what it has read.
             state.after_forward(self.began, self.request, message)
-        # Each of these messages begins with its id.
+        # Copy the answer, with the caller's request id as its first field.
         return [answer(self.origin, _new(kind, (self.origin.id, *message[1:])))]
 
     def _may_try_another(self, state: ProcessState, refusal: Failed) -> bool:
@@ -224,7 +235,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             # Its sender repeats the calls of the batch.
             return self._end(FailedCode.REPEAT, _LOST)
         if not untouched and type(self.request) is m.AtomicRequest:
-            # By its token, the next coordinator recognises it if it was applied.
+            # The request has a unique token, by which the next coordinator sees if it was applied.
             self.request = self.request._replace(again=True)
         return self._try_another(state, peer, reason)
 
@@ -235,7 +246,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             return self.start(state)
         if now < self.deadline:
             if type(self.request) not in HEDGED:
-                return []  # This is the timer of its wait for a link.
+                return []  # The timer is left over from the stage ``HOLD``.
             # A healthy coordinator would have hedged the read by now, so the coordinator itself is
             # what does not answer. A touch is hedged too, because it may be applied twice.
             self.turn = now + state.round_trips.forward_late
@@ -308,7 +319,7 @@ class ForwardOp(PendingOperation[ProcessState]):
                     # Members of earlier releases do not know the regional levels. Replace those for
                     # this attempt only: the next one may be in a ring with regions.
                     request = state.for_any_release(request)
-                # Each of these requests begins with these three.
+                # Copy the request, with new values for the three fields that all begin with.
                 fields = (self.id, self.version, budget_ms, *request[3:])
                 return [_new(Send, (owner, _new(type(request), fields)))]
         if self.asked:

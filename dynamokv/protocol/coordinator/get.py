@@ -7,7 +7,8 @@ unrelated, and then updates the replicas that answered with less (read repair).
 Unlike the paper, it asks only R owners at first, itself included. If an answer is late, it asks one
 more (a hedged request). It sends digests of its own copy, so the usual answer carries no data.
 
-The methods do no I/O. They return effects, which the runtime carries out.
+The table of pending requests calls ``start`` and the ``on_`` methods. They do no I/O, but return
+effects, which the runtime carries out. A *record* holds a key's versions and their version vector.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import seal_of
 
 RETRY_SECONDS: Final = 0.01
-"""How often a read looks whether the grace period is over."""
+"""How often a read checks whether the *grace period* is over: the short time after its start in
+which a node does not answer reads from its own copy alone."""
 
 
 class GetStage(Enum):
@@ -57,7 +59,7 @@ class GetOp(QuorumOperation):
         reads: the keys, and the records that each owner has answered with.
         waiting: owners that were asked and have not answered.
         spare: owners that may still be asked, the preferred ones first.
-        version: of the ring, when this attempt chose its owners.
+        version: the version of the ring under which this attempt chose its owners.
         turn: when the next hedge is due, in the clock's monotonic seconds.
         backoff: seconds between two hedges; it doubles each time.
         hedges: how many were sent.
@@ -81,7 +83,11 @@ class GetOp(QuorumOperation):
         raised: int,
         hedge_delay: float,
     ) -> GetOp:
-        """Continue a get of the fast path, which has ``found`` records here and sent digests."""
+        """Continue a get that began on the fast path, the cheaper code for a healthy ring.
+
+        It has read the local records ``found``, and sent their digests. ``raised`` counts the
+        advances of tombstone collection until then; after another, the local copy is read again.
+        """
         get = cls(fast.id, fast.origin, fast.request, fast.began)
         get.epoch, get.version, get.quorum = fast.epoch, version, quorum
         get.reads, get.waiting = ReadSet(fast.keys, quorum, is_split=False), [*fast.asked]
@@ -95,7 +101,7 @@ class GetOp(QuorumOperation):
     def start(self, state: NodeState) -> list[Effect]:
         """Begin the get. It is called again when the owners have changed."""
         if self.stage is REPAIR:
-            self.done = True  # The next read repairs.
+            self.done = True  # The client has its reply. Leave the repair to the next read.
             return []
         if self.epoch:
             self.id = state.new_id()  # Answers to the earlier attempt must not count.
@@ -158,7 +164,8 @@ class GetOp(QuorumOperation):
         self.waiting += asked
         budget_ms = max(1, round((self.deadline - state.clock.monotonic()) * 1000))
         digests = [*map(records.digest, self.reads.local or ())]
-        # Under the ring's present version, an owner that has left since would answer, and count.
+        # Send the version under which the owners were chosen. A member that has lost the key since
+        # then refuses it. With the current version, it would answer, and be counted.
         message = Fetch(self.id, self.version, budget_ms, self.reads.keys, digests)
         return [Send(owner, message) for owner in asked]
 
@@ -169,7 +176,8 @@ class GetOp(QuorumOperation):
         if (owner := NodeId(peer)) not in self.waiting:
             return []
         if self.version != state.ring.version and self.reads.must_reread(state):
-            # The partition may have moved, and this node may have deleted its copy.
+            # The local copy must be read again, because tombstone collection has advanced. But the
+            # partition may have moved, and this node may have deleted its copy. So start over.
             return self.start(state)
         if why_not := self.reads.add(state, owner, message):
             return self.on_failure(state, owner, why_not, untouched=False)

@@ -21,11 +21,12 @@ CHECK_SECONDS: Final = 0.005
 """Time between two checks whether the member is linked."""
 
 TOPOLOGY_SECONDS: Final = 0.1
-"""The wait for a newer topology, for which two members are asked, in case one is frozen."""
+"""How long to wait for a newer topology. Two members are asked for it, in case one hangs."""
 
 
 def inspect(pending: PendingRequests[Any], origin: Origin, request: Inspect) -> list[Effect]:
-    """Let the runtime answer, or ask the other member."""
+    """Forward the request, unless it names this member. Then the effect ``Observe`` tells the
+    runtime, which does the I/O around this core, to answer it."""
     state = pending.state
     if request.member == state.node_id:
         return [Observe(origin, request)]
@@ -34,7 +35,7 @@ def inspect(pending: PendingRequests[Any], origin: Origin, request: Inspect) -> 
 
 
 class InspectForward(ForwardOp):
-    """One forwarded ``Inspect``."""
+    """One forwarded ``Inspect``. Until it can be sent, the timer (``turn``) repeats ``start``."""
 
     request: Inspect
 
@@ -46,6 +47,7 @@ class InspectForward(ForwardOp):
             self.turn = now + TOPOLOGY_SECONDS
             question = state.features.topology_request
             return [Send(peer, question) for peer in sorted(state.peers.up - {state.node_id})[:2]]
+        # Until the member has announced its features, neither ``lacks`` nor ``supports`` is true.
         if state.features.lacks(member, Feature.INSPECTION):
             return self._fail("runs an earlier release", FailedCode.UNSUPPORTED)
         if member not in state.peers.up or not state.features.supports(member, Feature.INSPECTION):

@@ -41,9 +41,8 @@ _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedC
 
 
 def is_lost_put(request: Any, answer: m.Failed) -> bool:
-    """Whether a member's answer says that the coordinator of this put has stopped in order.
-    Such a put is looked up too. A coordinator that crashed may be away for long, so its put
-    fails."""
+    """Whether this failure says that the put's coordinator shut down cleanly before it answered.
+    Such a put is looked up too. After a crash it is not, since the coordinator may stay away."""
     return answer.detail == STOPPED and type(request) is m.PutRequest
 
 
@@ -55,13 +54,18 @@ class Next(Enum):
     PAUSE = auto()
     """Send it after a pause: a member that has just begun may not reach the others yet."""
     FINISH = auto()
-    """Repeat the names that were not found, if there are any."""
+    """The search is over. Repeat the put for the keys that are not in ``found``, if any."""
     GIVE_UP = auto()
     """The outcome is unknown."""
 
 
 class LostPutLookup:
-    """The search for one lost put.
+    """The search for one lost put. The worker sends ``question()``, passes the answer to
+    ``on_answer``, and repeats that until it is told to finish or to give up.
+
+    For a put that was applied, the steps are: read, barrier. For one that was not: read, barrier,
+    read again. A *name* is a key of the put, and ``at`` its position in the request. A *token* is
+    a context as the application holds it, with a checksum, the *seal*.
 
     Args:
         began, began_ms: the monotonic and the wall-clock time at which the put was made.
@@ -84,24 +88,30 @@ class LostPutLookup:
         self._state = state
         self._put = put
         self._began, self._began_ms = began, began_ms
-        # A member forwards the puts of keys that it does not own, to one with another clock.
+        # A member that does not own the keys forwards the put. Its dot then has the time of another
+        # host, whose clock may be behind.
         is_owner = member in state.ring.locate(put.names[0])[1]
         self._since_ms = began_ms - (0 if is_owner else limits.CLOCK_DRIFT_MAX_MS)
         self._earlier = _covered_by(earlier)
         self._begin(Consistency.ALL)
 
     def _begin(self, level: int) -> None:
+        """Start the search from the beginning, with reads and barriers at this consistency
+        level."""
         self.found: dict[int, bytes] = {}
         self._level = level
         self._is_barrier_due = self._has_barrier = False
-        self._repaired: set[bytes] = set()
-        self._read_names = 0  # An answer with large records has the first ones only.
+        self._repaired: set[bytes] = set()  # replicas that must acknowledge the next barrier
+        self._read_names = 0  # how many names are read so far; large records take several reads
 
     def question(self, left_ms: int) -> m.GetRequest | m.PutRequest:
-        """The read or the barrier that is due. It leaves time for the case that an owner hangs."""
+        """The next read or barrier. It gets half of the time left, so that another attempt is
+        possible if an owner hangs. Its first two fields, id and ring version, are set later."""
         level, budget_ms = self._level, (left_ms + 1) // 2
         if not self._is_barrier_due:
+            # sealed=True: the answer includes the seals.
             return m.GetRequest(0, 0, budget_ms, level, True, self._put.names[self._read_names :])
+        # sloppy=False, delete=True, ttl_ms=0, one name, its empty value, no contexts.
         return m.PutRequest(0, 0, budget_ms, level, False, True, 0, [self._barrier()], [b""], [])
 
     def on_answer(self, answer: Any) -> Next:
@@ -114,7 +124,7 @@ class LostPutLookup:
             return Next.FINISH if len(self.found) == len(self._put.names) else Next.ASK
         if type(answer) is m.Failed and answer.code not in _NOT_YET:
             return Next.GIVE_UP
-        # Without all owners, a majority can still show that the put was applied.
+        # Some owner has not answered. A majority can still show that the put was applied.
         level = Consistency.QUORUM if self._put.level == Consistency.ONE else self._put.level
         self._begin(level if level in MAJORITIES else Consistency.ALL)
         return Next.PAUSE
@@ -166,8 +176,8 @@ class LostPutLookup:
     def _may_be_applied(self, at: int, record: bytes) -> bool:
         """Whether the record knows a write that may be later than the beginning of the put."""
         token = self._token(at)
-        # A dot is earlier than the put if the put's context covers it, or that of a write which was
-        # acknowledged to this worker before. Only without a context does its time count too.
+        # A dot is earlier than the put if the put's context covers it, or a context that this
+        # worker had received before. If the put has no context, an old timestamp shows that too.
         earlier = join_contexts(self._earlier, _covered_by([token]))
         # The floor, which sums up the old entries of a context, is no write. If it hides the put,
         # then the write that raised it is later still.
@@ -181,7 +191,7 @@ class LostPutLookup:
         return wall_ms_of(time) >= self._since_ms
 
     def _is_alike(self, at: int, version: Version) -> bool:
-        """Whether the put makes such a version of this name."""
+        """Whether this version has the value and the expiry that the put would have given it."""
         put = self._put
         if (version.tombstone, version.value) != (put.delete, put.values[at]):
             return False
@@ -198,8 +208,8 @@ class LostPutLookup:
 
 
 def _covered_by(tokens: Iterable[bytes]) -> Context:
-    """Covers the writes that were made before these contexts were given out. The times of an actor
-    rise over all keys, so it holds for any key."""
+    """The join of the contexts in these tokens. Each dot that it covers was made before they were
+    given out. That holds for any key, because a writer's timestamps rise across all keys."""
     covered: Context = {}
     for token in tokens:
         own = own_dot(token)

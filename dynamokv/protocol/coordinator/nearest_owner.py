@@ -1,9 +1,10 @@
 """Routing of requests for atomic (Paxos) keys whose coordinator is in another region.
 
 The coordinator, Paxos's distinguished proposer, is the first of the key's owners that is up. A
-process without a copy sends its request to a near owner instead, which serves it as one of its own
-application. That takes one round trip between regions, in place of two. A read needs no
-coordinator, and for a write the near owner counts the acceptors' answers itself::
+process without a copy sends its request to a near owner instead, which treats it like a request
+of its own application. That takes one round trip between regions, where the way to the coordinator
+and its Accept round would take two. A read needs no coordinator, and for a write the near owner
+counts the acceptors' answers itself::
 
     client          near owner              coordinator             third owner
     request   ->    Submit            ->    decides
@@ -35,14 +36,16 @@ def atomic_route(state: ProcessState, name: bytes) -> list[NodeId]:
         return order
     seconds, supports = state.round_trips.seconds, state.features.supports
     up = [owner for owner in order if owner in state.peers.up]
-    # The request does not say why it has come: an owner passes it on if the coordinator is far from
-    # itself. The distances must leave no doubt about that, or the near owner would propose, and
-    # preempt the coordinator.
+    # ``seconds`` has this process's round-trip times, and ``up[0]`` is the coordinator. An owner
+    # passes a request on only if it finds the coordinator far from itself. Otherwise it proposes,
+    # and preempts the coordinator. So an owner counts as near only if it is clearly less than half
+    # as far from here as the coordinator: then the two must be far from each other.
     near = seconds.get(up[0], 0.0) / 2 - NEAR_SECONDS if up else 0.0
     # A member of an earlier release coordinates all that it gets.
     able = [it for it in up if seconds.get(it, inf) < near and supports(it, Feature.REGIONS)]
     if able:
-        # Of equally near owners the first, so that each serves its share of the keys.
+        # Move the nearest to the front. A tie goes to the first in the key's order of owners, so
+        # that each serves its share of the keys.
         ranks = state.round_trips.ranks(able, {})
         order.sort(key=min(able, key=ranks.__getitem__).__ne__)
     return order

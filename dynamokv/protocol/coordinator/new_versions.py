@@ -49,7 +49,7 @@ from dynamokv.wire.stored.context import (
 from dynamokv.wire.stored.keys import partition_of
 from dynamokv.wire.stored.record import ENTRY_COUNT, SHORT
 
-_new: Final = tuple.__new__
+_new: Final = tuple.__new__  # builds a named tuple faster than its constructor
 
 
 class NewVersion(NamedTuple):
@@ -77,13 +77,14 @@ def make(
     held = state.store.read_for_write(key)
     context_key = _context_key(state)
     if not held and token == READ_TOKEN + seal_of(b"", key, context_key):
+        # The key is absent here, and the token is that of an empty context.
         return _make_first(state, request, key, value, token)
     try:
         seen = open_token(token, key, context_key)
     except ValueError:
         state.counters["contexts_refused"] += 1
         return PutError.CONTEXT
-    own = own_dot(token)  # The token of a put's receipt also names the version of that put.
+    own = own_dot(token)  # A token that a put has returned also holds that put's dot.
     key_state = records.decode(held) if held else EMPTY
     claimed = join_contexts(seen, {own.actor: own.time}) if own else seen
     _check_amnesia(state, key, claimed, key_state.context)
@@ -97,7 +98,7 @@ def make(
     if is_too_large and siblings > max(1, len(key_state.versions)):
         state.counters["sibling_cap_refused"] += 1
         return PutError.SIBLINGS
-    if record[ENTRY_COUNT] > SHORT:
+    if record[ENTRY_COUNT] > SHORT:  # The version vector has many entries.
         record = with_floor(state, key, record)
     return NewVersion(record, token_after(token, version.dot, key, context_key))
 
@@ -137,21 +138,23 @@ def make_plain(
 
 
 def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
-    """A new record with a long context, shortened as far as the horizon of its partition allows.
+    """Shorten the long version vector of a new record, without losing causality.
 
-    The *horizon* is a time below which this node holds every write, and no more are made. So a
-    record that covers this node's copy of the key knows them all, and one entry, the *floor*,
-    replaces all older ones. Only new writes get a floor, so that owners with different horizons
-    still hold equal records.
+    A partition's *horizon* is a time below which this node holds every write, and no more are made.
+    So a record that covers this node's copy of the key covers all of the key's writes below it. One
+    entry, the *floor*, says that for all actors: with a horizon of 10, ``{a: 3, b: 7, c: 12}``
+    becomes ``{floor: 9, c: 12}``. Only new writes get a floor, so that owners with different
+    horizons still hold equal records.
     """
     partition, made = partition_of(key), records.decode(record)
-    state.horizons.want(partition, made.context)
+    state.horizons.want(partition, made.context)  # asks for a later horizon, for future writes
     horizon = state.horizons.collected.get(partition, 0)
     try:
         held = state.reader.newest(key)
     except StorageError:
         return record
-    # An atomic key was read before its Prepare, during which writes may arrive and horizons rise.
+    # Paxos calls this too, with a record that builds on a read from before its Prepare round.
+    # Writes may have arrived since, and a floor must not cover those.
     is_current = not held or dominates(made.context, records.context_of(held))
     # A member of an earlier release would keep the versions that only a floor covers.
     if not (state.ring.may_use(Feature.FLOORS) and horizon and is_current):
@@ -162,8 +165,9 @@ def with_floor(state: NodeState, key: bytes, record: bytes) -> bytes:
 def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -> NewVersion:
     """Reissue a write so that it also replaces the versions that other owners have ``shown``.
 
-    The version of ``made`` gets a later dot, over all that this node holds. A concurrent write may
-    have replaced that version locally in the meantime:
+    A put without a context needs this if its coordinator had missed earlier writes. ``made`` is
+    its first version, whose value gets a later dot, and replaces all that this node holds. But a
+    concurrent write may have replaced that first version locally in the meantime:
 
     - If the concurrent write also covers what was shown, its record is sent to the owners, and no
       version is made.
@@ -183,8 +187,7 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     if not replaced:
         record = records.encode(update(KeyState((), context), None, version))
         return NewVersion(record, sealed_context(record, key, _context_key(state)))
-    # No owner that showed this context had the concurrent write, because that write had replaced
-    # the version.
+    # Replace only the first version and what was shown, so that the concurrent write stays.
     seen = join_contexts(records.context_of(made.record), shown)
     after = records.encode(update(records.decode(held), seen, version))
     token = token_of(records.encode(KeyState((), seen)), bytes(SEAL_BYTES))

@@ -30,7 +30,8 @@ class PendingOperation(Coordinated, Generic[State]):
         origin: who waits for the reply: a peer, or the application in this process.
         turn: when ``on_timer`` is called next, if that is before the deadline.
         epoch: the version of the ring's topology under which it chose its owners; 0 before that.
-        is_light: its steps change nothing that background work depends on.
+        is_light: its steps never cause background work, such as repair. So the node may pass it an
+            answer without checking for such work afterwards.
         replied: the client has its answer; what is left runs in the background.
         done: nothing is left to do.
         has_failed: its answer is a ``Failed``, which another attempt might avoid.
@@ -69,7 +70,7 @@ class FastOperation(Coordinated):
     Further attributes mean what those of a ``PendingOperation`` do.
 
     Attributes:
-        size, reads: for admission control.
+        size, reads: the request's size in bytes, and whether it is a read; for admission control.
         asked, yes: the nodes that may answer, and those that have.
     """
 
@@ -95,4 +96,4 @@ class FastOperation(Coordinated):
 
     @abstractmethod
     def full(self, state: Any) -> PendingOperation[Any]:
-        """Convert it into the full operation, in its current state."""
+        """Return the ``PendingOperation`` that continues this request from its current state."""

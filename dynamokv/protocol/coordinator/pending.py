@@ -8,8 +8,10 @@ clients use the same table.
 A ``FastOperation`` is a cheaper form for a healthy ring, whose expected answers do not come here.
 Before any other event reaches it, the table converts it into the general, *full* operation.
 
-The application names its own requests by *tickets*. Each message to a peer takes flow-control
-*credit*, which its answer gives back. The ring's *epoch* rises with each change of its topology.
+A request's ``origin`` is who waits for its reply: a peer, or, if ``origin.peer`` is empty, the
+application in this process, which names its requests by *tickets*. An operation's ``turn`` is the
+time of its next timer. Each message to a peer takes flow-control *credit*, which its answer gives
+back. The ring's *epoch* rises with each change of its topology.
 """
 
 from __future__ import annotations
@@ -39,7 +41,8 @@ LIGHT_LOAD_REQUESTS: Final = 16
 """With fewer requests in flight, they are not what keeps a member busy."""
 
 SWEEP_SECONDS: Final = 2 * limits.UPKEEP_SECONDS
-"""How far a sweep looks ahead. A member ticks at each upkeep, so the next sweep comes in time."""
+"""Most fast operations get no timer. Instead, ``tick`` *sweeps* the table for those that are due
+within this time. A member ticks at least every ``UPKEEP_SECONDS``, so none is missed."""
 
 _NEVER: Final = (inf, 0)
 
@@ -52,9 +55,11 @@ class PendingRequests(Generic[State]):
     Attributes:
         operations: by request id, in the order in which they began.
         by_ticket: the request ids of the application's own requests.
-        timers: a heap of times and request ids, never empty. The first is of a pending request.
-        outdated: requests that a peer refused, and the epoch that this node has to know for a
-            restart.
+        timers: a heap of times and request ids, with ``_NEVER`` as a sentinel. The entry of a
+            request that has ended is removed when it reaches the top.
+        retries: the calls that have failed for lack of owners, and wait for another attempt.
+        outdated: the ids of requests that went to outdated owners, each with the epoch that this
+            node has to learn before it restarts the request.
     """
 
     def __init__(self, state: State) -> None:
@@ -78,7 +83,8 @@ class PendingRequests(Generic[State]):
     # --- Admission --------------------------------------------------------------------------------
 
     def pass_on(self, origin: Origin, request: Any, why: Refusal) -> list[Effect]:
-        """Refuse a write for lack of room. The application's own goes to the other owners."""
+        """Handle a write for which this node has no room. A peer's write is refused, and one of the
+        local application is forwarded to the other owners."""
         if type(request) is m.AtomicBatch:
             # The sender repeats the calls one by one, so that reads and deletes pass.
             failed = m.Failed.because(origin.id, m.FailedCode.REGROUP, why.text, no_room=True)
@@ -107,9 +113,9 @@ class PendingRequests(Generic[State]):
             self._shed(now)
             refusal = admission.refusal(size, reads=reads)
         if refusal and admission.fits_reserve(request, size):
-            refusal = None
+            refusal = None  # Requests at the level ``ONE`` may exceed the limits a little.
         if operation.origin.peer and state.load.queue_delay.is_behind(now) and _sheds_load(state):
-            refusal = BEHIND
+            refusal = BEHIND  # Incoming messages have been queueing for too long.
         if refusal:
             origin = operation.origin
             return [answer(origin, m.Failed.because(origin.id, *state.overloaded(refusal)))]
@@ -188,6 +194,7 @@ class PendingRequests(Generic[State]):
         self.state.load.credit.give_back(peer, id, now)
         self.state.unacknowledged.on_refused(peer, id)
         if reason == m.CLOSING and self.state.ring.is_member(peer):
+            # The peer is shutting down, perhaps to restart. Forwarded requests avoid it meanwhile.
             self.state.peers.stopping[NodeId(peer)] = now + limits.CLOSE_SECONDS_MAX
             self.state.peers.changed_at[NodeId(peer)] = now
         operation = self.full_operation(id)
@@ -279,11 +286,9 @@ class PendingRequests(Generic[State]):
     # --- Reads that other mechanisms wait for -----------------------------------------------------
 
     def give_up_reads(self) -> list[Effect]:
-        """End all reads as if their deadlines had passed.
-
-        A node that was replaced lacks the ring's secrets, and without them it cannot seal the
-        contexts of a reply.
-        """
+        """End all reads as if their deadlines had passed, because this node has ceased to be a
+        member. It lacks the ring's secret, which it needs for the checksums of a reply's
+        contexts."""
         effects: list[Effect] = []
         for operation in self._all():
             if type(operation.request) is m.GetRequest:
@@ -365,14 +370,15 @@ class PendingRequests(Generic[State]):
         it is answered."""
         if Send in map(type, effects):
             if self.state.ring.abroad:
-                # Before the charge, because an owner without credit lacks the write too.
+                # Writes to other regions count as replication lag. Note them before ``charge``
+                # drops those without credit, because their receivers lack the write too.
                 note_writes(self.state, effects, now)
             effects = charge(self.state, operation, effects, now)
             operation.sent = [*operation.sent, *effects] if operation.id == id else effects
             if self.state.ring.abroad:
                 effects = through_relays(self.state, effects, now)
         if operation.id != id:
-            # Answers to the old id now count as late.
+            # The operation has taken a new id for a new round. Answers to the old id count as late.
             self.operations[operation.id] = self.operations.pop(id)
             self.state.load.admission.rename(id, operation.id)
             if not operation.origin.peer:
@@ -427,7 +433,7 @@ class PendingRequests(Generic[State]):
 
 def _sheds_load(state: ProcessState) -> bool:
     """Whether a member with a long queue refuses the next request."""
-    # While the ring changes, the change has made that queue. Refusing a light load would not
-    # shorten it.
+    # If a member has just come or gone, that has probably caused the queue. Refusing requests would
+    # then not shorten it, unless there are many of them.
     is_changing = any(is_recent(state, at) for at in state.peers.changed_at.values())
     return not is_changing or state.load.admission.requests >= LIGHT_LOAD_REQUESTS

@@ -7,7 +7,12 @@ durable, and W owners have acknowledged. The request's consistency *level* says 
 A put that fails before anything was sent ends as ``UNAVAILABLE``. Afterwards it ends as
 ``INDETERMINATE``: some owner may hold it, and nothing is rolled back.
 
-The methods do no I/O. They return effects, which the runtime carries out.
+The table of pending requests calls ``start`` and the ``on_`` methods. They do no I/O, but return
+effects, which the runtime carries out. A *record* holds a key's versions and their version vector.
+
+Three rare events add a round: the owners change (``_restart``, then perhaps ``_invalidate``), an
+owner reports an earlier write that the coordinator had missed (``_reissue``), or too few owners are
+up for a moment (``_pause``).
 """
 
 from __future__ import annotations
@@ -72,7 +77,8 @@ class PutOp(QuorumOperation):
     def take_over(
         cls, state: NodeState, fast: FastOperation, quorum: Quorum, versions: list[NewVersion]
     ) -> PutOp:
-        """Continue a put of the fast path, which has sent these versions to all owners."""
+        """Continue a put that began on the fast path, the cheaper code for a healthy ring. It has
+        already sent these versions to all owners."""
         put = cls(fast.id, fast.origin, fast.request, fast.began)
         put.writes = WriteSet(fast.keys, versions, fast.request.contexts)
         put.epoch, put.owner_sets, put.quorum = fast.epoch, (fast.owners,), quorum
@@ -84,7 +90,7 @@ class PutOp(QuorumOperation):
     def start(self, state: NodeState) -> list[Effect]:
         """Begin the put. It is called again after a pause, and when the owners have changed."""
         if self.stage is not CREATE:
-            # The same records again: a second version of the same write could become its sibling.
+            # Send the same records again. A new version could become a sibling of the first one.
             return self._restart(state, self.writes.merge_locally(state, abstained=self.abstains))
         keys, owners = state.ring.locate_all(self.request.names)
         if owners is None:
@@ -118,6 +124,7 @@ class PutOp(QuorumOperation):
         if unreachable:
             self.fallbacks = self._find_fallbacks(state, key, unreachable)
             if self.fallbacks.stand_in(self.quorum):
+                # A sloppy quorum is possible. Until this timer fires, a strict one is preferred.
                 self.turn = min(self.deadline, prefer_owners_until(state, level, peers))
         return peers
 
@@ -129,7 +136,8 @@ class PutOp(QuorumOperation):
         # Keys with different owners have no common preference list.
         owner_of = fallback_replicas(state, key, unreachable) if len(owner_sets) == 1 else {}
         is_sloppy = request.sloppy and request.level != Consistency.ALL
-        # Only owners can invalidate cached copies.
+        # If the key has moved away from this node, those who acknowledge must also invalidate
+        # cached copies of it. Fallback replicas cannot do that.
         needs_owners = visibility.must_invalidate(state.ring, request.level, owner_sets)
         return Fallbacks(unreachable, owner_of, count=is_sloppy and not needs_owners)
 
@@ -140,7 +148,7 @@ class PutOp(QuorumOperation):
         """Write ``rows`` locally, and send the records to these owners, all in one step."""
         self.stage, writes, fallbacks = REPLICATE, self.writes, self.fallbacks
         self._check_local_replica(state)
-        head = self._head(state)
+        head = self._head(state)  # request id, ring version, time left
         purpose = visibility.purpose_of(state.ring, self.request.level, self.owner_sets)
         message = m.Replicate(*head, writes.keys, writes.records, purpose)
         sends: list[Effect] = []
@@ -158,7 +166,7 @@ class PutOp(QuorumOperation):
         unfit = state.health.why_not(eligibility.COUNT, map(partition_of, self.writes.keys))
         self.stored, self.abstains = state.node_id not in self.quorum.owners, False
         if unfit is eligibility.UNPREPARED:
-            # It is a new owner, and has not begun to copy the partition.
+            # This node is a new owner that has not begun to copy the partition, so stores nothing.
             self.stored = True
             self.quorum.leave_out(state.node_id, NotAsked.DOWN)
         elif unfit is eligibility.IN_DOUBT:
@@ -179,7 +187,8 @@ class PutOp(QuorumOperation):
             if self.abstains:
                 return self._advance(state)
         elif replica in self.fallbacks.unreachable:
-            # It was not asked. It has restarted at another member's address, and got its message.
+            # This owner was not asked. It has restarted at another member's address, and has
+            # answered a message that was meant for that member.
             return []
         elif type(message) is m.Failed:
             return self.on_failure(state, peer, message.detail, untouched=False)
@@ -237,6 +246,7 @@ class PutOp(QuorumOperation):
         if self.writes.missed and not quorum.sloppy:
             return self._reissue(state)
         if self.after_quorum is INVALIDATE and len(quorum.yes) < len(quorum.owners):
+            # If all owners had stored the write, none could serve an older copy.
             return self._invalidate(state)
         return self._reply(state)
 

@@ -44,7 +44,7 @@ class Quorum:
     """The answers of ``owners``, of which ``needed`` must be positive.
 
     Args:
-        further: other groups that have to reach their own numbers as well.
+        further: other groups that need a quorum too, each as a pair ``(owners, needed)``.
 
     Attributes:
         groups: all groups, if there are several. ``owners`` are then the members of any of them.
@@ -101,7 +101,9 @@ class Quorum:
         self.fail(owner, why_not.value)
 
     def count_again(self, coordinator: NodeId) -> list[NodeId]:
-        """Begin a second round among the other owners that have acknowledged, and return them."""
+        """Start a new count, in which the other owners that have acknowledged must answer once
+        more. Returns them. A put uses this for its second round, in which they invalidate cached
+        copies."""
         for owner in self.owners:
             self.fail(owner, "it has not acknowledged the write")
         asked = [owner for owner in self.yes if owner != coordinator]
@@ -131,8 +133,8 @@ class Quorum:
         return 2 * self.needed > len(self.groups[0][0] if self.groups else self.owners)
 
     def missing(self, asked: Sequence[NodeId], others: Sequence[NodeId]) -> int:
-        """How many of the other owners have to be asked, in their order, if those that were asked
-        already answer."""
+        """How many of ``others``, taken in their order, must be asked to complete the quorum,
+        assuming that they and all of ``asked`` will answer."""
         if not self.groups:
             return self.needed - len(self.yes) - len(asked)
         expected = [*self.yes, *asked]
@@ -156,6 +158,7 @@ class Quorum:
         )
 
     def _awaits_owners(self) -> bool:
+        """Whether the quorum is only sloppy so far, and a strict one is still worth waiting for."""
         absent = [*self.failed, *self.unreachable]
         return self.sloppy and self.prefer_owners and self.can_spare(absent)
 
@@ -192,14 +195,18 @@ class Quorum:
         if self.short:
             return state.overloaded(state.load.credit.refusal(self.short))
         if not all(owners for owners, _ in self.groups or [(self.owners, 0)]):
+            # A group is empty: the level is ``LOCAL_QUORUM``, and this region has no owner.
             return FailedCode.UNAVAILABLE, no_copies_in(state.ring.topology, state.ring.region)
         asked = len(self.owners) - len(self.failed)
         text = f"only {asked} of {len(self.owners)} owners can answer"
-        abroad = state.ring.abroad.intersection(self.owners)
+        abroad = state.ring.abroad.intersection(self.owners)  # the owners in other regions
         if abroad and state.peers.up.isdisjoint(abroad):
-            # The other regions are cut off. The owners here may be as many as the error says are
-            # needed, so it has to say what else the level asks for.
+            # The other regions are cut off. The owners here may seem enough by their number, so the
+            # error says what the level needs elsewhere. ``shares`` has, for each group that lies
+            # wholly in other regions, the fraction of its owners that must answer.
             if shares := [n / len(it) for it, n in self.groups if n and abroad.issuperset(it)]:
+                # More than half means ``EACH_QUORUM``. Otherwise the level is exactly half of all
+                # owners, and needs one in the ring's first region, which breaks such ties.
                 is_each = max(shares) > 0.5
                 what = "a majority in each region" if is_each else "one in the first region"
                 text += f", but the level needs {what}"
@@ -229,10 +236,12 @@ def quorum_of(
     groups: list[Group] = []
     for owners in owner_sets:
         if state.ring.regional or type(owners) is JointOwners:
+            # The ring has regions, or the partition is moving: there may be several groups.
             groups += state.needs(level, owners)
         else:
             groups.append((owners, replicas_needed(level, len(owners))))
     if state.ring.regional and not is_read:
+        # A group that needs no answer makes all replicas receivers of the write.
         groups += [(replicas_of(owners), 0) for owners in owner_sets]
     return Quorum(*groups[0], groups[1:])
 

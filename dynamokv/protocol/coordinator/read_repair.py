@@ -22,7 +22,10 @@ def repair(
     joined: Sequence[bytes],
     answers: Mapping[NodeId, Sequence[bytes]],
 ) -> list[Effect]:
-    """Write and send ``joined`` to wherever ``answers`` shows another record.
+    """Update each owner whose answer differs from the merge of all answers.
+
+    ``joined`` has the merged record (the versions and their version vector) of each key, and
+    ``answers`` has each owner's records in the same order.
 
     A repair that exceeds the rate limit of background work is skipped: the next read repairs.
     """
@@ -40,7 +43,7 @@ def repair(
             effects += _repair_here(state, stale)
         else:
             keys, whole_records = [key for key, _ in stale], [whole for _, whole in stale]
-            # Request id 0: no answer is expected.
+            # The request id and the time budget are 0, because no answer is expected.
             message = Replicate(0, state.ring.version, 0, keys, whole_records, REPAIR)
             now, size = state.clock.monotonic(), message_bytes(message)
             if state.load.background_rate.take(now, size, len(keys)):

@@ -52,8 +52,9 @@ class ReadSet:
         if self._is_split:
             local = self._only_owned(state, state.node_id, local)
         for owner, found in self.answers.items():
-            # This is a second read. An answer that equalled the old copy equals the new one, except
-            # for records that were deleted and collected since.
+            # There are answers already only if the local copy is read again (``must_reread``). An
+            # answer that only confirmed the old copy is replaced by the new copy. The others are
+            # filtered again, since more tombstones may have been collected in between.
             is_same = found is self.local
             self.answers[owner] = local if is_same else self._without_deleted(state, found, local)
         self.add_local(state.node_id, local, state.horizons.raised)
@@ -113,4 +114,5 @@ class ReadSet:
     def _without_deleted(
         self, state: NodeState, found: list[bytes], local: list[bytes]
     ) -> list[bytes]:
+        """The records ``found``, without the versions below the horizon that ``local`` lacks."""
         return [*map(state.horizons.believe, self.keys, found, local)]

@@ -24,7 +24,8 @@ _WRITES: Final = frozenset(get_args(Replicating))
 
 
 def through_relays(state: ProcessState, effects: list[Effect], now: float) -> list[Effect]:
-    """These effects, with one relay in place of the sends of a write to one other region."""
+    """Rewrite the effects of a coordinator's step: the sends of one write to several owners in
+    another region become one send to a relay, with the list of the others (``onward``)."""
     assert state.ring.topology is not None
     region_of, kept = state.ring.topology.region_of, list[Effect]()
     crossing: dict[tuple[int, str], list[NodeId]] = defaultdict(list)
@@ -57,7 +58,7 @@ def note_writes(state: ProcessState, effects: list[Effect], now: float) -> None:
 
 
 def directly(state: ProcessState, peer: bytes, message: Any) -> Send:
-    """The send of a message that its receiver passes on to nobody."""
+    """Send a message to its receiver without a relay."""
     # On the wire, a ``Replicate`` cannot say that its level is ``LOCAL_QUORUM``. So such a write
     # travels as a relay message with nobody to pass it on to.
     is_regional = type(message) is Replicate and message.purpose is Purpose.REGIONAL
@@ -70,6 +71,6 @@ def _is_awaited(message: Any) -> bool:
 
 
 def pass_on(state: ProcessState, relay: AnyRelay) -> list[Effect]:
-    """The sends to the owners that a relay names."""
+    """At the relay: send the received write on to the other owners that it lists."""
     message = relay._replace(onward=[])
     return [Send(owner, message) for owner in relay.onward if state.ring.is_member(owner)]

@@ -27,12 +27,13 @@ because a loop that stalls hears nothing meanwhile."""
 
 
 class RequestDrain:
-    """How one node finishes what it coordinates for others.
+    """The drain of one member. To close it, the runtime calls ``begin``, and then ``poll_done``.
 
     Args:
         refuse: tells a sender that its request was not started.
         return_leases: stops reads from cached copies, and returns the leases that allowed them.
-        handlers: those of the node's messages, by their types.
+        handlers: the node's dispatch tables, by message type. ``begin`` overwrites the entries
+            of client requests, so that those are refused.
     """
 
     def __init__(
@@ -58,6 +59,7 @@ class RequestDrain:
         self._polls_left = QUIET_POLLS
         for handlers in self._handlers:
             handlers.update(dict.fromkeys(HANDED_OVER, self._decline))
+        # A refusal with the request id 0 answers no request: it only announces the close.
         notice = m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
         return returned + [Send(peer, notice) for peer in self._state.load.queue_delay.senders]
 

@@ -27,20 +27,23 @@ _TO_REPLICAS: Final = having(Trait.BY_KEYS)
 
 
 class Retransmission(Mechanism):
-    """Watches the pending requests of one member."""
+    """Watches the pending requests of one member. A *question* is a message that expects an answer.
+
+    The node calls ``upkeep`` once a second while it serves, and ``tick`` at the time ``due``.
+    """
 
     upkeep_needs_ready = True
 
     def __init__(self, pending: PendingRequests[NodeState]) -> None:
         self._pending = pending
-        self._seen: set[int] = set()
+        self._seen: set[int] = set()  # the requests that were pending at the last upkeep
         self._without_relay: set[NodeId] = set()
 
     def on_peer_down(self, peer: NodeId) -> None:
         state = self._pending.state
         if peer in state.ring.abroad and state.ring.topology is not None:
-            # It may have been the relay that passes writes on within its region. So the questions
-            # to that region are sent again at once.
+            # The peer is in another region, and may have been the relay that passes this node's
+            # writes on there. So ``tick`` sends the questions to that region again at once.
             region_of = state.ring.topology.region_of
             self._without_relay.update(
                 it for it in state.peers.up if region_of.get(it) == region_of[peer]
@@ -70,6 +73,7 @@ class Retransmission(Mechanism):
             for it in operation.sent
             if type(it) is Send and _may_repeat(it.message, id) and operation.waits_for(it.peer)
         ]
+        # Forget the questions that are repeated here, so that none is repeated twice.
         operation.sent = [it for it in unanswered if it.peer not in healthy]
         due = [it for it in unanswered if it.peer in healthy]
         return [directly(state, peer, it._replace(budget_ms=budget_ms)) for peer, it in due]

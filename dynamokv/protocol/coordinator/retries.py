@@ -1,12 +1,15 @@
-"""Retries: a call that finds too few of its key's owners up waits for them, unless their outage
-has lasted.
+"""Retries: a call that finds too few of its key's owners up waits for them, if they have only just
+gone.
 
-Members restart, and partitions change their owners, in a few seconds. ``may_recover`` tells that
-from an outage, in which calls fail at once, so that callers do not pile up.
+A member's restart, or a change of a partition's owners, takes a few seconds. ``may_recover`` tells
+those from a longer outage, in which calls fail at once, so that callers do not pile up.
 
-Only the process that took the call from the application, which names it by a *ticket*, retries it.
-It does so from the beginning, because the coordinator may be another by then. A member that worker
-processes share does that for them.
+Only the process that took the call from the application retries it. It knows the call by a number,
+its *ticket*. Each retry starts from the beginning, because the coordinator may have changed. If
+several *worker* processes share one member, that member retries their calls.
+
+The table of pending requests passes each failure through ``Retries.intercept``, which holds it back
+if the call may wait. When the pause is over, the table calls ``release``.
 """
 
 from __future__ import annotations
@@ -60,7 +63,7 @@ def may_recover(state: ProcessState, request: Any) -> bool:
     changed = {peer for peer, at in state.peers.changed_at.items() if is_recent(state, at)}
     expected = (state.peers.up | changed) - state.peers.full
     needs = _needs_of(state, request)
-    # If it needs an owner that has been away for longer, the others do not matter.
+    # Some owner must have changed lately, and the expected owners must be enough for a quorum.
     return any(changed.intersection(group) for group, _ in needs) and all(
         len(expected.intersection(group)) >= needed for group, needed in needs
     )
@@ -82,13 +85,14 @@ def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Faile
         2 * len(state.peers.up.intersection(owners)) <= len(owners)
         for owners in map(state.ring.owners_of, _partitions_of(state, request))
     )
-    # With regions, most owners are also missing while they serve beyond a cut.
+    # With regions, the missing owners may be healthy behind a broken link, so give no advice.
     if is_new and is_lost and not state.ring.regional and not may_recover(state, request):
         return failure._replace(detail=detail)
     return failure
 
 
 def _needs_of(state: ProcessState, request: Any) -> list[Group]:
+    """The quorums that a request needs: groups of owners, each with how many must answer."""
     level = request.level if type(request) in _WITH_LEVEL else Consistency.QUORUM
     owner_sets = {state.ring.requested[it] for it in _partitions_of(state, request)}
     return [group for owners in owner_sets for group in state.needs(level, owners)]
@@ -123,11 +127,12 @@ class Retries:
         self.due = inf
         self._state = state
         self._closed_at = inf  # the last request id before ``close``
-        # By ticket, of the calls that have begun to wait.
+        # By ticket, the original deadline of each call that has waited at least once.
         self._deadlines: OrderedDict[int, float] = OrderedDict()
 
     def intercept(self, operation: PendingOperation[Any], effects: list[Effect]) -> list[Effect]:
-        """The last effects of a request, without its failure if the call waits for a retry."""
+        """Filter the last effects of a failed request. A ``Reply`` to the application is held back
+        if the call waits for a retry. A failure that is sent to a peer always passes."""
         passed: list[Effect] = []
         for effect in effects:
             if not isinstance(effect, (Reply, Send)) or type(effect.message) is not m.Failed:
@@ -149,8 +154,9 @@ class Retries:
         while deadlines and next(iter(deadlines.values())) < now:
             deadlines.popitem(last=False)
         if _is_repeatable(call):
-            # A write of an atomic key is recognised by its token. After the pause, its caller
-            # repeats it, and so knows that no later refusal means "not applied".
+            # A write of an atomic (Paxos) key has a unique token, so it is safe to repeat. After
+            # the pause, ``REPEAT`` tells the caller to do that itself. The caller thereby knows
+            # that the write may have been applied, even if the repetition is refused.
             call = call._replace(failure=failure._replace(code=m.FailedCode.REPEAT))
         elif failure.code not in NOT_SERVED:
             # Above all, a put that may have been applied never begins again: it could undo a later
@@ -160,17 +166,20 @@ class Retries:
         if not turn or ticket < BACKGROUND_TICKETS:
             return [Reply(ticket, failure)]
         if self._closed_at < inf:
-            # This member is closing, so nothing waits. A repetition that began after the close is
-            # this process's own. If it were told to repeat again, it would spin.
+            # This member is closing, so reply at once. ``REPEAT`` sends a worker to the next
+            # member. But a repetition (``again``) that began after the close comes from this very
+            # process, and would return here for ever. It gets the original failure.
             is_own = call.id > self._closed_at and getattr(call.request, "again", False)
             return [Reply(ticket, failure if is_own else call.failure)]
         self.waiting[ticket] = call._replace(deadline=deadlines.setdefault(ticket, call.deadline))
+        # Resetting ``idle_until`` makes the node work out anew when it has to wake up.
         self.due, state.deadlines.idle_until = min(self.due, turn), -inf
         state.load.admission.enter(call.id, now, message_bytes(call.request), reads=False)
         return []
 
     def release(self, now: float) -> list[Effect]:
-        """Begin the next attempt of each call."""
+        """Begin the next attempt of each waiting call. If too little time is left, or the caller
+        has to repeat the call itself, reply with its failure."""
         effects: list[Effect] = []
         for ticket, (_, request, deadline, failure) in [*self.waiting.items()]:
             self.forget(ticket)

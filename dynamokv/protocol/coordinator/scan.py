@@ -1,19 +1,26 @@
-"""Range scans: lists keys page by page, each merged from a read quorum of the owners.
+"""Range scans: list keys page by page, each page from a read quorum of the keys' owners.
 
 Rows are ordered by partition, then by name. That order never changes, so a position in it stays
-valid whatever happens to the members.
+valid whatever happens to the members. A request asks for one page, with one of these contents:
+
+- ``Scan``, for a listing of keys: rows without their values. The reply is ``Scanned``.
+- ``ReadPage`` of ``RECORDS`` or ``HEADS``: rows with or without their values, and the *fingerprint*
+  of each partition, a hash of its Merkle root. The reply is a ``Page``.
+- ``ReadPage`` of ``FINGERPRINTS``: no rows. A backup uses it to skip unchanged partitions.
 
 One owner may have missed writes, so each *attempt* at a page asks a quorum, in one of two ways:
 
-    - It compares the Merkle roots of this member with theirs. As far as they are equal, its own
-      rows are the page, and no other owner reads anything (``_show_own``).
-    - Otherwise each owner sends its rows, and these are merged (``_merge``).
+- The first attempt compares this member's Merkle roots with those of the others. As far as they are
+  equal, the local rows are the page, and no other owner reads anything.
+- Otherwise each owner sends its rows without values, and these are merged. The reply is then
+  ``Scanned``, even to a ``ReadPage``. Fingerprints are never merged: they are reported as unknown.
 
 If an owner refuses, is late or is lost, or the owners change, another attempt begins. A page
 changes nothing, so that is always safe.
 
-Pages are paid from the *background rate*, the token bucket that protects gets and puts. They are
-not among the pending requests, where one that waits for the rate would count as slow, and lower it.
+Pages are paid from the *background rate*, a token bucket for background work, which slows down when
+gets and puts are slow. So pages are kept out of the table of pending requests: there, a page that
+waits for tokens would count as a slow request, and lower the rate further.
 """
 
 from __future__ import annotations
@@ -44,7 +51,8 @@ from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of, partition_range
 
 PAGE_BYTES: Final = limits.SCAN_PAGE_BYTES // 4
-"""What a full page costs of the background rate: the time of its rows, on all members together."""
+"""The tokens that a full page takes from the background rate. That rate is in bytes, so this
+expresses in bytes the time that all members together spend on the page."""
 
 PAGES_MAX: Final = 4 * limits.EXCHANGE_LISTINGS_MAX
 """Pages that a member gathers at once. A listing has up to four under way."""
@@ -66,15 +74,19 @@ class _Page:
     """One page, which a client or this process waits for.
 
     Attributes:
+        origin: who waits for the reply: a peer, or the application in this process (``LOCAL``).
+        scan: the range of the page, as the request that asks an owner for its own rows.
         content: what a ``ReadPage`` asks for; None for a ``Scan``.
         may_compare: no attempt has been made yet.
-        comparison: of this attempt, if it compares roots.
-        id: of the questions of the last attempt.
-        version: of these questions.
+        has_waited: it has paused for missing owners, so it keeps trying until its deadline.
+        comparison: the Merkle roots that this attempt compares; None if it asks for rows.
+        id: the request id in the messages of this attempt; 0 before the first attempt.
+        version: the version of the ring under which this attempt chose its owners.
         due: when the next attempt begins, in the clock's monotonic seconds.
         quorum: the owners of this attempt.
-        waiting: owners that have not answered.
-        answers: by owner.
+        waiting: the chosen owners that have not answered. If this node is one of them, it stays
+            in the list, because it reads its own rows last.
+        answers: by owner, the rows that it has sent.
         failed: owners that did not answer an earlier attempt; they are asked last.
     """
 
@@ -96,7 +108,8 @@ class _Page:
 
 
 class Scans(Mechanism):
-    """The pages that one member gathers."""
+    """The pages that one member coordinates. The node passes it the messages listed in ``gated``,
+    and calls ``tick`` when the time ``due`` has come."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
@@ -116,20 +129,24 @@ class Scans(Mechanism):
         return min([page.due for page in self._pages], default=math.inf)
 
     def serve(self, state: NodeState, peer: bytes, scan: Scan) -> list[Effect]:
-        """Show this node's own rows, or gather a page for a client."""
+        """Handle a peer's ``Scan``. Another coordinator asks for this node's ``own`` rows, and a
+        client asks for a page from a quorum."""
         return (
             serve_scan(state, peer, scan) if scan.own else self.begin(Origin(peer, scan.id), scan)
         )
 
     def begin(self, origin: Origin, request: Scan | ReadPage) -> list[Effect]:
+        """Begin to coordinate a page, or refuse it if too many are in progress."""
         state, now, scan = self._state, self._state.clock.monotonic(), scan_of(request)
         first, content = partition_of(scan.start), getattr(request, "content", None)
         until = min(scan.until, len(state.ring.owners), first + PARTITIONS_MAX)
         if content is not None and first < until:
-            # Its sender would rather ask another owner for the rest than get less of it.
+            # Values and fingerprints come only from local copies. So end the page before the first
+            # partition without a local Merkle tree. The client asks another owner for the rest.
             until = first + max(1, len(agreed_pages.roots_of(state, range(first, until))))
         scan = scan._replace(own=True, until=until)
         if not scan.partitions:
+            # The range is empty: no keys and no records.
             return [answer(origin, Scanned(origin.id, partition_range(until)[0], [], []))]
         page = _Page(origin, scan, content, now + scan.budget_ms / 1000)
         if len(self._pages) >= PAGES_MAX:
@@ -152,13 +169,13 @@ class Scans(Mechanism):
     def _ask(self, page: _Page, now: float) -> list[Effect]:
         """Begin an attempt, if the background rate allows it."""
         state, scan = self._state, page.scan
-        self._void(page)
+        self._cancel_attempt(page)
         if now >= page.deadline:
             text = "a page of the key listing was not complete before the timeout"
             if not page.id:
                 text += ": it waited for other background work; raise background_bytes_per_second"
             return self._fail(page, FailedCode.READ_FAILED, text)
-        if not self._has_turn(page, now):
+        if not self._pay_for_attempt(page, now):
             pause = min(state.load.background_rate.pause(now), PAUSE_SECONDS_MAX)
             page.due = min(now + pause, page.deadline)
             return []
@@ -178,18 +195,21 @@ class Scans(Mechanism):
         return effects or self._finish(page)
 
     def _pause(self, page: _Page) -> list[Effect]:
-        """Too few owners can be asked: wait for them (``retries.py``), or fail."""
-        self._settle(0)
+        """Too few owners can be asked. Wait if they are probably restarting, or else fail."""
+        self._correct_charge(0)
         page.due = next_attempt(self._state, page.scan, page.deadline, has_waited=page.has_waited)
+        # A client does its own waiting. Nobody waits for overloaded owners (``short``).
         if not page.due or page.origin.peer != LOCAL or page.quorum.short:
             return self._fail(page, *page.quorum.why_not(self._state))
         page.has_waited = True
         return []
 
-    def _has_turn(self, page: _Page, now: float) -> bool:
+    def _pay_for_attempt(self, page: _Page, now: float) -> bool:
         """Whether the background rate allows an attempt now. If so, the attempt is paid for."""
         if self._state.ring.clears and self._state.leases.has_outdated_copies:
-            return False  # It would leave out keys that a holder of a read lease still shows.
+            # A ``clear()`` is in progress. The page would omit the cleared keys, while a get may
+            # still return them from a copy that some process has cached under a read lease.
+            return False
         rate = self._state.load.background_rate
         # Pages with values queue for the rate, and pages of keys have a share beside them.
         # Otherwise an application's listing would time out behind the large pages of a backup.
@@ -204,8 +224,8 @@ class Scans(Mechanism):
         """What an attempt sends to the other owners that it waits for."""
         state, scan = self._state, page.scan
         peers = [peer for peer in page.waiting if peer != state.node_id]
-        # Only the first attempt compares, because a member that cannot store the topology answers
-        # scans, but no comparisons.
+        # Only the first attempt compares. A member whose disk cannot store the ring's topology
+        # answers scans, but no comparisons, so repeating the comparison might never succeed.
         compares = page.may_compare and state.node_id in page.waiting
         page.may_compare, page.comparison = False, None
         roots = agreed_pages.roots_of(state, scan.partitions) if compares else {}
@@ -213,7 +233,7 @@ class Scans(Mechanism):
             page.comparison = comparison = Comparison(state, roots)
             return {peer: comparison.question(peer, page.id) for peer in peers}
         if page.content == Content.FINGERPRINTS:
-            return {}
+            return {}  # Without a comparison, all fingerprints are unknown.
         budget_ms = max(1, round((page.deadline - now) * 1000))
         message = scan._replace(id=page.id, version=page.version, budget_ms=budget_ms)
         return dict.fromkeys(peers, message)
@@ -230,12 +250,14 @@ class Scans(Mechanism):
                 quorum.leave_out(owner, why_not)
             else:
                 found.append(owner)
+        # Rotate the owners to spread the load. Then prefer this node, and near and quick owners.
         turn = page.id % len(found) if found else 0
         found = state.nearest_first(found[turn:] + found[:turn])
         found.sort(key=lambda it: (it in page.failed, it != state.node_id, it in state.peers.slow))
         return found
 
     def _on_outcome(self, call: Rpc[tuple[_Page, NodeId]], message: RpcResult) -> list[Effect]:
+        """Handle an owner's answer, or its absence. ``_calls`` reports one outcome per message."""
         page, owner = call.subject
         if message is NoAnswer.TIMEOUT:
             for late in page.waiting:
@@ -259,22 +281,23 @@ class Scans(Mechanism):
         state = self._state
         unfit = state.health.why_not(eligibility.COUNT, page.scan.partitions)
         if page.version != state.ring.version or (unfit and state.node_id in page.waiting):
-            # This node may count for less than when it chose the owners.
-            self._void(page)
+            # The owners may have changed, or the local copy has stopped counting. Retry at once.
+            self._cancel_attempt(page)
             page.due = 0.0
             return []
         if page.content == Content.FINGERPRINTS:
             unknown = [UNKNOWN] * len(page.scan.partitions)
             found = page.comparison.fingerprints() if page.comparison else unknown
-            nothing = Scanned(0, partition_range(page.scan.until)[0], [], [])
-            return self._reply(page, nothing, found, 0)
-        return self._show_own(page, page.comparison) if page.comparison else self._merge(page)
+            nothing = Scanned(0, following=partition_range(page.scan.until)[0], keys=[], records=[])
+            return self._reply(page, nothing, found, cost=0)
+        return self._read_local(page, page.comparison) if page.comparison else self._merge(page)
 
-    def _show_own(self, page: _Page, comparison: Comparison) -> list[Effect]:
+    def _read_local(self, page: _Page, comparison: Comparison) -> list[Effect]:
         """Reply with this node's rows of the first partitions, in which the quorum agrees."""
         state, scan = self._state, page.scan._replace(until=comparison.end)
         if not scan.partitions:
-            self._settle(0)
+            # The owners differ in the very first partition, so the next attempt merges their rows.
+            self._correct_charge(0)
             page.timeout = ATTEMPT_SECONDS
             return self._ask(page, state.clock.monotonic())
         has_values = page.content == Content.RECORDS
@@ -284,14 +307,14 @@ class Scans(Mechanism):
             self._retry(page, state.node_id)
             return []
         found = agreed_pages.fingerprints_of(state, scan, own) if page.content else []
-        # One owner has read the rows instead of two.
+        # It costs half as much as a merged page, for which two owners read the rows.
         cost = _cost_of(len(own.keys) + skipped // SKIPPED_PER_ROW + len(scan.partitions)) // 2
         return self._reply(page, own, found, cost + has_values * sum(map(len, own.records)))
 
     def _reply(self, page: _Page, rows: Scanned, found: list[bytes], cost: int) -> list[Effect]:
         """End a page with these rows, and with the fingerprints ``found`` if it asks for some."""
         self._end(page)
-        self._settle(cost)
+        self._correct_charge(cost)
         origin, busy = page.origin, self._state.load.background_rate.share < 1
         if page.content is None:
             return [answer(origin, rows._replace(id=origin.id))]
@@ -301,10 +324,10 @@ class Scans(Mechanism):
         """Add this node's own rows to those of the others, and reply."""
         state, me, rows = self._state, self._state.node_id, dict[bytes, bytes]()
         here = me in page.waiting
-        # The page ends where the shortest answer ends.
+        # ``following`` is where the next page begins. This one ends where the shortest answer ends.
         following = min([it.following for it in page.answers.values()], default=b"\xff")
-        # The own rows are read last. They show what this member has deleted and collected, which
-        # ``believe`` leaves out of the other answers, as in a get.
+        # The local rows are read last, so that they are current for ``believe``. It drops from the
+        # other answers the versions that were deleted here, and whose tombstones are collected.
         if here:
             try:
                 own = read_rows(state, page.scan)
@@ -330,27 +353,27 @@ class Scans(Mechanism):
                 return []
         self._end(page)
         keys = sorted(merged)
-        self._settle(min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions))))
+        self._correct_charge(min(PAGE_BYTES, _cost_of(len(keys) + len(page.scan.partitions))))
         shown = [merged[key] for key in keys]
         return [answer(page.origin, Scanned(page.origin.id, following, keys, shown))]
 
-    def _settle(self, cost: int) -> None:
+    def _correct_charge(self, cost: int) -> None:
         """Each attempt is paid for as a full page. Correct that to what it did cost."""
         self._state.load.background_rate.spend(self._state.clock.monotonic(), cost - PAGE_BYTES)
 
     def _retry(self, page: _Page, failed: NodeId) -> None:
         """This owner cannot answer: ask others soon."""
         page.failed.add(failed)
-        self._void(page)
+        self._cancel_attempt(page)
         page.due = self._state.clock.monotonic() + AGAIN_SECONDS
 
-    def _void(self, page: _Page) -> None:
+    def _cancel_attempt(self, page: _Page) -> None:
         """Ignore answers to the present attempt from now on."""
         self._calls.cancel(*[(page, owner) for owner in page.waiting])
         page.waiting = []
 
     def _end(self, page: _Page) -> None:
-        self._void(page)
+        self._cancel_attempt(page)
         self._pages.remove(page)
 
     def _fail(self, page: _Page, code: FailedCode, detail: str) -> list[Effect]:

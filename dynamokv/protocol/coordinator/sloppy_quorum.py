@@ -25,12 +25,13 @@ from dynamokv.wire.messages import Hint, Replicate
 
 
 class Fallbacks:
-    """The fallback replicas of one attempt of a request.
+    """The fallback replicas of one attempt of a put. The put calls ``stand_in`` when it chooses its
+    replicas, and ``local_hints`` and ``send_hints`` when it writes.
 
     Attributes:
         unreachable: the owners that are not asked, and why.
         owner_of: by fallback replica, the owner that it stands in for. Some owners may have none.
-        count: their answers count for the quorum.
+        count: whether the acknowledgements of fallback replicas count towards W.
         hinted: the owners for which a hint is stored, here or at a fallback replica.
     """
 
@@ -92,8 +93,8 @@ NO_FALLBACKS: Final = Fallbacks({}, {}, count=False)
 
 
 def prefer_owners_until(state: NodeState, level: int, asked: list[NodeId]) -> float:
-    """Until when a request waits for a strict quorum of these owners, though it has a sloppy one:
-    for ``hedge_after``, plus twice their round trip."""
+    """Until when a put that has a sloppy quorum still waits for a strict one. It gives the
+    ``asked`` owners the time of the setting ``hedge_after``, plus twice their round trip."""
     if level == Consistency.LOCAL_QUORUM:
         asked = [it for it in asked if it not in state.ring.abroad]  # Other regions do not count.
     return state.clock.monotonic() + state.patience(state.settings.hedge_after, asked)

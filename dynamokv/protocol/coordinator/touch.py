@@ -31,24 +31,27 @@ class TouchWrite(PutOp):
 
     def __init__(self, touch: TouchOp, key: bytes, record: bytes, now: float) -> None:
         request, budget_ms = touch.request, max(1, round((touch.deadline - now) * 1000))
-        # No sloppy quorum: the next read of the owners might find the old expiry.
+        # After the level: sloppy=False, delete=False, ttl_ms=0. The value is a placeholder, since
+        # the record exists. After a sloppy quorum, the next read might find the old expiry.
         put = PutRequest(0, 0, budget_ms, request.level, False, False, 0, [request.name], [b""], [])
         super().__init__(touch.id, touch.origin, put, now)
         # The budget was rounded. With a later deadline, the last timer would fire forever.
         self.deadline = self.turn = touch.deadline
-        self.writes = WriteSet([key], [NewVersion(record, b"")], None)
+        self.writes = WriteSet([key], [NewVersion(record, token=b"")], given=None)
 
     def _receipt(self) -> Message:
+        """The reply once W owners have acknowledged: the touched record, without its values."""
         quorum, shown = self.quorum, [records.without_values(self.writes.records[0])]
         return GetDone(self.origin.id, self.epoch, quorum.needed, quorum.replicas(), shown, [])
 
 
 class TouchOp(PendingOperation[NodeState]):
-    """One ``Touch``. It has the id and the timers of its read, then those of its write."""
+    """One ``Touch``. It passes each event to its current part: first a get, then a ``TouchWrite``.
+    It takes on that part's request id and next timer (``turn``), so that their events come here."""
 
     def __init__(self, id: int, origin: Origin, request: Touch, now: float) -> None:
         super().__init__(id, origin, request, now)
-        get = GetRequest(0, 0, request.budget_ms, request.level, False, [request.name])
+        get = GetRequest(0, 0, request.budget_ms, request.level, sealed=False, names=[request.name])
         self._part: GetOp | PutOp = GetOp(id, _HERE, get, now)
 
     def start(self, state: NodeState) -> list[Effect]:

@@ -27,6 +27,7 @@ def meets_quorum_reads(ring: RingMap, level: int, owner_sets: OwnerSets) -> bool
     if ring.abroad and level == Consistency.LOCAL_QUORUM:
         # While a key has owners in this region only, ``LOCAL_QUORUM`` is ``QUORUM`` for it.
         return any(ring.abroad.isdisjoint(replicas_of(owners)) for owners in owner_sets)
+    # R is more than half of N, so R + W > N holds if W is at least half of N.
     return any(2 * replicas_needed(level, len(owners)) >= len(owners) for owners in owner_sets)
 
 
@@ -46,7 +47,8 @@ def must_invalidate(ring: RingMap, level: int, owner_sets: OwnerSets) -> bool:
 
 
 def level_for(state: ProcessState, level: int, owner_sets: OwnerSets) -> int:
-    """The level that a restarted put has to reach."""
+    """The level that a put has to reach when it starts again, as after a change of its owners: the
+    requested one, or ``ALL`` if some owner cannot be asked to invalidate cached copies."""
     if must_invalidate(state.ring, level, owner_sets):
         others = {it for owners in owner_sets for it in replicas_of(owners)} - {state.node_id}
         for owner in others & state.peers.up:

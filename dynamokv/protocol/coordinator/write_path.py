@@ -1,7 +1,8 @@
 """The steps of every write at its coordinator: admit, replicate, acknowledge.
 
-Ordinary keys, sets and atomic keys differ only in how they make their records, and in whose answers
-count. So do the fast and the general path. A rule for all writes belongs here.
+Writes of ordinary keys, of sets and of atomic (Paxos) keys all use these functions, on the fast
+path and on the general one. They differ only in how they make their records, and in whose answers
+count. A rule for all writes belongs here.
 
 A key's *owners* are the N members that store it. A member that holds a *read lease* answers reads
 from cached copies, so a write has to invalidate those before it is acknowledged.
@@ -50,6 +51,8 @@ def admit(
         unfit = state.health.why_not(eligibility.COORDINATE, partitions)
         if unfit or not is_first or not state.ring.owns(request.names[0]):
             return pending.forward(origin, request)
+    # A full member still takes writes that add no data, such as deletes. ``pass_on`` forwards the
+    # others if they are the application's, and refuses them if they are a peer's.
     full = state.health.memory_full
     return pending.pass_on(origin, request, full) if full and grows(state, request) else None
 
@@ -61,6 +64,9 @@ def replicate(
     Once the rows are durable, the runtime reports ``Written`` with this request id."""
     effects: list[Effect] = []
     if rows is not None:
+        # WriteFailed(id, reason="", no_room=False); the runtime fills in the cause.
+        # Write(rows, then=written, otherwise=failed, synced=False); ``stage`` makes the rows
+        # visible to later writes before they are durable.
         written, failed = _new(Written, (id,)), _new(WriteFailed, (id, "", False))
         effects.append(_new(Write, (state.reader.stage(rows), written, failed, False)))
     for peer in peers:
@@ -77,6 +83,7 @@ def acknowledge(
     """Answer a request that has its quorum, once no holder of a read lease can show anything older
     than ``records``. Without keys, it waits for none."""
     leases = state.leases
+    # This node has granted leases, holds some itself, or is still invalidating cached copies.
     if (leases.granted or leases.leased or leases.recalls) and records.keys:
         return leases.hold_answer(operation, done, records)
     return [answer(operation.origin, done)]

@@ -34,7 +34,8 @@ class WriteSet:
 
     Attributes:
         keys, records: what is replicated, without the keys that were refused.
-        contexts, errors: for the reply, by position in the request. Without errors, that is empty.
+        contexts, errors: for the reply, the new context and the error code of each requested key.
+            ``errors`` is empty if no key was refused.
         missed: by position in ``records``, the context of the writes that it has yet to replace.
         parts: by owner, the positions of its records; empty while all keys have the same owners.
     """
@@ -57,7 +58,8 @@ class WriteSet:
     # --- When the owners change during the put ----------------------------------------------------
 
     def split(self, ring: RingMap, owners: Sequence[NodeId]) -> None:
-        """Give each of these owners only the keys that it stores. Without owners, undo that."""
+        """Note in ``parts`` which keys each of these owners stores. With an empty ``owners``, every
+        owner gets all keys again."""
         self.parts = {
             owner: [at for at, key in enumerate(self.keys) if is_replica(ring, owner, key)]
             for owner in owners
@@ -69,26 +71,34 @@ class WriteSet:
         return [self.keys[at] for at in positions], [self.records[at] for at in positions]
 
     def merge_locally(self, state: NodeState, *, abstained: bool) -> list[Row]:
-        """The local write of a further attempt, in which this node acknowledges anew, as any owner
-        does. ``abstained``: it did not count in the last one, because it may have lost writes."""
+        """Merge the records into the local copy for a further attempt, and return the rows to
+        write. Each attempt counts its quorum anew, so this node has to acknowledge again too.
+
+        ``abstained``: this node did not count in the last attempt, because it may have lost writes.
+        """
         rows: list[Row] = []
         for at, (key, record) in enumerate(zip(self.keys, self.records, strict=True)):
             if not is_replica(state.ring, state.node_id, key):
-                continue  # Without a copy, this node would take its own earlier writes for lost.
-            # It is not checked for clock drift as a peer's record is. This node's clock may have
-            # been set back since the store took what the record covers.
+                # The key has moved away. A merge would find this node's earlier writes missing,
+                # and wrongly conclude that its disk has lost them.
+                continue
+            # ``merge_valid`` skips the check for timestamps from the future. This node's own record
+            # could fail it, if the clock has been set back.
             joined = state.store.merge_valid(key, record, records.context_of(record))
+            # If the merge changes nothing, write the stored record again unless it is durable.
             merged = joined if isinstance(joined, bytes) else state.store.unsynced(key)
             rows += [(key, merged)] if merged is not None else []
             if abstained:
-                # It may count again, so it reports the siblings that repair has brought.
+                # Repair may have restored lost writes since. Note them as missed, just as if
+                # another owner had reported them as siblings.
                 self._note(at, records.beside(record, merged or state.store.peek(key) or record))
         return rows
 
     # --- When a put without a context has missed earlier writes -----------------------------------
 
     def note_siblings(self, owner: NodeId, contexts: list[bytes]) -> None:
-        """Remember what an owner holds beside each record. Raises ``ValueError`` for damage."""
+        """Note the siblings that an owner has reported: one context for each record that it was
+        sent, empty if there are none. Raises ``ValueError`` if the report is malformed."""
         positions = self.parts.get(owner, range(len(self.keys)))
         for at, context in zip(positions, contexts, strict=True):
             self._note(at, context)
