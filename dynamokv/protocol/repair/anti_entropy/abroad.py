@@ -1,18 +1,8 @@
-"""Anti-entropy between regions: which comparisons with owners in other regions are made.
+"""Tells the anti-entropy scheduler which owners *abroad*, in other regions, to compare with.
 
-If all pairs of owners compared, a missing record could cross between two regions nine times.
-
-Rules:
-    - Routine comparisons, and those after an owner's return, are made by the regions' delegates
-      (``nearby``). What they repair is passed on in each region.
-    - A copy that has to prove itself is compared with all owners: that of a next owner, a damaged
-      one, and one in doubt.
-    - When a link breaks, writes may be lost on their way through a relay, and leave no hint. So
-      this node compares with the delegate of that member's region, which may be its own.
-    - It also compares with the delegates when an owner has missed a write without a hint, and
-      after a repair at home.
-    - While hints from another region are arriving, comparisons with other regions wait, on both
-      sides. They would move the same records.
+If all pairs of owners compared, a missing record could cross between two regions of three owners
+nine times. So normally only the *delegates* do: in each region, the partition's first owner that is
+up. A delegate passes what it receives on to the other owners of its region.
 """
 
 from __future__ import annotations
@@ -31,8 +21,8 @@ class ComparisonsAbroad:
 
     Attributes:
         returned, broken: the members that are up again, and those whose links broke, each with the
-            time of the comparisons. By then the other links have followed, so the delegates are
-            known.
+            time at which to compare. The scheduler enters them with a delay, because the links to a
+            region tend to change together, and the delegates are known only afterwards.
     """
 
     def __init__(self, state: NodeState) -> None:
@@ -46,7 +36,8 @@ class ComparisonsAbroad:
         return len(self.returned) + len(self.broken)
 
     def is_routine(self, peer: NodeId, partition: int) -> bool:
-        """Whether this node compares with this owner without a special reason."""
+        """Whether this node normally compares with this owner. With one abroad, it does only if
+        both are delegates, or if its own copy needs all owners."""
         state = self._state
         if peer not in state.ring.abroad or self.needs_all(partition):
             return True
@@ -54,25 +45,30 @@ class ComparisonsAbroad:
         return peer in chosen and state.node_id in chosen
 
     def needs_all(self, partition: int) -> bool:
-        """Whether this node's copy has to be compared with all owners."""
+        """Whether this node's copy has to be compared with all owners: it is damaged, may have lost
+        acknowledged writes (is *in doubt*), or has to be proved complete for a move."""
         state = self._state
         in_doubt = state.health.doubt.partitions
         is_unsure = partition in state.trees.unreadable or partition in in_doubt
         return is_unsure or is_proving(state.ring, partition)
 
     def awaits_hints(self, peer: NodeId, now: float) -> bool:
-        """Whether comparisons with this peer wait for hints."""
+        """Whether comparisons with this peer wait, because hints from another region are arriving.
+        Both would carry the same records."""
         return now < self._state.hints.arriving_until and peer in self._state.ring.abroad
 
     def delegates(self, partition: int) -> list[NodeId]:
-        """Those of the other regions."""
+        """The partition's delegates in the other regions."""
         state = self._state
         found = delegates(state.ring, state.peers, partition).values() if state.ring.abroad else ()
         return [delegate for delegate in found if delegate in state.ring.abroad]
 
     def after_missed_write(self, partition: int) -> list[NodeId]:
-        """The owners to compare with, if one has missed a write without a hint. For those that
-        have just returned, the delegates do that."""
+        """The owners to compare with after one has missed a write for which no hint was stored.
+
+        These are all in this region, the delegates abroad, and those known to have missed a write
+        (``missed_ms``). Owners that have just returned are left to ``after_link_changes``.
+        """
         state, ring = self._state, self._state.ring
         chosen = {*self.delegates(partition), *state.hints.missed_ms} - self.returned.keys()
         return [it for it in ring.other_owners(partition) if it not in ring.abroad or it in chosen]
@@ -83,6 +79,8 @@ class ComparisonsAbroad:
         for peer, partition in self._shared(self.returned, now):
             if self.is_routine(peer, partition):
                 yield peer, partition
+        # The peer may have been relaying writes to other owners of its region. These would be lost
+        # without a hint, so compare with the delegate of that region, which may be this node's.
         for peer, partition in self._shared(self.broken, now):
             region = state.ring.record.region_of[peer]
             delegate = delegates(state.ring, state.peers, partition).get(region)
@@ -90,7 +88,8 @@ class ComparisonsAbroad:
                 yield delegate, partition
 
     def _shared(self, times: dict[NodeId, float], now: float) -> Iterator[tuple[NodeId, int]]:
-        """Remove the members that are due. Returns the partitions that each shares with this."""
+        """Remove the members that are due from ``times``. Yields each with every partition that it
+        shares with this node."""
         state = self._state
         for peer in [peer for peer, due in times.items() if due <= now]:
             del times[peer]
@@ -104,4 +103,5 @@ def is_proving(ring: RingMap, partition: int) -> bool:
     move = ring.topology.moves[partition] if ring.topology is not None else None
     if move is None or ring.node_id not in move.next_owners:
         return False
+    # New owners compare throughout. Those that stay do so in the last, *joint* phase.
     return move.phase is MovePhase.JOINT or ring.node_id not in ring.owners[partition]

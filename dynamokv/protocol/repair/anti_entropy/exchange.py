@@ -53,7 +53,8 @@ COMPARED_ROW_BYTES = limits.BACKGROUND_ROW_BYTES // 8
 
 HURRIED_PAGE_BYTES = 256 * limits.KiB
 HURRIED_FIRST_KEYS = 4
-"""A page during a hand-over, and the keys of the first one, whose size is not known yet."""
+"""The size of a page while a stopping member hands its data over, and the number of keys in the
+first such page, when the size of the records is not known yet."""
 
 
 class PartitionReader:
@@ -85,7 +86,7 @@ class PartitionReader:
 
 
 class ExchangeSession:
-    """The comparison of one partition with one peer.
+    """The comparison of one partition with one peer. The scheduler calls ``step`` when it is due.
 
     Args:
         calls: sends the requests of all sessions. Their outcomes come back to ``on_outcome``.
@@ -101,7 +102,7 @@ class ExchangeSession:
         skipped: number of keys that could not be fetched or pushed.
         unpushed: those of them that the peer refused to store.
         salt: tells this session from others with the same peer about the same partition.
-        version: of the requests of this session.
+        version: the topology's version when the session began, which its requests carry.
     """
 
     def __init__(
@@ -128,6 +129,7 @@ class ExchangeSession:
         self._calls = calls
         self._exchange = Exchange(
             *(tree, partition, self.version, state.new_id, records.digest),
+            # An empty or moving copy is expected to differ, so it skips the pause of ``Settle``.
             settles=damage is not None
             or (state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)),
         )
@@ -140,7 +142,7 @@ class ExchangeSession:
         self._hurried_keys = HURRIED_FIRST_KEYS
         # Fetched keys whose merged record equals the peer's, so they need no push.
         self._equal: set[bytes] = set()
-        # Of the page under way: its keys, and how many of them changed the store.
+        # How many keys the page under way covers, and how many of them changed the store.
         self._taken = self._new = 0
 
     @property
@@ -257,14 +259,18 @@ class ExchangeSession:
             self._new += joined is not None
             if record and (joined or store.read_for_write(key)) == record:
                 self._equal.add(key)
+            # If the merge changed nothing, the record here may still be on its way to the disk.
+            # That write may fail, so write it again before it counts as stored.
             pending = joined or store.unsynced(key)
             if pending is not None:
                 rows.append((key, pending))
+        # Pay for the bytes, and get back what was paid in advance for rows that did not come.
         state.load.background_rate.spend(now, message_bytes(message), len(found) - len(sent.keys))
         size_bytes = sum(map(len, found))
         state.counters["copied_bytes"] += size_bytes
         self._hurried_keys = max(1, len(found) * HURRIED_PAGE_BYTES // max(1, size_bytes))
         stored = ExchangeStored(self.peer, self.partition, self.salt, stored=True)
+        # Forward new records from another region to the other owners in this one.
         passed = (
             pass_on(state.ring, state.peers, sent.keys, found, rows)
             if self.peer in state.ring.abroad
@@ -315,6 +321,7 @@ class ExchangeSession:
             # Pay for the rows in advance, and for their bytes on arrival. Otherwise all exchanges
             # would fetch at once, and hold up both event loops.
             background_rate.spend(now, 0, len(keys))
+            # The list of digests is empty, so that the peer always sends its records.
             return self._send(m.Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], m.REPAIR))
         keys, shown = self._to_push()
         if keys:

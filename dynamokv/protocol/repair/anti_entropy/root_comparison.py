@@ -1,7 +1,8 @@
-"""Comparison of many Merkle roots in one message, before the exchange of single partitions.
+"""Compares the Merkle roots of many partitions with a peer in one message.
 
-Most partitions that are due for a comparison are equal, above all when a member starts or copies
-empty ones.
+The anti-entropy scheduler does this before it starts an *exchange*, the full comparison and repair
+of one partition. Most partitions turn out equal and need none, above all when a member starts or
+copies empty ones.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ class RootComparison:
     """The root comparisons of one node.
 
     Args:
-        on_equal: called with the peer and the partition.
+        on_equal: called with the peer, for each partition whose roots are equal.
         on_ended: called after each question: the partitions that differ may be exchanged now.
     """
 
@@ -42,7 +43,8 @@ class RootComparison:
         self._differing: dict[NodeId, set[int]] = {}
 
     def ask(self, peer: NodeId, partitions: Iterable[int]) -> list[Effect]:
-        """Ask about these partitions, if they are more than can be exchanged at once."""
+        """Send the roots of these partitions, unless they are so few that their exchanges can all
+        start at once. An exchange begins with the root anyway."""
         if peer in self._calls.open:
             return []
         differing, trees = self._differing.setdefault(peer, set()), self._state.trees

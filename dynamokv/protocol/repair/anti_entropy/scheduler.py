@@ -43,7 +43,8 @@ from dynamokv.wire.messages import Refused, RefusedReason
 
 
 class SlowRounds:
-    """The rounds that a node drives.
+    """The periodic comparisons that this node starts (*drives*). A round with a peer visits each of
+    these partitions once, spread over ``EXCHANGE_ROUND_SECONDS``.
 
     Args:
         others: partition -> its other owners.
@@ -89,7 +90,8 @@ class _Round:
         self.ended: float | None = None
         self._partitions = partitions
         self._at = 0
-        self._credit = 0.0  # each partition earns its turn in the seconds of a round
+        # Grows by the number of partitions each second. A comparison costs the seconds of a round.
+        self._credit = 0.0
 
     def next(self, now: float, least: int) -> list[int]:
         """The next partitions, as many as the share of the time that has passed."""
@@ -117,13 +119,14 @@ class AntiEntropyScheduler(Mechanism):
     Args:
         on_equal: called when this node has all that a peer holds of a partition. It returns whether
             the partition need not be compared with others.
-        on_step: called after each step of an exchange, with whether it is stalled, and over.
-        is_held_back: whether a partition is not to be exchanged yet; see ``wake``.
+        on_step: called after each step of an exchange, with its peer and partition, whether it is
+            stalled, and whether it is over.
+        is_held_back: whether a partition has to wait, because a bulk copy (*stream*) is filling it.
 
     Attributes:
         calls: the requests of the sessions that await an answer.
         sessions: exchanges in progress, by peer and partition.
-        rounds: the comparisons that no difference has asked for.
+        rounds: the periodic comparisons.
     """
 
     def __init__(
@@ -205,7 +208,7 @@ class AntiEntropyScheduler(Mechanism):
         return due + len(self.sessions) + len(trees.fresh) + len(trees.unknown)
 
     def forget_caught_up(self) -> None:
-        """An owner lacks no missed write any more once it is up, and all comparisons with it have
+        """Forget that an owner has missed writes, once it is up and all comparisons with it have
         ended. Only the metric of the replication lag depends on this."""
         state, missed = self.state, self.state.hints.missed_ms
         for peer in [*missed]:
@@ -243,7 +246,7 @@ class AntiEntropyScheduler(Mechanism):
 
     def _schedule(self, peer: NodeId, partition: int) -> None:
         if peer in self.state.ring.abroad and peer not in self.state.peers.up:
-            return  # Its return decides who compares.
+            return  # The delegates compare when it is up again.
         self._scheduled.setdefault(peer, {}).setdefault(partition)
         self._startable = True
 
@@ -272,6 +275,7 @@ class AntiEntropyScheduler(Mechanism):
             return []
         self._step_at = now + limits.TREE_STEP_SECONDS
         state = self.state
+        # Other modules ask for comparisons through this list, as when a tree has been built.
         for partition in state.trees.fresh:
             self.schedule(partition)
         state.trees.fresh.clear()
@@ -304,17 +308,19 @@ class AntiEntropyScheduler(Mechanism):
                 del scheduled[partition]
         # Former members leave nothing behind.
         self._scheduled = {peer: due for peer, due in self._scheduled.items() if due}
-        self._under_way = +self._under_way
+        self._under_way = +self._under_way  # drops the counts of zero
         self._later = {at: soon for at, soon in self._later.items() if at[1] not in changed}
         before, self._scheduled = self._scheduled, {}
         for partition in changed:
             if partition in state.trees.unreadable:
+                # Forget which owners have sent their copies of this damaged partition.
                 state.trees.unreadable[partition].given.clear()
             everywhere = len(changed) == len(state.ring.owners)
             for peer in _sources(state.ring, partition, everywhere=everywhere):
                 self._schedule(peer, partition)
         self.schedule_doubted()
-        # Requests of joint partitions cost more until these are compared, so they come first.
+        # The changed partitions come first. A move waits for these comparisons, and in its last
+        # phase each request needs quorums of both the old and the new owners.
         for peer, scheduled in before.items():
             self._scheduled.setdefault(peer, {}).update(scheduled)
         self._new_rounds = True
@@ -335,11 +341,13 @@ class AntiEntropyScheduler(Mechanism):
         self.state.hints.unhinted.clear()
         # After a link has changed, the delegates compare first, so that records cross only once.
         ready = self.state.peers.up.difference(self._abroad.returned, self._abroad.broken)
+        # Compare with the owners that have never acknowledged a write that was sent to them.
         lost = self.state.unacknowledged.due_comparisons(now, ready, self.sessions)
         for peer, partition in chain(lost, self._abroad.after_link_changes(now)):
             self._schedule(peer, partition)
         for partition in list(self.state.trees.unreadable):
-            # A lost row may be written again and lost again, so check the quarantine each time.
+            # Refresh the damage from the store's *quarantine*, the key ranges that it cannot read.
+            # A lost row may have been written again, and lost again.
             self.state.trees.unreadable.now(partition)
         self.schedule_doubted()
         # Each write advances the hybrid clock.
@@ -365,6 +373,7 @@ class AntiEntropyScheduler(Mechanism):
         busy = {partition for _, partition in self.sessions}
         window = background_rate.part_of(limits.EXCHANGES_PER_PEER)
         for peer, scheduled in self._scheduled.items():
+            # An *unheard* peer has yet to confirm that this member did not start from a stale disk.
             if peer not in state.peers.up or peer in state.peers.unheard:
                 continue
             # If many partitions are due, their roots are compared in one message first.
@@ -379,7 +388,8 @@ class AntiEntropyScheduler(Mechanism):
                 if partition in waits or self.is_held_back(partition):
                     continue
                 if peer in state.peers.full and state.ring.is_moving(partition):
-                    # It answers only when it has stored the move, and would hold up the others.
+                    # The peer's disk is full. It answers only once it has stored the topology with
+                    # the move, and would hold up the partition's exchanges with other owners.
                     continue
                 del scheduled[partition]
                 self._roots.forget(peer, partition)
@@ -400,7 +410,8 @@ class AntiEntropyScheduler(Mechanism):
         return effects
 
     def _waiting_with(self, peer: NodeId, now: float) -> Container[int]:
-        """The partitions whose records may come from a near owner or as hints instead."""
+        """The partitions that are not exchanged with this distant peer yet, because their records
+        may come from a near owner or as hints instead."""
         state = self.state
         if not is_far(state.ring, state.round_trips, peer) or not self._scheduled[peer]:
             return ()
@@ -509,24 +520,26 @@ class AntiEntropyScheduler(Mechanism):
         # nothing of this node's copy, and for a damaged partition this node would refuse it. So
         # here it has to try again itself.
         moves = self.state.ring.is_moving(partition)
-        asks = session.damage or moves
+        must_ask_itself = session.damage or moves
         is_abroad = peer in self.state.ring.abroad
         if session.repaired and not (moves or is_abroad):
+            # The other regions may lack what has just been repaired in this one.
             for delegate in self._abroad.delegates(partition):
                 self._compare_later(delegate, partition, now + limits.EXCHANGE_AGAIN_SECONDS)
         # An owner in another region refuses while it is being repaired.
-        retries = asks or is_abroad or not session.refused
+        retries = must_ask_itself or is_abroad or not session.refused
         if (session.repaired and not moves) or (failed and retries):
             waits = session.refused and moves and not session.damage
             pause = TREE_WAIT_SECONDS if waits else limits.EXCHANGE_AGAIN_SECONDS
             self._compare_later(peer, partition, now + pause)
-        elif session.skipped and asks:
-            # As often as the tree builder retries the partition. The slow round takes a minute, and
-            # no owner drives one with a next owner.
+        elif session.skipped and must_ask_itself:
+            # Retry the skipped keys as often as the tree builder retries a damaged partition. The
+            # slow round would take a minute, and no owner drives one with a future owner.
             self._compare_later(peer, partition, now + limits.TREE_RETRY_SECONDS_MAX)
 
     def _on_equal_root(self, peer: NodeId, partition: int) -> None:
         self.state.counters["trees_compared"] += 1
+        # The values are all ``None``, so this tests whether the partition was still scheduled.
         if self._scheduled.get(peer, {}).pop(partition, 0) is None:
             self._equal(peer, partition)
 
@@ -540,6 +553,8 @@ class AntiEntropyScheduler(Mechanism):
 def _sources(ring: RingMap, partition: int, *, everywhere: bool) -> list[NodeId]:
     """The owners with which this node compares a partition because it has changed."""
     move = ring.topology.moves[partition] if ring.topology is not None else None
-    # A move that has ended has proved the copies. Only a recovery changes all partitions.
+    # In a move, a future owner compares to prove its copy, so nothing is left to do at the end.
+    # Only a recovery of the ring changes all partitions at once (``everywhere``), without such
+    # proof.
     compares = everywhere if move is None else is_proving(ring, partition)
     return ring.other_owners(partition) if compares else []

@@ -1,19 +1,9 @@
-"""Merkle tree builder: builds missing trees in the background, and slowly rebuilds each known one
-to verify it.
+"""Builds missing Merkle trees in the background, and slowly rebuilds each known one to verify it.
 
 The rebuild reads the whole store, so it also finds silent corruption. This module decides when and
-how much is read.
-
-Rules:
-    - One partition is built at a time, in bounded steps. Nothing is read while foreground requests
-      are being delayed (``state.load.background_rate``).
-    - Missing trees are built before known ones are verified.
-    - If a partition cannot be read, it is retried at growing intervals and does not block the
-      others. The failure is reported once.
-    - An unreadable partition has no tree, because a tree would promise rows that cannot be served.
-      The other owners restore the rows (``scheduler``).
-    - If a rebuilt tree differs from the known one, the known one was wrong. It is replaced, counted
-      and reported.
+how much is read: one partition at a time, in bounded steps. ``state.trees`` does the hashing, and
+holds the known trees (``by_partition``), the partitions without one (``unknown``), and the
+``build`` in progress.
 """
 
 from __future__ import annotations
@@ -60,6 +50,7 @@ class TreeBuilder(Mechanism):
             return []
         self._step_at = now + limits.TREE_STEP_SECONDS
         trees, effects = self.state.trees, list[Effect]()
+        # Nothing is read while background work has to yield to client requests.
         if not self.state.load.background_rate.may_work(now):
             self._check_at = max(self._check_at, self._step_at)
             return effects
@@ -67,12 +58,14 @@ class TreeBuilder(Mechanism):
         while left > 0:
             build = trees.build or self._begin(now)
             left -= limits.TREE_BEGIN_ROWS
+            # Stop if nothing is due, or the build still waits for its snapshot of the store.
             if build is None or (build.rows is None and not build.error):
                 break
             left = self._grow(build, left, effects, now)
         return effects
 
     def _begin(self, now: float) -> TreeBuild | None:
+        """Begin a missing tree, or else the next verification; ``None`` if neither is due."""
         trees = self.state.trees
         for partition in trees.unknown:
             if self._begins(partition) <= now:
@@ -93,10 +86,14 @@ class TreeBuilder(Mechanism):
             count = max(1, left)
             taken = trees.grow(build, count)
         except StorageError as error:
+            # An unreadable partition has no tree, which would promise rows that cannot be served.
+            # Anti-entropy restores them from the other owners.
             trees.forget(build.partition)
+            # Forget how far tombstones were collected, or restored rows would count as deleted.
             self.state.horizons.doubt(build.partition)
             trees.cannot_read(build.partition)
             self.state.counters["trees_unreadable"] += 1
+            # Retry at growing intervals, so that other partitions go on. Report it only once.
             _, pause = self._again.get(build.partition, (0.0, limits.TREE_RETRY_SECONDS / 2))
             if build.partition not in self._again:
                 text = (
@@ -112,6 +109,7 @@ class TreeBuilder(Mechanism):
         return left - taken
 
     def _finish(self, build: TreeBuild, effects: list[Effect], now: float) -> None:
+        """Put the new tree in place. If an earlier one differs from it, that one was wrong."""
         trees, counters = self.state.trees, self.state.counters
         before = trees.finish()
         self._again.pop(build.partition, None)

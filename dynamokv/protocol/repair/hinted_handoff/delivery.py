@@ -57,15 +57,15 @@ def fallback_replicas(
     move = state.ring.record.moves[partition]
     # Future owners of the partition are no fallbacks: they will need copies of their own.
     taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
-    # A member without credit (``overload``) cannot be asked.
+    # ``why_not`` gives the reason why a member cannot be asked now, such as overload.
     able = {node for node in state.peers.up if not state.why_not(node)} - taking - {state.node_id}
     if not able:
         return {}
     # The preference list goes on with the owners of the following partitions.
     following = chain.from_iterable(table[partition + 1 :] + table[:partition])
     down = [owner for owner in state.ring.replicas(partition) if owner in unreachable]
-    down.sort(key=state.ring.is_member, reverse=True)  # lost owners last
-    # A fallback is in the region of the owner that it replaces, because it counts there.
+    down.sort(key=state.ring.is_member, reverse=True)  # those given up as gone come last
+    # A fallback is in the region of the owner that it replaces, in whose quorum it counts.
     region_of = state.ring.record.region_of
     down = [owner for owner in down if region_of[owner] in map(region_of.get, able)]
     fallbacks: dict[NodeId, NodeId] = {}
@@ -82,8 +82,8 @@ def fallback_replicas(
 def hint_targets(
     state: NodeState, owners: Iterable[NodeId], unreachable: Container[NodeId]
 ) -> list[NodeId]:
-    """Those of these owners for which a coordinator stores a hint: the unreachable ones, but only
-    the first in another region of which it reaches none."""
+    """Those of these owners for which a coordinator stores a hint: the unreachable ones. If all
+    owners of another region are unreachable, only the first of them gets one."""
     targets: list[NodeId] = []
     for in_region in state.ring.record.by_region(filter(state.ring.is_member, owners)).values():
         missing = [owner for owner in in_region if owner in unreachable]
@@ -94,9 +94,10 @@ def hint_targets(
 
 
 def _take_page(state: NodeState, peer: bytes, page: m.Hint) -> list[Effect]:
-    """Merge the hints that another region has kept for this member. More follow a full page."""
+    """Merge a page of the hints that another region (*abroad*) has kept for this member."""
     size_bytes = sum(map(len, page.records))
     if len(page.keys) >= limits.HINT_PAGE_ITEMS or size_bytes >= limits.HINT_PAGE_BYTES:
+        # More will follow a full page. Anti-entropy with other regions waits for them.
         state.hints.arriving_until = state.clock.monotonic() + NEXT_PAGE_SECONDS
     repair = m.Replicate(page.id, page.version, 0, page.keys, page.records, m.REPAIR)
     return serve_replicate(state, peer, repair)
@@ -228,9 +229,11 @@ class HintDelivery(Mechanism):
             self.recount()
             return effects
         progress.page = page
+        # The id, the topology's version, and a time budget that is set below, from the size.
         head = state.new_id(), state.ring.version, 0
         message: m.Replicate | Hint = m.Replicate(*head, page.keys, page.records)
         if target in state.ring.abroad:
+            # A ``Hint`` that names its receiver as the target is merged there by ``_take_page``.
             message = Hint(*head, target, page.keys, page.records)
         size = message_bytes(message)
         seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
@@ -278,21 +281,24 @@ class HintDelivery(Mechanism):
     def on_refused(self, event: HintsRefused) -> list[Effect]:
         """The disk refused a write that contained hints, so the totals are wrong: count again."""
         self.recount()
-        if not event.id:
+        if not event.id:  # no coordinator awaits an answer
             return []
         text = "the disk refused the write"
         return refuse(event.peer, event.id, m.RefusedReason.STORAGE, text, no_room=True)
 
     def on_write_failed(self) -> list[Effect]:
-        """A write was refused, perhaps with hints. If there were none, that is confirmed at once:
-        no tombstone is collected during a count, and a full disk refuses write after write."""
+        """The disk has refused a write, perhaps with hints, so count them again.
+
+        If there were none, count at once. No tombstone is collected during a count, and a full disk
+        refuses write after write, so it might otherwise never be freed.
+        """
         had_none = self.state.hints.counted and not self.state.hints.by_target
         self.recount()
         return self._count_hints() if had_none else []
 
     def recount(self) -> None:
-        """Count all hints again, because the totals may be wrong. It takes several ticks, and none
-        of them may begin it again."""
+        """Begin to count all hints again, because the totals may be wrong."""
+        # A count takes several ticks. Clear the timer, or each of them would restart it.
         self._look_again_at = math.inf
         self.state.hints.recount()
 

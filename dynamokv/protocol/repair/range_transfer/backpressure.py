@@ -1,11 +1,13 @@
 """Backpressure: an owner whose requests are slow tells the members that copy from it.
 
-The receiver of a partition sets the pace of its copy, by its own background rate. A newcomer serves
-no requests yet, so by itself it would copy at full speed, whatever that costs the owners. The
-notice counts like slow requests of its own, as an explicit congestion notification does (RFC 3168).
+Each member has a *background rate*, a limit for repair and copying, which falls when its client
+requests become slow. The receiver of a partition copies at its own rate. A newcomer serves no
+requests yet, so by itself it would copy at full speed, whatever that costs the owners. So they send
+it ``SlowDown``, which counts like slow requests of its own, as an explicit congestion notification
+does (RFC 3168).
 
-A copy that is missing, or is that of a member that stops, yields too, but only down to a high floor
-(``Pace.URGENT``).
+The *pace* says how readily the rate yields to requests. ``PATIENT`` is for moves that can wait, and
+``USUAL`` for ordinary repair. ``URGENT`` yields only down to a high floor.
 """
 
 from __future__ import annotations
@@ -21,15 +23,22 @@ from dynamokv.wire.messages import SlowDown
 def set_pace(
     state: ProcessState, *, receives: bool, begins: bool, is_hurried: bool = False
 ) -> None:
-    """Choose the pace for a new topology. ``receives``: partitions move to this node; ``begins``:
-    none did before, and they have yet to be copied; ``is_hurried``: a member is about to stop."""
+    """Choose the pace for a new topology.
+
+    Args:
+        receives: partitions move to this node.
+        begins: none did before, and they have yet to be copied.
+        is_hurried: a member is about to stop, and hands its partitions over.
+    """
     topology, background_rate = state.ring.record, state.load.background_rate
+    # ``member_ids`` leaves out the members that the ring has given up as permanently gone.
     has_lost_member = len(state.ring.member_ids) < len(topology.members)
     has_leaver = any(member.state is MemberState.LEAVING for member in topology.members)
     background_rate.has_deadline = is_hurried and has_leaver
     if is_hurried and any(topology.moves):
         background_rate.pace = Pace.URGENT
     elif has_lost_member or topology.replicas < topology.n:
+        # Some partition has fewer than N copies. Those who restore them hurry.
         background_rate.pace = Pace.URGENT if receives else Pace.USUAL
     else:
         background_rate.pace = Pace.PATIENT if any(topology.moves) else Pace.USUAL
@@ -38,7 +47,8 @@ def set_pace(
 
 
 def adapt_rate(state: ProcessState, now: float, lag: float) -> list[Effect]:
-    """Adapt this node's background rate. If it falls, so do those of the next owners."""
+    """Adapt this node's background rate, given the ``lag`` of its event loop. If the rate falls,
+    tell the members that copy from this one to slow down too."""
     state.load.background_rate.set_distances(state.round_trips.distances.values())
     if not state.load.background_rate.tick(now, lag):
         return []

@@ -27,10 +27,12 @@ from dynamokv.wire.stored.keys import partition_of
 
 
 class CatchUp(Mechanism):
-    """The partitions of one node that catch up. It calls ``on_ended`` when some leave ``behind``.
+    """The partitions of one node that catch up. It calls ``on_ended`` after each page, because
+    anti-entropy waits for partitions to leave ``behind``.
 
     Attributes:
-        sources: for each partition whose stream has ended, the owner that sent its last block.
+        sources: for each partition whose bulk copy has ended, the owner that sent its last block.
+            ``StreamReceiver`` enters them.
         behind: the same for the joint partitions that have yet to catch up.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
     """
@@ -47,11 +49,12 @@ class CatchUp(Mechanism):
         self._calls = RpcCaller(state.calls, self._on_outcome)
         # The page that is being fetched or stored. The next one waits until it is durable.
         self._page: FetchChanges | None = None
-        # Where the last page has ended, for the partition that it has ended in.
+        # The key at which the next page begins, if the last one ended inside a partition.
         self._start = b""
         self.events = {ChangesStored: lambda stored: self._end_page(stored.following)}
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Queue the copied partitions whose moves have become joint."""
         for partition in sorted(changed):
             self.behind.pop(partition, None)
             source, copy = self.sources.pop(partition, None), self._copies.moving.get(partition)
@@ -63,6 +66,7 @@ class CatchUp(Mechanism):
         return self._ask(now) if now >= self.due else []
 
     def _ask(self, now: float) -> list[Effect]:
+        """Ask one source for its next page, if the rate limit of background work allows it."""
         state, rate = self.state, self.state.load.background_rate
         self.due = math.inf
         if self._page is not None or not self.behind:
@@ -86,18 +90,21 @@ class CatchUp(Mechanism):
         state.load.background_rate.spend(now, message_bytes(message), len(message.keys))
         rows = []
         for key, record in zip(message.keys, message.records, strict=True):
-            with suppress(ValueError):  # the exchange meets the record again, and counts it
+            with suppress(ValueError):  # anti-entropy meets a bad record again, and counts it
                 if partition_of(key) in self.behind and (joined := state.store.merge(key, record)):
                     rows.append((key, joined))
         state.counters["repaired_by_exchange_fetched"] += len(rows)
         stored = ChangesStored(message.id, message.following)
+        # Either event leads to ``_end_page``. The second, after a failed write, gives up.
         return [Write(state.reader.stage(rows), stored, stored._replace(following=b""))]
 
     def _end_page(self, following: bytes) -> list[Effect]:
-        """The partitions of the page have caught up as far as this key; with ``b""``, all have."""
+        """End the catch-up of the partitions before the key ``following``, and ask for the next
+        page. ``b""`` ends it for all partitions of the request: they are done, or it has failed."""
         assert self._page is not None
         request, self._page, self._start = self._page, None, following
         for partition in request.partitions:
+            # The first test holds for ``b""``, and for a source that makes no progress.
             if following <= request.start or partition.to_bytes(2) < following[:2]:
                 self.behind.pop(partition, None)
         self._on_ended()

@@ -1,29 +1,18 @@
-"""Leftovers: rows of partitions that this node does not own any more.
+"""Deletes *leftovers*: the rows of partitions that this node does not own any more.
 
-A copy begins with nothing. Rows of an earlier time would bring back values that were deleted since.
+That frees their space. It is also the first step when a partition *moves* to this node: its copy
+has to begin empty, because old rows would bring back values that were deleted since.
+``PartitionCopies`` enters the partitions, and calls ``delete_some`` on its ticks.
 
-::
+A stored row says which move a partition's data belongs to::
 
     copy row = version u8 = 1 | began u64     for each partition that this node has copied or left
 
-``began`` is the epoch at which the move began that the rows belong to, or 0 after they were
-deleted. So a member that restarts continues its copies, and no others.
+``began`` is the topology's epoch at the start of that move, or 0 after the data was deleted. So a
+member that restarts continues its copies, and no others. ``ring.copying`` has the same in memory.
 
-Rules:
-    - Rows stay if a move to this node begins in the record that ends another move, in which it held
-      them. No tombstone was collected in between.
-    - Nothing is deleted before the topology that took the partition away is on the disk. After a
-      crash, this node could otherwise be an owner without its rows.
-    - A partition is empty when the disk has deleted its rows, and no write of it is under way. The
-      disk may still refuse a deletion, also that of a row which it has not even stored yet.
-    - A partition is dropped as one range. That frees its space without a deletion marker for each
-      row, for which a full member has no room. Rows that are left, because the drop failed or the
-      engine has none, are deleted one by one.
-    - Deletions count against the background rate, because a move leaves as many rows as it copies.
-    - The horizon goes first. Without the rows, it would refuse the same rows as deleted when they
-      come back. A drop is in no batch, so it waits until the store has deleted the horizon.
-    - A node that takes a partition again has a new actor id. It may have forgotten writes of its
-      own, and under the old id its next write would cover them.
+Deletions count against the *background rate*, the limit that protects requests, because a move
+leaves as many rows as it copies.
 """
 
 from __future__ import annotations
@@ -62,7 +51,9 @@ class Leftovers:
     def __init__(self, state: NodeState) -> None:
         self.state = state
         self.partitions: dict[int, None] = {}
+        # The partitions that this node has copied or left before.
         self._left: set[int] = set()
+        # Those for which a *drop*, the deletion of their whole key range, has been tried.
         self._dropped: set[int] = set()
         self._cursor = b""
 
@@ -91,7 +82,11 @@ class Leftovers:
         return [(row_keys.copy_row(p), known.get(p)) for p in range(partitions)]
 
     def carry_over(self, following: RingRecord) -> list[Effect]:
-        """This record is about to be adopted: count rows as the copy of the move that it begins."""
+        """Keep the rows of a partition if the topology ``following`` ends a move in which this node
+        held them, and at once begins another move to this node. Call it before adopting that.
+
+        They can count as the new copy, because no tombstone is collected while a partition moves.
+        """
         state, me, rows = self.state, self.state.node_id, list[Row]()
         ring = state.ring
         for partition, move in enumerate(following.moves) if ring.topology is not None else ():
@@ -111,12 +106,16 @@ class Leftovers:
             began: partitions that this node is about to copy, with the epochs of their moves.
         """
         state, left = self.state, limits.COLLECT_STEP_ROWS
+        # The topology that took a partition away has to be on the disk first. After a crash, this
+        # node could otherwise be an owner without its rows.
         if state.ring.stored_epoch < state.ring.epoch:
             return []
         rows: list[Row] = []
         deletions: list[Effect] = []
         # Deletions are applied after this step, so each partition is read once in it.
         for partition in sorted(self.partitions, key=lambda partition: partition not in began):
+            # ``left`` is what remains of this step's budget, in rows. While a write is under way, a
+            # partition may only seem empty: the disk may still refuse a deletion.
             if left <= 0 or state.reader.is_changing(*row_keys.partition_range(partition)):
                 break
             try:
@@ -127,10 +126,13 @@ class Leftovers:
                 self.partitions[partition] = self.partitions.pop(partition)
                 left -= limits.TREE_BEGIN_ROWS
                 continue
+            # Forget the partition's *horizon*, the time below which unknown versions count as
+            # deleted. Without the rows, it would refuse these same rows when they come back.
             state.horizons.doubt(partition)
             if page:
                 deletions = self._delete(partition, page)
                 break
+            # The partition is empty. Charge the step for finding that out, and begin any copy.
             if partition in began and state.load.background_rate.pace is Pace.URGENT:
                 left -= URGENT_BEGIN_ROWS
             else:
@@ -139,6 +141,8 @@ class Leftovers:
             del self.partitions[partition]
             self._dropped.discard(partition)
             if partition in began:
+                # This node may have deleted writes of its own. Under its old id in vector clocks,
+                # its next write would claim to have seen them, and erase them on the other owners.
                 if partition in self._left:
                     state.dots.take_new_actor(regained=True)
                 state.ring.copying[partition] = began[partition]
@@ -154,14 +158,17 @@ class Leftovers:
         return [Write(state.reader.stage(rows)), *deletions] if rows else deletions
 
     def _delete(self, partition: int, page: list[bytes]) -> list[Effect]:
-        """Drop a partition, or delete these rows that its drop has left."""
+        """Drop a partition as one range. That needs no deletion marker for each row, for which a
+        full disk has no room. If the drop has failed, or the engine has none, delete this page."""
         state, now = self.state, self.state.clock.monotonic()
         self._left.add(partition)
         if partition in self._dropped:
             state.load.background_rate.spend(now, 0, len(page))
             return [Write(state.reader.stage((key, None) for key in page))]
         if partition in state.horizons.doubtful:
-            return [Write(NO_ROWS)]  # Each write repeats a refused deletion of the horizon.
+            # A drop is in no batch, so it has to wait until the store has deleted the horizon. Any
+            # write, even an empty one, makes the node try that deletion again.
+            return [Write(NO_ROWS)]
         self._dropped.add(partition)
         state.load.background_rate.spend(now, 0, DROP_ROWS)
         return [DropRange(*row_keys.partition_range(partition))]
@@ -169,7 +176,8 @@ class Leftovers:
     def _page(self, partition: int, count: int) -> list[bytes]:
         """The next keys to delete; none only if the whole partition is empty."""
         first, end = row_keys.partition_range(partition)
-        # Each page from the first row on would pass over all deleted rows again.
+        # Resume at the cursor, because a scan from the first key passes over all deleted rows
+        # again. Only if that finds nothing, check the whole partition.
         for start in (self._cursor, first) if first < self._cursor < end else (first,):
             if page := [key for key, _ in islice(self.state.reader.scan(start, end), count)]:
                 self._cursor = page[-1]

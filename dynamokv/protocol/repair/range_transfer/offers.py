@@ -3,10 +3,11 @@
 A member that is to own a partition first copies it, preferably as a *stream* of the storage
 engine's blocks. An owner's *offer* lists the partitions that it would send so. An owner of an
 earlier release, or with another engine, offers none. So does one that does not answer in time.
-Anti-entropy then copies the partition row by row, and can wait for that owner just as well.
+Without any offer, anti-entropy copies the partition row by row.
 
 If a region has no owner of a partition yet, one of its future owners is the *importer*. It copies
-from another region, and offers its copy to its neighbours, so the data crosses only once.
+from another region, and offers its copy to the others in its own, so the data crosses only once.
+``ring.abroad`` are the members of other regions.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ def importer_of(ring: RingMap, partition: int) -> NodeId | None:
 
 
 class Offers:
-    """Which owners can stream which partitions, and the unanswered ``AskStreams`` requests."""
+    """Which owners can stream which partitions. ``StreamReceiver`` calls ``ask``, waits while
+    ``awaits`` says so, and then chooses among the ``sources``."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
@@ -71,10 +73,13 @@ class Offers:
         effects: list[Effect] = []
         for owner in unknown:
             self._since.setdefault(owner, now)
+            # Until an owner has announced its features, it neither lacks nor supports one.
             if features.lacks(owner, Feature.STREAMS):
                 self._offered[owner] = ()
             elif owner not in self._calls.open and features.supports(owner, Feature.STREAMS):
-                # An importer has to know of the move, whose beginning raises only the epoch.
+                # The peer answers only once its topology is this new. An importer has to know of
+                # the move, whose beginning raises the topology's epoch, but not its version: that
+                # rises only when the members of a quorum change.
                 version = state.ring.epoch if state.ring.abroad else state.ring.version
                 request = AskStreams(state.new_id(), version)
                 effects += self._calls.send(owner, owner, request, ASK_AGAIN_SECONDS, TRIES)

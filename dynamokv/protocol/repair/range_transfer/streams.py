@@ -7,7 +7,7 @@ A *stream* fetches one partition in key order, as blocks in the storage engine's
     _install, on_installed   the store takes the table in, with the Merkle hashes of its rows
 
 The next blocks arrive meanwhile. They come from one of the nearest owners that are up. In a new
-region they come from the *importer*, the one member there that fetches the partition from abroad.
+region they come from the *importer*, the one member there that fetches it from another region.
 
 A stream is no snapshot, because its blocks are read at different times. That is safe, since it runs
 only in the first phase of a move, in which the copy counts in no quorum, and no tombstone of the
@@ -74,9 +74,10 @@ class PartitionStream:
     """The stream of one partition.
 
     Attributes:
-        start: of the next block; ``None`` until it is looked up.
+        start: the first key of the next block; ``None`` until it is looked up.
         source: the member that was last chosen to send it.
-        owner: the owner that these rows come from: the source, or else the importer's source.
+        owner: the owner that these rows come from: the source, or else the importer's source. So
+            ``source != owner`` means that the source is an importer.
     """
 
     partition: int
@@ -101,7 +102,8 @@ class _Piece(NamedTuple):
 
 @dataclass(slots=True)
 class _Table:
-    """The table under way. ``due``: when to install it; never while the store works on it."""
+    """The table under way, with the ``seed`` of its Merkle hashes. ``due`` is when to install it,
+    or infinity while the store works on it."""
 
     pieces: list[_Piece]
     seed: int
@@ -116,7 +118,8 @@ class StreamReceiver(Mechanism):
         on_ended: called with a partition, and the source of its last block; ``None`` if its stream
             was given up.
         on_caught_up: called when partitions have left ``catch_up.behind``.
-        may_write: whether the store's mark of a clean shutdown is gone, with the trees it kept.
+        may_write: whether this run's start is recorded on the disk. Before that, a restart would
+            trust the Merkle trees of the last clean shutdown, which lack any streamed rows.
 
     Attributes:
         by_partition: the streams that have not ended, in key order.
@@ -171,7 +174,8 @@ class StreamReceiver(Mechanism):
         self._offers.forget(peer)
 
     def close(self) -> list[Effect]:
-        """A clean shutdown begins. It must not keep the trees that a table may still change."""
+        """Stop all streams for a clean shutdown. That saves the Merkle trees, so first invalidate
+        those whose partitions the table under way may still change."""
         for piece in self._table.pieces if self._table is not None else ():
             self.state.trees.lost_track(piece.block.start)
         self.by_partition.clear()
@@ -226,8 +230,11 @@ class StreamReceiver(Mechanism):
     # --- blocks -----------------------------------------------------------------------------------
 
     def _fetch(self, now: float) -> list[Effect]:
-        """Ask for a block of each of the first streams that can go on, as far as the window allows.
-        Those before them that no owner offers are left to the exchange."""
+        """Ask for the next block of each stream, as far as the window of open requests allows.
+
+        Owners are first asked for their *offers*, the partitions that they can stream. A partition
+        that none offers is left to anti-entropy.
+        """
         state, effects = self.state, list[Effect]()
         self._paused = {source: until for source, until in self._paused.items() if until > now}
         busy = set(self._paused)
@@ -243,6 +250,7 @@ class StreamReceiver(Mechanism):
                 continue
             effects += self._offers.ask(owners + importer, now)
             sources = self._offers.sources(owners, partition)
+            # Wait for an owner's offer, and then for that of the importer, which is preferred.
             if self._offers.awaits(importer if sources else owners, now):
                 break
             equal = self._copies.moving[partition].equal
@@ -250,6 +258,7 @@ class StreamReceiver(Mechanism):
                 # The copy already equals that of an owner, or cannot be streamed.
                 self._end(stream, min(equal, default=None))
             elif partition in state.trees.by_partition:
+                # The partition has a Merkle tree, to which the hashes of the blocks can be added.
                 source = self._choose_source(stream, sources)
                 has_room = self._window.has_room(source, is_importer=source != stream.owner)
                 if source in busy or not has_room:
@@ -268,7 +277,8 @@ class StreamReceiver(Mechanism):
         return stream.source
 
     def _importer(self, stream: PartitionStream) -> list[NodeId]:
-        """The neighbour that imports the partition, if it is up and has not failed this stream."""
+        """The partition's importer as a list of one, if it is another member, is up, and the stream
+        has had no failure; otherwise an empty list."""
         state = self.state
         importer = importer_of(state.ring, stream.partition)
         is_usable = importer != state.node_id and not stream.failures
@@ -314,7 +324,8 @@ class StreamReceiver(Mechanism):
         elif source != stream.owner and message == BlockFetched(asked.id, asked.start, b""):
             # The importer's own copy has not arrived yet, which is no failure.
             self._paused[source] = now + IMPORTER_SECONDS
-        elif message is not NoAnswer.PEER_DOWN:  # then another owner takes over at once
+        elif message is not NoAnswer.PEER_DOWN:
+            # A lost peer does not count as a failure, so that another owner takes over at once.
             self._failed(stream, now)
         return self._fetch_and_build(now)
 
@@ -338,8 +349,11 @@ class StreamReceiver(Mechanism):
         return [e.BuildTable(blocks, table.seed, self.state.dots.actor)]
 
     def _awaits_blocks(self) -> bool:
-        """Whether more blocks will come for the next table. Imported ones wait for none from other
-        importers, which may be waiting for them in turn."""
+        """Whether the next table should wait for more blocks.
+
+        Blocks that came directly from an owner do not wait for blocks from importers. This member
+        may be an importer itself, and two importers would then wait for each other's tables.
+        """
         has_imports = any(piece.source == piece.stream.owner for piece in self._pieces)
         unfinished = (it for it in reversed(self.by_partition.values()) if it.start != it.end)
         return any(it.source == it.owner or not has_imports for it in unfinished)
@@ -410,7 +424,8 @@ class StreamReceiver(Mechanism):
         return []
 
     def _give_up(self, table: _Table, reason: str, now: float) -> list[Effect]:
-        """Fetch the blocks of a table again, and the later ones of its streams."""
+        """Fetch the blocks of a table again, and the later ones of its streams. An empty ``reason``
+        means that nothing has failed, but one of the streams has ended meanwhile."""
         self._table = None
         for stream in filter(self._runs, dict.fromkeys(piece.stream for piece in table.pieces)):
             self._forget(stream)

@@ -1,20 +1,15 @@
-"""The window of streams: how many blocks are under way at a time, each of another partition.
+"""Flow control for a member that copies partitions in bulk: how many blocks it may request at a
+time, each of another partition. That depends on the *source*, the member that sends the block:
 
-One block in each round trip would leave a long link idle. So the window for distant sources follows
-the delay of their answers, as in TCP Vegas (Brakmo and Peterson, 1995).
+    - *Near* sources get one request at a time between them.
+    - *Far* sources, those with a long measured round trip, share a window, because one block in
+      each round trip would leave the link idle. Its size follows the delay of their answers, as in
+      TCP Vegas (Brakmo and Peterson, 1995).
+    - An *importer*, which fetches a partition from another region for all new owners in this one,
+      gets a few requests at a time.
 
-Rules:
-    - It begins with one block, and grows by one with each answer that took less than two round
-      trips. A later answer shrinks it. So requests that share the link wait behind blocks for about
-      one round trip at most.
-    - The only block under way from a source may take as long as TCP's slow start, with which an
-      idle connection begins again. Otherwise a window of one block that rotates over the sources
-      would leave each connection idle, and never grow.
-    - It also shrinks while the background rate is used up, because blocks are charged on arrival.
-    - Near sources get one request at a time between them. So do those of an earlier release, which
-      would refuse a second one.
-    - Each importer (``offers``) gets a few requests at a time. It reads them between the tables
-      that it builds, and has hardly any calls to serve yet.
+``StreamReceiver`` calls ``enter`` before each request, and ``leave`` and ``adapt`` after it. The
+``id`` of a request is its partition.
 """
 
 from __future__ import annotations
@@ -29,10 +24,11 @@ WINDOW_BLOCKS_MAX: Final = 32
 """Blocks under way from distant sources, and so their memory: 200 MiB/s at 150 ms."""
 
 SLOW_START_ROUND_TRIPS: Final = 8
-"""In these, a connection that begins with ten packets of 1,500 bytes carries more than a block."""
+"""Round trips in which TCP's slow start, from ten packets of 1,500 bytes, carries over a block."""
 
 IMPORTER_BLOCKS: Final = 4
-"""Blocks under way from one importer."""
+"""Blocks under way from one importer. It reads them between the storage tables that it builds,
+and has hardly any client requests to serve yet."""
 
 
 class StreamWindow:
@@ -74,12 +70,18 @@ class StreamWindow:
         self._importers.pop(id, None)
 
     def adapt(self, source: NodeId, seconds: float, now: float) -> None:
-        """A request was answered, or has timed out, after this time."""
+        """Grow or shrink the window for a request that was answered, or has timed out, after
+        ``seconds``."""
         state = self._state
         if not self._is_far(source):
             return
+        # With a limit of two round trips, client requests on the link wait about one behind blocks.
+        # A source's only block may take longer, because an idle connection repeats slow start.
+        # Otherwise a window of one block that rotates over the sources would never grow.
         round_trips = 2 if source in self._far.values() else SLOW_START_ROUND_TRIPS
         is_in_time = seconds < round_trips * state.round_trip(source)
+        # Blocks count against the rate limit of background work only when they arrive. So the
+        # window also shrinks while that rate is used up.
         if is_in_time and state.load.background_rate.may_work(now):
             self.size = min(WINDOW_BLOCKS_MAX, self.size + 1)
         else:
@@ -88,4 +90,5 @@ class StreamWindow:
     def _is_far(self, source: NodeId) -> bool:
         state = self._state
         is_distant = source in state.round_trips.distances
+        # A member of an earlier release counts as near, because it would refuse a second request.
         return is_distant and state.features.supports(source, Feature.REGIONS)

@@ -117,8 +117,9 @@ class BusyRoundDriver(RoundDriver):
         those of a plain round."""
         if target == self.state.node_id or step not in (RoundStep.SETTLE, RoundStep.CONFIRM):
             return super()._round(id, step, target, partitions)
+        # ``SETTLE`` compares nothing, so its lists of roots and busy keys are empty.
         if step == RoundStep.SETTLE:
-            return BusyRound(id, self.epoch, step, self.time, sorted(partitions), roots=[], keys=[])
+            return BusyRound(id, self.epoch, step, self.time, sorted(partitions), [], [])
         owned = {p for p in partitions if target in self.state.ring.owners[p]}
         keys = [key for key in self._keys if partition_of(key) in owned]
         asked = sorted(owned)
