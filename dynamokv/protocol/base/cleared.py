@@ -1,10 +1,12 @@
 """Hides the atomic keys of a cache that was cleared, until a background sweep has deleted them.
 
-Clearing a cache adds a ``ClearMark`` to the topology: the keys that it covers, and the topology's
-epoch. An atomic key is stored as a Paxos *register*: its value, its ballot, and the requests that
+Clearing a cache adds a ``ClearMark``, a range tombstone, to the topology (the agreed record of the
+ring). The mark names a key prefix, and the *epoch* (version) of the topology that adds it.
+
+An atomic key is stored as a Paxos *register*: its value, its ballot, and the last requests that
 were applied to it. A ballot begins with the epoch under which it was taken, and ends with the actor
-id of its proposer. So a register is cleared if its ballot is older than a mark that covers its key.
-No clock takes part.
+id that identifies its proposer. So a mark of epoch 7 hides a value that was written under a ballot
+of epoch 6, but not one of epoch 7. No clock takes part.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ def _clearing(marks: Sequence[ClearMark], key: bytes, ballot: bytes) -> list[Cle
 
 
 def has_cleared_value(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bool:
-    """Whether a record would have a value but for these marks."""
+    """Whether a stored record has a value that these marks hide."""
     register = latest(record)
     return bool(register and register.content and _clearing(marks, key, register.ballot))
 
@@ -37,23 +39,27 @@ def has_cleared_value(marks: Sequence[ClearMark], key: bytes, record: bytes) -> 
 def emptied(
     marks: Sequence[ClearMark], key: bytes, register: Register, node_id: NodeId, actor: Actor
 ) -> Register:
-    """A register as this coordinator has to see it: without its value, if that is cleared."""
+    """Return the register without its value, if a mark has cleared that. ``node_id`` and ``actor``
+    are those of the coordinator that reads it."""
     clearing = _clearing(marks, key, register.ballot)
     if not clearing:
         return register
     register = register._replace(content=b"", expires_ms=0)
-    # The list of applied requests, which answers retries, holds only for the member that wrote it,
-    # and only if the clear has waited for that member.
+    # A retry that is found among the applied requests is told that it has succeeded. That stays
+    # true if this member wrote the list, and the clear waited for it (it was not ``absent``).
     if register.ballot.endswith(actor) and not any(node_id in mark.absent for mark in clearing):
         return register
     # Any other writer may have missed the mark, and taken a request after the clear had returned.
-    # So the outcome of all requests up to the youngest becomes unknown.
+    # So drop the list. A retry of a request that began up to ``crowded_ms`` learns only that its
+    # outcome is unknown.
     return register._replace(applied=b"", crowded_ms=register.youngest_ms())
 
 
 def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
-    """A record for a listing. Its cleared versions have expired, which every release understands.
-    The row stays, because a partition-wide Prepare compares its context."""
+    """Return a record as a listing of keys shows it: cleared versions appear as expired long ago,
+    which every release understands. The row is still listed, because a Paxos Prepare for a whole
+    partition compares the vector clocks of its rows."""
+    # The empty ballot is older than every mark, so this asks whether any mark covers the key.
     if not _clearing(marks, key, b""):
         return record
     versions, context = records.decode(record)
@@ -61,7 +67,7 @@ def as_listed(marks: Sequence[ClearMark], key: bytes, record: bytes) -> bytes:
 
 
 def _listed(marks: Sequence[ClearMark], key: bytes, version: Version) -> Version:
-    with suppress(ValueError):
+    with suppress(ValueError):  # a version that holds no register stays as it is
         if _clearing(marks, key, registers.decode(version.value).ballot):
             return version._replace(value=b"", expires_ms=CLEARED_MS)
     return version

@@ -9,20 +9,21 @@ from dynamokv import limits
 from dynamokv.util.beats import next_beat
 
 UNKNOWN: Final = -inf
-"""In place of a deadline that has to be computed again. It is earlier than any other."""
+"""Stands for a deadline that has to be computed again. It is earlier than any other."""
 
 
 class Deadlines:
     """The earliest deadlines of one process, in the clock's monotonic seconds.
 
-    Requests are frequent and seldom cause background work, so nobody looks for new deadlines after
-    them. A mechanism that gets work from a request calls ``report``.
+    A *mechanism* is a background job, such as repair. ``MemberNode.next_deadline`` asks all of them
+    when they are due, and caches the result here. Gets and puts are frequent and seldom cause such
+    work, so they leave the cache valid. A mechanism that does get work from one calls ``report``.
 
     Attributes:
         background: no mechanism is due before this.
         idle_until: no mechanism and no request is due before this. A runtime whose timer comes
             earlier need not ask the core for its next deadline.
-        beat_origin: a time at which the failure detector probes.
+        beat_origin: the time of one probe of the failure detector. Periodic jobs align with it.
     """
 
     def __init__(self) -> None:
@@ -30,7 +31,7 @@ class Deadlines:
         self.beat_origin = 0.0
 
     def report(self, due: float = UNKNOWN) -> None:
-        """A mechanism needs a tick at this time. Without a time, all are asked for theirs."""
+        """Note that a mechanism needs a tick at this time. Without a time, invalidate the cache."""
         if due < self.background:
             self.background = due
             self.idle_until = min(self.idle_until, due)

@@ -4,8 +4,14 @@ The core does no I/O. An *event* says what has happened, and an *effect* what to
 carries effects out in the order given, and reports their results as further events. Both are named
 tuples: they are made by the million, and tests compare them.
 
-The *topology* is the record that names each partition's owners, and its *epoch* rises with every
-change. A *stream* copies a partition to a new owner, in *blocks* of rows.
+Most events are *completions*. The core attaches one to a write, as in ``Write(rows, Written(7))``,
+and gets it back unchanged once the rows are durable. So its fields are the core's notes to itself.
+
+The *topology* is the record that names each partition's owners (replicas), and its *epoch* rises
+with every change. A *stream* copies a partition to a new owner, in *blocks* of rows, from which the
+receiver builds a *table* of its store. A *read lease* lets its holder answer reads from its own
+copy. The store *quarantines* a key range whose file is corrupt: reads of it fail until it is
+repaired. An *actor* id stands for a member in vector clocks.
 """
 
 from __future__ import annotations
@@ -38,11 +44,13 @@ class Origin(NamedTuple):
 class AcknowledgedRecords(NamedTuple):
     """The records that a coordinator is about to acknowledge to its client, and who has them.
 
+    Read leases use this to decide whether the reply has to wait for a holder that lacks them.
+
     Attributes:
         confirmed: the owners that have stored the records, or hold them.
-        awaited: owners that have yet to answer a request which asks for that.
-        is_read: the records were read.
-        is_new: they were written.
+        awaited: the owners that were asked, and have not answered yet.
+        is_read: the request has read the records.
+        is_new: the request has written them.
     """
 
     keys: Sequence[bytes]
@@ -60,7 +68,7 @@ class Coordinated:
     """A request at its coordinator. Its times are monotonic seconds.
 
     Attributes:
-        id: that of its last attempt.
+        id: the request id of its latest attempt.
         turn: when its timer fires next.
         sent: the effects of that attempt, kept for retransmission.
     """
@@ -101,8 +109,8 @@ class Forget(NamedTuple):
 
 
 class Received(NamedTuple):
-    """A message arrived. ``peer`` is a node id, the name of a connection, or the route of a
-    client."""
+    """A message arrived. ``peer`` is what a ``Send`` of the answer needs: a member's node id, or
+    the runtime's name for a connection or a client."""
 
     peer: bytes
     message: Message
@@ -143,14 +151,14 @@ class WriteFailed(NamedTuple):
 
 
 class Changed(NamedTuple):
-    """A batch that wrote these watched rows is durable."""
+    """A write of these keys, which somebody watches for changes, is durable."""
 
     keys: list[bytes]
 
 
 class TopologyStored(NamedTuple):
-    """The topology of this epoch is durable, and with it all writes that were accepted before; 0 if
-    the disk refused it. ``founded``: this node has founded a ring with it."""
+    """The topology of this epoch is durable, and so are all earlier writes. ``epoch`` is 0 if the
+    disk refused it. ``founded`` is the topology itself, if this node founds a new ring with it."""
 
     epoch: int
     founded: RingRecord | None = None
@@ -170,13 +178,21 @@ class Voted(NamedTuple):
 
 
 class IdentityStored(NamedTuple):
-    """The identity row with this clock ceiling is durable; ``None`` if the disk refused it."""
+    """The row with this member's node id and actor id is durable.
+
+    The row also holds ``ceiling``, an upper bound of the member's logical clock, at which the clock
+    resumes after a restart. ``ceiling`` is ``None`` if the disk refused the row.
+    """
 
     ceiling: int | None
 
 
 class CopiesStored(NamedTuple):
-    """The copies of these partitions are durable, each with the mark of its move."""
+    """The partitions that this member has copied as their new owner are durable.
+
+    ``marks`` maps each to the epoch at which the present stage of its move began. If the move has
+    changed during the write, the epochs differ, and the entry is ignored.
+    """
 
     marks: dict[int, int]
 
@@ -225,8 +241,8 @@ class ChangesStored(NamedTuple):
 
 
 class HintsRefused(NamedTuple):
-    """The disk refused a write that contains hints. ``peer`` is told, if it sent the hints under
-    this ``id``."""
+    """The disk refused a write that contains hints of hinted handoff. If they came in a peer's
+    request, ``peer`` and ``id`` name that request, so that it can be refused."""
 
     peer: bytes = LOCAL
     id: int = 0
@@ -248,43 +264,53 @@ class PromisesStored(NamedTuple):
 
 
 class Confirm(NamedTuple):
-    """What a coordinator has requested is durable. The answer may have to wait until copies that
-    were lent under read leases are invalidated."""
+    """This replica has stored a coordinator's ``request``. Its ``answer`` is released once no copy
+    that this member has lent under a read lease can show an older value."""
 
     request: Any
     answer: Send | PromiseStored
 
 
 class GrantDue(NamedTuple):
-    """All writes that this node had accepted when it granted this lease have ended."""
+    """A read lease may be sent to its holder: all writes that this node had accepted before it
+    granted the lease have ended."""
 
     holder: bytes
     grant: LeaseGranted
 
 
 class OwnRowsStored(NamedTuple):
-    """This node's own rows in these quarantined ranges are durable again."""
+    """This node's own metadata in these quarantined ranges, such as its identity, has been written
+    again from memory, and is durable."""
 
     lost: Sequence[Range]
 
 
 class HorizonsGone(NamedTuple):
-    """The rows of dropped tombstone collection watermarks are deleted, up to the drop with this
-    serial number."""
+    """Invalid *horizons* are deleted from the disk. A horizon is the time up to which a partition's
+    tombstones may be collected, and becomes invalid if the member loses data.
+
+    Invalidations are numbered, and ``doubts`` is the number of the last one that this write covers.
+    """
 
     doubts: int
 
 
 class SweepRefused(NamedTuple):
-    """The disk refused to delete dead rows with first <= key < end."""
+    """The disk refused to delete the tombstones and expired rows with first <= key < end."""
 
     first: bytes
     end: bytes
 
 
 class WriteBarrier(NamedTuple):
-    """Write barrier: every write queued before ``message`` arrived has been applied, and what the
-    message asked for is durable. ``drawn``: number of write fences at its arrival."""
+    """All writes that were queued before this ``message`` of tombstone collection arrived have been
+    applied, and what it asked to store is durable. Its handler can go on with current data.
+
+    During a collection, a *fence* keeps old writes out of a partition. Fences are numbered, and
+    ``drawn`` is the latest number when the message arrived. A fence with a higher number was set
+    later, so it has not protected the whole wait.
+    """
 
     peer: bytes
     message: Message
@@ -369,10 +395,11 @@ class Send(NamedTuple):
 
 
 After: TypeAlias = Send | Completion
+"""What may follow a write: a message to send, or an event to pass back to the core."""
 
 
 NO_ROWS: Final = Staged()
-"""Of a write that only waits for the writes before it."""
+"""The rows of an empty write, which only waits for the writes before it."""
 
 
 class Write(NamedTuple):
@@ -400,7 +427,8 @@ class Reply(NamedTuple):
 
 
 class Forward(NamedTuple):
-    """Let a client run this request of the application, and answer it: the member has left."""
+    """Pass this request of the application to a client in the same process, which answers it. The
+    member has left its ring, and cannot serve it."""
 
     ticket: int
     request: Message
@@ -427,7 +455,7 @@ class Describe(NamedTuple):
 
 
 class Observe(NamedTuple):
-    """Act on a message of ``wire.inspection``, which changes nothing in the core."""
+    """Let the runtime handle a diagnostic message, such as the report of a slow call."""
 
     origin: Origin
     message: Any
@@ -442,7 +470,7 @@ class NewRing(NamedTuple):
 
 
 class AskAnyRing(NamedTuple):
-    """Send a message without the ring's tag, so that a process of another ring answers it too."""
+    """Send a message without the tag that names its ring, so that any ring's process answers it."""
 
     peer: bytes
     message: Message
@@ -511,8 +539,8 @@ class BuildTable(NamedTuple):
 
 
 class InstallTable(NamedTuple):
-    """Make the table that was built last visible, durably, if these ranges around its keys have no
-    rows. The change listener does not get its rows."""
+    """Add the table that was built last to the store, durably, provided that the store has no rows
+    in these ranges, which cover its keys. The store does not report its rows as changes."""
 
     ranges: Sequence[Range]
 

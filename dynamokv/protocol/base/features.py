@@ -4,10 +4,10 @@ A ring is upgraded one member at a time, so releases may differ. A *feature leve
 version, and each ``Feature`` is the level that introduced it. A process asks a member once for each
 connection, because the member may have been restarted with another release.
 
-A client or a worker uses a connection only once it knows the level. That costs a client one round
-trip, and a worker none. A member waits only at its start, because a peer answers on its own
-connection, which may never come: a member that has moved must first tell the others its address.
-Until the answer, the peer supports no feature, like one that is down.
+A client, or a worker (a process that shares the member on its host), uses a connection only once it
+knows the level. A member waits for levels only at its start, because an answer may never come: the
+peer sends it over a connection of its own, and may not know this member's new address yet. Until a
+peer has answered, it is taken to support no feature.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class PeerFeatures:
         levels: the feature level of each member that has answered.
         last_levels: the same, also after its connection has broken.
         awaited: the members that have not answered on their present connection.
-        earlier: the connected members that are not known to support regions.
+        earlier: the connected members that may run a release from before multi-region rings.
         refused: the connected members that are too old for the ring, and why. They count as down.
         question: the message that asks for a level.
         topology_request: the message that asks for the topology, and names this process's level.
@@ -82,9 +82,12 @@ class PeerFeatures:
 
 
 def needed_level(record: RingRecord | None) -> tuple[int, str]:
-    """The lowest feature level that a member of this ring needs, and what it needs that for."""
+    """The lowest feature level that a member of this ring needs, and the reason, for error texts.
+    ``record`` is the ring's topology."""
     if record is None:
         return 0, ""
+    # ``record.level`` is a minimum that the ring has agreed on for good. The other two count only
+    # while the ring uses the feature, and are 0 otherwise.
     return max(
         (record.level, "floors in vector clocks, or long read leases"),
         (Feature.REGIONS * bool(record.regions), "regions"),

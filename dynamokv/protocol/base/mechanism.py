@@ -1,7 +1,8 @@
 """The interface by which a member passes events to its mechanisms, such as repair or eviction.
 
 ``node.py`` has one ordered tuple of them, and passes each event to all. A mechanism overrides what
-concerns it. A new mechanism is added to that tuple, and to no other list.
+concerns it. A new mechanism is added to that tuple, and to no other list. Mechanisms do no I/O:
+they return *effects*, such as messages to send and rows to write, which the runtime carries out.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ class Mechanism:
     """One concern of a member. By default it ignores every event.
 
     Attributes:
-        handlers: of its messages, by their types. Each gets the peer and the message.
-        gated: the same for requests, which first pass ``membership/request_gate.py``. These
-            handlers also get the node's state, as their first argument.
-        events: the handlers of the outcomes of its own effects, by their types.
+        handlers: the handlers of its messages, by type. Each gets the peer and the message.
+        gated: the same for requests that are served only if their sender agrees with this member
+            on who owns the data. These handlers also get the node's state, as their first argument.
+        events: the handlers of the results of its own effects, such as a finished write, by type.
         due: when ``tick`` has something to do, in the clock's monotonic seconds. It is a float, and
             may be an attribute or a property. The node reads it after ticks and background events.
             If a read or write of keys brings it forward, call ``state.deadlines.report``.

@@ -1,7 +1,8 @@
 """Keeps repair traffic local: copies come from the nearest owner, and cross between regions once.
 
-Members of the own region are nearer than those of others (``ring.abroad``). Among them, and in a
-ring without regions, the measured round trip decides.
+A *region* is a data centre with its own replicas. Members of this member's region are nearer than
+those of other regions, which are listed in ``ring.abroad``. Within a region, and in a ring without
+regions, the measured round trip decides.
 """
 
 from __future__ import annotations
@@ -19,18 +20,20 @@ from dynamokv.wire.stored.keys import partition_of
 
 def is_far(ring: RingMap, round_trips: RoundTrips, peer: bytes) -> bool:
     """Whether a member is in another region, or outside this one's local network."""
+    # ``distances`` has only the members whose round trips are too long for a local network.
     return peer in ring.abroad or peer in round_trips.distances
 
 
 def nearest(ring: RingMap, round_trips: RoundTrips, peers: Sequence[NodeId]) -> list[NodeId]:
-    """The nearest of these peers, in their order; in a local network, all."""
+    """The nearest of these peers, in the given order. In a local network, that is all of them."""
     at_home = [peer for peer in peers if peer not in ring.abroad] or peers
+    # Rank 0 goes to the nearest peer, and to those that are about as near.
     return [peer for peer, rank in round_trips.ranks(at_home, {}).items() if not rank]
 
 
 def delegates(ring: RingMap, peers: Peers, partition: int) -> dict[str, NodeId]:
     """For each region, the owner that compares this partition with other regions: the first one
-    that is up. One with a full disk is the last resort, because it takes no repair.
+    that is up. One with a full disk is the last resort, because it cannot store repairs.
 
     Each member judges that for itself. If they disagree, two delegates only repeat work.
     """
@@ -46,8 +49,12 @@ def pass_on(
     received: Sequence[bytes],
     rows: Iterable[tuple[bytes, bytes]],
 ) -> list[Effect]:
-    """Send those records from another region that have changed ``rows`` to their other owners in
-    this one. They go as they were received, because the merged rows are not durable yet."""
+    """Forward repairs that came from another region to the other owners in this one.
+
+    ``received`` has the record that came for each of ``keys``, and ``rows`` is what merging them
+    has changed here. Only records that changed something are forwarded. They go as they were
+    received, because the merged rows are not durable yet.
+    """
     changed = dict(rows)
     news = [it for it in zip(keys, received, strict=False) if it[1] and it[0] in changed]
     neighbours = peers.up - ring.abroad - {ring.node_id}
@@ -57,6 +64,7 @@ def pass_on(
             if owner not in messages:
                 # Id 0 asks for no answer. An owner that misses this is compared with its neighbours
                 # when it returns, or within a round of anti-entropy.
+                # The fields: id, topology version, budget_ms, keys, records, purpose.
                 messages[owner] = Replicate(0, ring.version, 0, [], [], REPAIR)
             messages[owner].keys.append(key)
             messages[owner].records.append(record)

@@ -1,7 +1,8 @@
 """What a process knows of the other members at this moment: who is up, slow or stopping.
 
-Unlike the topology, this is a local opinion. It decides whom a request asks, but never how many
-answers it needs.
+Unlike the topology, the agreed record of members and owners, this is a local opinion. It decides
+whom a request asks, but never how many answers it needs. This class only holds the sets: the
+failure detector and the handlers of connections and messages keep them up to date.
 """
 
 from __future__ import annotations
@@ -23,13 +24,14 @@ class Peers:
         slow: members of ``up`` that are asked last where there is a choice.
         late: those whose answers were late since the failure detector last checked.
         full: those whose disks refuse writes, this one included. Others count them as slow.
-        stopping: those that have said that they stop, and until when they should have.
+        stopping: those that have announced their shutdown, and the time by which it should be over.
         in_doubt: those that have said that they may have lost writes.
-        unheard: those that have yet to say what they remember of this member's earlier runs.
-        displaced: those at whose addresses another process has answered last.
+        unheard: those that have yet to say how far this member had written before its restart.
+            Their answers show whether it has started from an outdated disk.
+        displaced: those at whose address a different process answered the last time.
         seen_up: those that have been up before.
         greeted_by: those whose own connection to this process has worked.
-        changed_at: when each last went or came, or got a new topology while it was up.
+        changed_at: when each last went down or came up. A new topology resets it for those up.
         returned: when each that was unreachable came back.
     """
 
@@ -51,6 +53,7 @@ class Peers:
         self.returned: dict[NodeId, float] = {}
 
     def on_new_topology(self, members: Iterable[NodeId], now: float) -> None:
+        """Keep ``changed_at`` for these members only. One that is down keeps its time."""
         away = {peer: at for peer, at in self.changed_at.items() if peer not in self.up}
         self.changed_at = {peer: away.get(peer, now) for peer in members}
 

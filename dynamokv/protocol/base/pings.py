@@ -13,7 +13,7 @@ from dynamokv.protocol.base.process_state import ProcessState
 
 
 class Pings:
-    """The open questions of one process."""
+    """The unanswered pings of one process: for each member, the times at which they were sent."""
 
     def __init__(self, state: ProcessState) -> None:
         self._state = state
@@ -31,7 +31,8 @@ class Pings:
         return questions
 
     def on_answer(self, member: bytes) -> list[Effect]:
-        """Time an answer. Returns the next question, if the distance has yet to be confirmed."""
+        """Record the round trip of an answer. Returns another ping if a new member seems far away,
+        because a pause of either process may have caused that."""
         state, asked = self._state, self._asked.get(member)
         if not asked:
             return []

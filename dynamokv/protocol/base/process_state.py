@@ -1,6 +1,9 @@
 """The state that clients have as well as members: settings, the ring, the peers and their load. Its
 methods combine these to choose whom a request asks.
 
+The *topology* is the agreed record of the members, and of each partition's *owners* (replicas). A
+*region* is a data centre with its own replicas, and a *zone* is a rack or an availability zone.
+
 The store is not part of it, so that a client never imports what only a member needs. ``NodeState``
 adds it, and overrides the methods that do nothing here.
 """
@@ -40,19 +43,19 @@ class Settings(NamedTuple):
 
     cluster: str = "dynamokv"
     address: str = ""
-    finds_address: bool = False  # it was given no address, so all hosts may have these settings
+    finds_address: bool = False  # no address was configured, so the member detects its own
     zone: str = ""
     region: str = ""
     weight: int = 1
     durable: bool = True
     has_witnesses: bool = True  # peers help to detect a start from a stale disk
-    replace: str = ""
-    wait: bool = True
-    remove_after: float = 0.0  # never
+    replace: str = ""  # the address or id of a lost member whose place this one takes
+    wait: bool = True  # a joining member is ready only once its partitions have arrived
+    remove_after: float = 0.0  # seconds until an unreachable member is removed; 0 for never
     leave_on_exit: bool = False
     grace_period: float = 30.0
     seeds: tuple[str, ...] = ()
-    former_ring: tuple[str, ...] = ()  # its addresses, if this host was a member before
+    former_ring: tuple[str, ...] = ()  # addresses of the ring that this host was a member of
     partitions: int = limits.PARTITIONS_DEFAULT
     n: int = 3
     expect_members: int | None = None
@@ -60,14 +63,14 @@ class Settings(NamedTuple):
     hedge_after: float = 0.03
     request_timeout: float = 10.0
     restart_seconds: float = 10.0  # a longer absence is an outage, for which calls do not wait
-    read_lease: float = 0.0
-    read_loans: bool = False
+    read_lease: float = 0.0  # seconds for which a lease lets a member answer reads from its copy
+    read_loans: bool = False  # leased copies may be lent to other processes
     lease_reads_min: int = 16  # the surplus of reads over writes at which a member asks for leases
     lease_time_scale: float = 1.0  # shortens the pauses and the idle time of leases, in fault tests
     sibling_cap: int = limits.SIBLINGS_MAX
     in_flight_max: int = limits.IN_FLIGHT_MAX
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
-    credit_messages: int = limits.CREDIT_MESSAGES
+    credit_messages: int = limits.CREDIT_MESSAGES  # flow control: unanswered requests to one peer
     credit_bytes: int = limits.CREDIT_BYTES
     background_bytes_per_second: int | None = None
     tree_check_interval: float = limits.TREE_CHECK_SECONDS
@@ -77,9 +80,9 @@ class Settings(NamedTuple):
     stream_rows_min: int = limits.STREAM_ROWS_MIN
     stream_block_bytes: int = limits.STREAM_BLOCK_BYTES
     tombstone_grace: float = limits.TOMBSTONE_GRACE_SECONDS
-    rollback_to: str = ""
+    rollback_to: str = ""  # an earlier release to which a downgrade has to stay possible
     fast_path: bool = True
-    one_round_trip: bool = True
+    one_round_trip: bool = True  # the votes on a forwarded Paxos write go straight to its caller
 
     @property
     def rejoins(self) -> bool:
@@ -103,8 +106,9 @@ class OwnRequests:
         last_id: the request id that was given out last.
         read_turn: counts the reads of replicas, which rotate by it. Request ids would not do: if
             gets and puts alternate, all gets have even ids.
-        rerouted_until: until then, a put may be on its way to another owner than the first.
-        message_numbers: those of the messages that this process publishes.
+        rerouted_until: until this time, an earlier put may still be on its way to a coordinator
+            other than its key's first owner.
+        message_numbers: the sequence numbers of what this process publishes on channels.
     """
 
     def __init__(self) -> None:
@@ -121,10 +125,11 @@ class ProcessState:
         ring: who owns which key.
         peers: which members answer now.
         features: what is known of the members' releases.
-        seeds: the addresses that each seed stands for (``membership/joining/seeds.py``).
+        seeds: for each configured contact address, the addresses that its name resolves to.
         unacknowledged: the writes that owners may lack, in a ring with several regions.
         load: the protection against overload.
-        round_trips: how far away the members are. Hot paths test its ``distances`` first.
+        round_trips: the measured round trips. Its ``distances`` has only those that are too long
+            for a local network, so it is usually empty, and hot paths then skip all ranking.
     """
 
     def __init__(
@@ -152,8 +157,8 @@ class ProcessState:
         return self.round_trips.seconds.get(peer, 0.0)
 
     def patience(self, seconds: float, peers: Iterable[bytes] | None = None) -> float:
-        """How long to wait for these peers, or for any, if ``seconds`` is right in a local
-        network."""
+        """Extend a timeout of ``seconds``, which suits a local network, for the round trips to
+        these peers, or by default to any member."""
         return self.round_trips.patience(seconds, peers)
 
     @property
@@ -185,9 +190,12 @@ class ProcessState:
         number that has to answer. While a partition moves, both its old and its next owners
         count."""
         record = self.ring.topology
+        # ``JointOwners`` is the tuple of the old owners of a moving partition, with the next ones
+        # as an attribute. The slice makes a plain tuple of the old ones.
         stages = (owners,) if type(owners) is not JointOwners else (owners[:], owners.next_owners)
         if not (self.ring.regional and record):
             return [(it, replicas_needed(level, len(it))) for it in stages]
+        # With regions, a level may ask for a quorum in the caller's region, or in several.
         region, up = self.ring.region, self.peers.up
         return [group for it in stages for group in groups_at(level, record, it, region, up)]
 
@@ -198,8 +206,15 @@ class ProcessState:
         return request._replace(level=int(Consistency.QUORUM)) if is_plain else request
 
     def read_order(self, peers: Sequence[NodeId], turn: int, now: float) -> list[NodeId]:
-        """The order in which a read asks these peers: far and lagging ones last, and among equally
-        fast ones those of the own zone first. Equal peers rotate with ``turn``."""
+        """The order in which a read asks these peers. They are sorted by these criteria in turn:
+
+        1. Peers that are up come first.
+        2. The measured round trip (``costs``), if some member is outside the local network.
+        3. The *lag*: by how much a peer's recent answers were late, if far more than the others'.
+        4. The configured zone: ``ring.far`` has the members outside this process's.
+
+        The peers that tie for the first place rotate with ``turn``, to spread the load.
+        """
         answer_times, far = self.load.answer_times, self.ring.far
         best = peers
         others: Sequence[NodeId] = ()
@@ -220,8 +235,9 @@ class ProcessState:
     def nearest_first(
         self, peers: Sequence[NodeId], lags: Mapping[NodeId, float] | None = None
     ) -> list[NodeId]:
-        """These peers by distance, plus their ``lags``. The nearest keep their order, so in a local
-        network all do. So do this process itself, and peers that are down."""
+        """Sort these peers by their round trips plus their ``lags``, both in seconds. Those that
+        are about as near as the nearest come first, in the given order. This process itself and
+        peers that are down are not ranked, and count among those."""
         if not self.round_trips.distances:
             return [*peers]
         others_up = self.peers.up.intersection(peers) - {self.node_id}
@@ -232,6 +248,8 @@ class ProcessState:
         """Why this peer cannot be sent a request now; ``None`` if it can."""
         if peer not in self.peers.up:
             return NotAsked.DOWN
+        # Flow control limits the unanswered requests to a peer. Only those that are ``short`` of
+        # credit need the full check.
         credit = self.load.credit
         if peer not in credit.short or credit.has_room(peer, self.clock.monotonic()):
             return None
@@ -257,7 +275,8 @@ class ProcessState:
         return False
 
     def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
-        """An owner has answered a request for an atomic key. Only a member has a use for that."""
+        """Called when an owner has answered a forwarded request for an atomic (Paxos) key. A member
+        overrides it to update its read leases."""
 
     def forget_member(self, peer: NodeId) -> None:
         """Drop what is known of a former member."""

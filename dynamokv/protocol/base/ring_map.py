@@ -3,6 +3,10 @@
 A key hashes to one of a fixed number of *partitions*. The *topology* is the record that names the
 owners of each, and its *epoch* rises with every change. While a partition moves, its *next owners*
 copy it. The last stage of a move is *joint*: a request needs a quorum of both groups.
+
+A *name* is a key as requests carry it. Its *row key* in the store has the partition's number in
+front. A member is *lost* once the ring has declared it gone for good. A *region* is a data centre
+with its own replicas, and a *zone* is a rack or an availability zone.
 """
 
 from __future__ import annotations
@@ -23,28 +27,32 @@ class RingMap:
 
     Attributes:
         epoch: of the topology; 0 before there is one.
-        version: the latest epoch at which the members that count for some partition have changed.
+        version: the latest epoch that changed which members count in some partition's quorums.
             Requests carry it, so that an owner can refuse those of an outdated topology.
         clears: the caches that were cleared, and whose keys are still being deleted.
         owners: those of each partition, the primary first; none before there is a ring.
         member_ids: the members, without lost ones.
-        members_epoch: since this epoch, they are the same.
+        members_epoch: the epoch at which ``member_ids`` last changed.
         copying: partitions that this node copies as a next owner, each with the epoch at which the
-            move began. Nothing is left of earlier copies.
+            move began. A partition is entered once the rows of any earlier copy are deleted.
         owns_data: this node is an owner of some partition.
         owns_all: it is one of the ``shared_owners``.
-        unprepared: partitions for which this node counts, but still has to delete the rows of an
-            earlier copy. It serves nothing of them.
+        unprepared: partitions in whose quorums this node is, although it still has to delete the
+            rows from an earlier time as their owner. It serves nothing of them.
         shared_owners: the owners of all partitions, if they are the same everywhere.
-        seed, shift, prefixes, requested: the tables of ``locate``, for hot paths that inline it.
+        requested: for each partition, the owners that requests ask. In a joint move this is a
+            ``JointOwners``: the tuple of the old owners, with ``next_owners`` as an attribute.
+        seed, shift, prefixes: the hash seed, the shift that turns a hash into a partition, and each
+            partition's row key prefix. They are public for hot paths that inline ``locate``.
         stored_epoch: the latest epoch whose topology is durable here, and with it all writes that
             were accepted before.
         far: members outside this process's zone, if another member is inside it.
         region: the one in which this process makes its calls.
         abroad: the members of other regions.
-        is_idle: that region owns no data, so calls at ``LOCAL_QUORUM`` fail.
+        is_idle: this process's region owns no data, so calls at ``LOCAL_QUORUM`` fail.
         regional: the consistency levels that differ from ``QUORUM`` because the ring has regions.
-        wants_level: ``may_use`` has said no, so this member asks for a higher feature level.
+        wants_level: ``may_use`` has said no, so this member asks the ring to raise its *level*: the
+            lowest protocol version that members may have.
     """
 
     def __init__(self, node_id: NodeId) -> None:
@@ -81,6 +89,7 @@ class RingMap:
         self.epoch, self.owners = topology.epoch, topology.owners
         self.version = max(topology.versions)
         self.clears = topology.clears
+        # The wish ends once the ring has raised its level.
         self.wants_level &= topology.level < Feature.RING_LEVELS
         member_ids = tuple([m.node_id for m in topology.members if m.state is not MemberState.LOST])
         if set(member_ids) != set(self.member_ids):
@@ -111,8 +120,8 @@ class RingMap:
         zones = {one.node_id: one.zone for one in topology.members if one.node_id != self.node_id}
         has_neighbour = zone and zone in zones.values()
         self.far = frozenset([peer for peer in zones if has_neighbour and zones[peer] != zone])
-        # A client that names no region is in the first. While that has no name, it may be meant
-        # by any name that no member has.
+        # A member's region is in the topology. A client is in the one that it names, or else in the
+        # ring's first. If the first has no name, a name that no member has also means the first.
         first = (*topology.regions, "")[0]
         is_other = named in topology.region_of.values() or (named and first)
         self.region = region = topology.region_of.get(self.node_id, named if is_other else first)
@@ -125,8 +134,8 @@ class RingMap:
         self.member_ids = self.clears = self.owners = ()
 
     def may_use(self, feature: Feature) -> bool:
-        """Whether the ring permanently keeps out all releases without this feature. If not, this
-        member asks for that (``membership/agreeing/ring_level.py``)."""
+        """Whether a feature is safe to use, because the ring keeps out all releases that lack it.
+        If not, set ``wants_level``, so that a later call may succeed."""
         is_safe = self.topology is not None and self.topology.level >= feature
         self.wants_level |= not is_safe
         return is_safe
@@ -155,6 +164,7 @@ class RingMap:
         return [key for key, _ in found], shared.pop() if len(shared) == 1 else None
 
     def owner_sets(self, keys: Iterable[bytes]) -> tuple[tuple[NodeId, ...], ...]:
+        """The distinct groups of owners of these row keys."""
         return tuple(dict.fromkeys([self.requested[row_keys.partition_of(key)] for key in keys]))
 
     def owners_of(self, partition: int) -> tuple[NodeId, ...]:
@@ -176,7 +186,7 @@ class RingMap:
         return replicas_of(self.requested[partition])
 
     def groups(self, partition: int) -> tuple[tuple[NodeId, ...], ...]:
-        """The groups of members in each of which a request has to reach its level."""
+        """The groups in each of which a request needs a quorum: two in a joint move, else one."""
         owners = self.requested[partition]
         return (owners,) if type(owners) is not JointOwners else (tuple(owners), owners.next_owners)
 
@@ -209,8 +219,8 @@ class RingMap:
         return self.topology.moves[partition] is not None
 
     def counts_without_copy(self, partition: int) -> bool:
-        """Whether this node counts for a partition, and has not begun its copy. A write that it
-        took now would be deleted with what an earlier copy has left."""
+        """Whether this node is in a partition's quorums, but has not begun to copy it. Copying
+        begins by deleting all old rows, which would also delete a write that it took before."""
         return self.node_id in self.replicas(partition) and not self.holds(partition)
 
     def is_member(self, peer: bytes) -> bool:
@@ -227,7 +237,8 @@ def _stages(topology: RingRecord) -> list[tuple[int, int, int]]:
 
 
 def _requested_owners(record: RingRecord) -> tuple[tuple[NodeId, ...], ...]:
-    """The owners that requests ask, for each partition. Those in the same state share a tuple."""
+    """The owners that requests ask, for each partition. Partitions with the same owners and the
+    same move share one tuple."""
     found: dict[tuple[int, int], tuple[NodeId, ...]] = {}
     rows = []
     for partition, (owners, move) in enumerate(zip(record.owners, record.moves, strict=True)):

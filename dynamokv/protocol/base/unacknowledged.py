@@ -6,7 +6,8 @@ or is lost with it. Only rings with several regions keep this account, and only 
 
 A write is *sent* until the owner acknowledges it. It is *lost* if it is refused, its link breaks,
 or its acknowledgement is overdue. Anti-entropy is then asked to compare the partition with that
-owner, and the write is *repairing* until that has succeeded.
+owner, and the write is *repairing* until that has succeeded. The anti-entropy scheduler polls
+``due_comparisons``, reports success by ``on_compared``, and computes the lag from ``send_times``.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ Replica: TypeAlias = tuple[NodeId, int]
 
 
 class UnacknowledgedWrites:
-    """Those of one coordinator. All times are in its clock's monotonic seconds."""
+    """The unacknowledged writes of one coordinator. Times are its clock's monotonic seconds."""
 
     def __init__(self, ring: RingMap) -> None:
         self._ring = ring
@@ -64,8 +65,8 @@ class UnacknowledgedWrites:
     def due_comparisons(
         self, now: float, ready: Container[NodeId], running: Container[Replica]
     ) -> list[Replica]:
-        """The comparisons to schedule with the owners that are ``ready``. One that is ``running``
-        has to end first."""
+        """Return the replicas that have lost writes and are to be compared now, and mark them as
+        repairing. One waits if its owner is not ``ready``, or its comparison is ``running``."""
         self._lose([it for it, (at, _) in self._sent.items() if at + OVERDUE_SECONDS <= now])
         if now >= self._retry_at:
             # A comparison that has neither succeeded nor is running is scheduled again.
