@@ -17,7 +17,8 @@ from dynamokv.types import NodeId
 from dynamokv.wire.stored import keys as row_keys
 
 UNREADABLE: Final = b"\xff" * SUM_BYTES
-"""The root that an owner sends if it cannot read its whole partition. No tree has it."""
+"""The Merkle root that an owner sends if it cannot read its whole partition. It equals no real
+root, so the comparison always finds a difference."""
 
 
 class UnreadableTree(Tree):
@@ -28,7 +29,7 @@ class UnreadableTree(Tree):
 
 
 class PartitionDamage:
-    """One damage of one partition. A later damage of the same partition is another object.
+    """The repair of one partition. If more is lost meanwhile, a new object replaces this one."""
 
     Attributes:
         lost: quarantined ranges of the partition, as of the last check.
@@ -54,7 +55,7 @@ class DamagedPartitions(dict[int, PartitionDamage]):
     """The current damage of each partition of this node.
 
     Args:
-        fresh: list to which each partition with new damage is appended.
+        fresh: anti-entropy's list of partitions to compare. New damage adds its partition to it.
     """
 
     def __init__(self, reader: Reader, fresh: list[int]) -> None:
@@ -86,8 +87,12 @@ class DamagedPartitions(dict[int, PartitionDamage]):
     def given_by(
         self, peer: NodeId, partition: int, damage: PartitionDamage | None, others: Iterable[NodeId]
     ) -> PartitionDamage | None:
-        """Note that a peer has sent its copy of a damaged partition. After the last of the others,
-        the damage has ended: it is removed and returned."""
+        """Note that anti-entropy has fetched a peer's copy of a damaged partition.
+
+        ``damage`` is what ``now`` returned when that exchange began, and ``others`` are the other
+        owners. Once all have sent their copies, the damage is removed and returned, so that the
+        caller can lift the quarantine. Until then, the result is ``None``.
+        """
         if damage is None or self.now(partition) is not damage:
             # The partition became readable, or more was lost since this exchange began.
             return None

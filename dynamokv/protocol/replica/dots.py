@@ -20,7 +20,7 @@ class DotSource:
 
     Attributes:
         has_new_actor: the actor id has changed, and has yet to be written to the disk.
-        lacks_writes: it has changed because the store lacks a write, which has yet to be logged.
+        lacks_writes: a lost write has caused that change, and the log has yet to report it.
     """
 
     def __init__(self, actor: Actor, hybrid: HybridClock, clock: Clock, rng: Rng) -> None:
@@ -28,22 +28,27 @@ class DotSource:
         self.has_new_actor = self.lacks_writes = False
 
     def mint(self, *contexts: Context) -> int:
-        """A timestamp for a new dot of this node's actor, later than all that ``contexts``
-        know of it."""
+        """Return the timestamp of a new dot. It is later than this actor's entry in each of these
+        vector clocks, so that none of them covers the new version."""
         above = 0
         for context in contexts:
             above = max(above, known_until(context, self.actor))
         return self.hybrid.tick(self.clock.wall_ms(), above)
 
     def next_ceiling(self) -> int:
-        """A hybrid time above all that this node has used, and above the ceilings that members with
-        the same wall clock have stored so far."""
+        """Return a new *ceiling*: an upper bound of the hybrid clock, which is stored so that the
+        clock can resume there after a restart.
+
+        It lies a fixed step ahead of the wall clock. So it also bounds the earlier ceilings of
+        other members, as far as their wall clocks agree with this one.
+        """
         ahead = time_at(self.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
         return max(ahead, self.hybrid.last, self.hybrid.ceiling)
 
     def take_new_actor(self, *, regained: bool = False) -> None:
         """Take a new actor id, because other replicas may know a write of this node that its store
-        lacks. ``regained``: it has deleted the write itself, with a partition that comes back.
+        lacks. With ``regained``, no lost write is logged, as when the member gets back a partition
+        whose rows it had deleted on purpose.
 
         Under the old id, the next write's version vector would cover the lost write, and erase it.
         """

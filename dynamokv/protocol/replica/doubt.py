@@ -1,7 +1,10 @@
 """Keeps the partitions *in doubt*: those in which this member may lack writes that it has
 acknowledged. Its copy of them counts in no quorum until it has fetched those of all other owners.
 
-The list survives a restart, after which the comparisons begin again::
+Anti-entropy fetches them, and reports each finished comparison to ``on_equal``. ``CatchingUp``
+(in ``repair/recovery/``) watches that progress, and ends the doubt.
+
+The list of partitions is stored in one row. The progress is not, so it begins again at a restart::
 
     doubt row = version u8 = 1 | cause u8 | *partition u16      no row: no doubt
 """
@@ -40,8 +43,8 @@ class PartitionsInDoubt:
     """The doubt of one member.
 
     Attributes:
-        partitions: each with the owners whose copies this member has fetched since.
-        cause: of the latest doubt.
+        partitions: those in doubt, each with the owners whose copies were fetched since it began.
+        cause: why the latest doubt began.
         has_news: a doubt has begun or a comparison has ended, and ``catching_up`` has not seen it.
     """
 
@@ -73,10 +76,10 @@ class PartitionsInDoubt:
             self.has_news = True
 
     def rows(self) -> list[Row]:
-        """What has to be written so that the store has the present doubt.
+        """Return the row to write, if the stored list differs from the present one.
 
-        The caller writes it with the member's identity, so it is durable before the store is told
-        that its loss is handled.
+        The caller writes it in one batch with the member's identity. Only afterwards is the store
+        told to stop reporting its data loss, so a crash cannot erase both signs of the loss.
         """
         numbers = b"".join(partition.to_bytes(2) for partition in sorted(self.partitions))
         row = bytes((DOUBT_VERSION, self.cause)) + numbers if numbers else None

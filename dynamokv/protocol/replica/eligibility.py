@@ -32,11 +32,12 @@ DAMAGED: Final = Condition("rows of the partition wait for repair from other own
 Use: TypeAlias = tuple[Condition, ...]
 
 READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT, REFUSING)
-"""Answer a read at ``ONE``. Other uses involve peers, whose messages wait after a start."""
+"""Answer a read at consistency ``ONE`` from this copy. Only this use tests ``JUST_STARTED``: the
+others involve peers, whose messages are held back until they have confirmed this member's data."""
 
 COUNT: Final[Use] = (UNPREPARED, IN_DOUBT)
-"""Count in the quorum of a get, a put or a watch. Damage matters only for the key itself: its read
-fails, and its write makes the partition ``IN_DOUBT``."""
+"""Count in the quorum of a get, a put or a watch. Damage elsewhere in the partition does no harm. A
+read of a damaged key fails by itself, and a write over one puts the partition ``IN_DOUBT``."""
 
 LIST: Final[Use] = (UNPREPARED, IN_DOUBT, UNREADABLE)
 """Count for a listing, which reads whole partitions."""
@@ -52,16 +53,19 @@ PROPOSE: Final[Use] = (READ_ONLY, *PROMISE)
 """Be the Paxos proposer of an atomic key."""
 
 HOLD_LEASE: Final[Use] = (MOVING, ANY_DOUBT, READ_ONLY, REFUSING)
-"""Hold read leases. A lease covers many partitions, and leaves out only those that move."""
+"""Hold read leases, which let a member answer reads without a quorum. One lease covers many
+partitions and can leave out only those that move, so a doubt about any partition forbids it."""
 
 STREAM: Final[Use] = (UNREADABLE,)
-"""Send a new owner its first copy. That may lack writes, because comparisons follow."""
+"""Send a new owner its first copy. The copy may lack writes, because anti-entropy completes it."""
 
 COMPARE: Final[Use] = (IN_DOUBT,)
-"""Conclude from a comparison that a copy is complete. A damaged partition has no Merkle root."""
+"""Conclude from equal Merkle roots that a copy is complete. Damage needs no test here, because a
+damaged partition has no root."""
 
 SOURCE: Final[Use] = (DAMAGED,)
-"""Count as one of the owners that the own copy has to equal in a move, before ``COMPARE``."""
+"""Count the own copy among the old owners' copies, enough of which a move has to merge to be sure
+of every acknowledged write. The move tests ``COMPARE`` as well."""
 
 USES: Final = {
     "read_alone": READ_ALONE,

@@ -1,12 +1,15 @@
 """An index of the tombstones and expiring values of one partition, by the time from which each can
 be collected. It is kept in memory, so a write stores no further row for it.
 
-Such a time is a *horizon*: the collection watermark that the owners have to agree on before the row
-is dropped. The index *lists* the keys with the lowest horizons, as many as it has room for. Of the
-others it keeps one *span* for each bucket (a namespace of keys), as a zone map does: a key range,
-and the lowest horizon of its rows. A span is scanned when the horizon reaches it, and that scan
-lists the next rows. So a trickle of expiries causes no scan, however much else the store holds, and
-a flood causes one scan of its own key range for each full list.
+A partition's *horizon* is a time, agreed by its owners, that only rises. A row is *dead*, and may
+be dropped, once the horizon has reached the time of its deletion or expiry. That time is called the
+row's horizon here, or ``at``. The tombstone collector asks this index for the dead rows.
+
+The index *lists* the keys with the lowest horizons, as many as it has room for. It sums up the
+others in one *span* for each bucket (a namespace of keys): their key range, and their lowest
+horizon. For example, of a=10, b=40, c=20 and d=30 it may list a and c, and keep the span b..d at
+30. When the horizon reaches 30, the collector scans b..d, drops d, and lists b. So a few expiries
+cause no scan, however large the store is, and many cause one scan for each full list.
 
 Each durable row that can ever be collected is listed, or lies in a span. The index only says where
 to look, and the row itself decides. So a horizon here may be too low, which costs a read. It is
@@ -39,20 +42,22 @@ KEPT_SHARE: Final = 3 / 4
 """A full list is cut to this share of its room, so that it is not sorted for each new row."""
 
 STORED_BYTES: Final = 8 * KiB
-"""A list is cut to this size when it is stored, to leave the room of a shutdown to the trees."""
+"""A list is cut to this size when a shutdown stores it. It shares a budget with the trees."""
 
 SPANS_MAX: Final = 8
 """Buckets of a partition that get a span of their own. Any others share one."""
 
 _SHARED: Final = b""
 _SCANNED: Final = b"scanned"
-"""Names of spans that belong to no bucket. No row key begins like the second."""
+"""Spans are named by their buckets' key prefixes, except for these two: the span that several
+buckets share, and the one that is being scanned. Neither name can be a bucket's prefix."""
 
 _HORIZON_MAX: Final = (1 << 64) - 1
 """No horizon gets this far, but an expiry time may."""
 
 _ENTRY: Final = Struct(">QHH")
-"""Of a stored span: its horizon, and the lengths of its two keys. A listed row has no second."""
+"""The header of a stored entry: its horizon, and the lengths of ``first`` and ``end``. A listed row
+is stored as a span with an empty ``end``."""
 
 
 class KeySpan(NamedTuple):
@@ -69,7 +74,7 @@ class KeySpan(NamedTuple):
 
 
 UNKNOWN_ROWS: Final = KeySpan(0, b"", END_OF_DATA)
-"""The span of rows that the store has taken in unseen."""
+"""Covers all keys, and is due at once. It stands for rows that were loaded in bulk, unindexed."""
 
 
 class ExpiryIndex:
@@ -87,7 +92,7 @@ class ExpiryIndex:
         self.listed: dict[bytes, int] = {}
         self._spans: dict[bytes, KeySpan] = {}
         self._size_bytes = 0
-        # No listed row has a lower horizon. A removal leaves it too low, until it is asked for.
+        # No listed row has a lower horizon. A removal may leave it too low: ``has_dead`` mends it.
         self._lowest: float = inf
 
     # --- changes ----------------------------------------------------------------------------------
@@ -122,7 +127,7 @@ class ExpiryIndex:
         self._size_bytes = size
         cut.sort()
         while cut:
-            # The keys of the last bucket.
+            # Make one span of the keys of the last bucket, which are at the end of the sorted list.
             first = bisect_left(cut, bucket_prefix(cut[-1]))
             self.cover(KeySpan(min(map(listed.pop, cut[first:])), cut[first], cut[-1] + b"\0"))
             del cut[first:]
@@ -164,8 +169,8 @@ class ExpiryIndex:
         return spans[_SCANNED]
 
     def scanned(self, following: bytes | None) -> None:
-        """The rows of that span before the key ``following`` were added or deleted; with ``None``,
-        all of them."""
+        """Record the progress of the scan that ``to_scan`` began. The caller has listed or deleted
+        all rows before the key ``following``. ``None`` means that the span is finished."""
         span = self._spans.pop(_SCANNED)
         if following is not None:
             self._spans[_SCANNED] = span._replace(first=following)

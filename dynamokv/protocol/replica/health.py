@@ -2,7 +2,8 @@
 
 A copy that may lack acknowledged writes is *in doubt*, and must not count in a quorum. A full disk,
 unreadable rows or an unfinished move rule out other uses. A ``Use`` is the tuple of the conditions
-that forbid it.
+that forbid it. For example, counting in a quorum is ``(UNPREPARED, IN_DOUBT)``. A partition is
+*unprepared* if this member is its new owner, and has yet to delete the rows of an earlier copy.
 
 Other parts report what has happened by the ``on_...`` methods, and assign no attribute. Before they
 use the copy, they ask ``why_not``. The fast path tests only ``is_fully_eligible``.
@@ -34,8 +35,8 @@ class ReplicaHealth:
         refusal: why it serves nothing: it is in no ring any more, or a rival ring outranks it.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         writable: its disk takes writes, as far as is known.
-        memory_full: the refusal of new data, while its store has reached its bound. Any thread may
-            change this, so read it once and use that.
+        memory_full: the error for writes that add data, while the store is at its size limit. Any
+            thread may change this, so read it once and use that.
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
             lost.
         store_forgot: the store found data missing when it was opened, and that is not handled yet.
@@ -61,7 +62,8 @@ class ReplicaHealth:
         ring = self._ring
         if MOVING in use and any(map(ring.is_moving, partitions := tuple(partitions))):
             return MOVING
-        # Other threads ask too. A doubt begins before the grace period ends, so keep this order.
+        # Other threads call this too. A stale disk is put in doubt before ``in_grace`` is reset, so
+        # a thread that tests them in this order sees at least one of the two.
         if self.in_grace and eligibility.JUST_STARTED in use:
             return eligibility.JUST_STARTED
         if self.doubt.partitions and eligibility.ANY_DOUBT in use:
@@ -84,7 +86,7 @@ class ReplicaHealth:
         ):
             if condition in use and not affected.isdisjoint(partitions):
                 return condition
-        # An only owner has nobody to wait for, and goes on with what it can read.
+        # Damage counts only if another owner can repair it. A sole owner serves what it can read.
         waiting = (unreadable.has_loss(it) and len(ring.owners[it]) > 1 for it in partitions)
         return DAMAGED if DAMAGED in use and any(waiting) else None
 
@@ -124,7 +126,7 @@ class ReplicaHealth:
         moved to an owner that was compared before."""
         doubt, count = self.doubt, len(self._ring.owners)
         if count and doubt.partitions:
-            # Without a topology, the number of partitions was not known.
+            # A member that started without a topology has doubted every possible partition number.
             doubt.partitions = {p: peers for p, peers in doubt.partitions.items() if p < count}
             doubt.begin(doubt.partitions.keys() & changed, doubt.cause)
         self._update_eligibility()
@@ -160,7 +162,8 @@ class ReplicaHealth:
         self._update_eligibility()
 
     def on_loss_handled(self) -> None:
-        """A new actor id is durable, so the store need not report its loss again."""
+        """The member has stored a new id for vector clocks, so that its next writes cannot erase
+        the lost ones on other replicas. The store need not report its loss again."""
         self.store_forgot = False
 
     def on_caught_up(self, partitions: Iterable[int]) -> None:

@@ -12,7 +12,8 @@ The row of a hint::
     value = kind u8 | since u64, wall time in ms | content
 
 Each row has at most one hint for each target, which is stored in the same batch as its write, and
-so survives a restart. Memory holds only totals, which ``count`` rebuilds in slices after a start.
+so survives a restart. Memory holds only totals. After a start, ``HintDelivery`` calls ``count``
+until they are rebuilt. It also sends each ``page`` to its target, and then calls ``forget``.
 
 Sources: Dynamo (DeCandia et al., SOSP 2007), section 4.6.
 """
@@ -88,8 +89,8 @@ def after_partition(hint_key: bytes) -> bytes:
 
 
 def after_window(cursor: bytes, partitions: int) -> bytes:
-    """Where a scan from this cursor ends, if it wants only some rows. A store copies all rows of
-    the range that it holds in memory, however few are read."""
+    """The key at which a scan from this cursor ends: ``WINDOW_PARTITIONS`` further on. The range is
+    kept short because a scan copies all its rows that are in memory, however few are read."""
     for partition in partitions_of(cursor):
         if partition + WINDOW_PARTITIONS < partitions:
             return after_partition(cursor)[:-2] + (partition + WINDOW_PARTITIONS).to_bytes(2)
@@ -265,11 +266,12 @@ class HintStore:
             held = StoredHint.read(hint_key, before)
             since_ms = held.since_ms
             if kind is HintKind.DATA or held.kind is HintKind.DATA:
-                # The ownership of the row changed between the two writes.
+                # Keep both writes. If the kinds differ, the row's owners changed between the two.
                 kind, stood_for = HintKind.DATA, self._record(held)
                 record = records.join_records(stood_for, record)
         content = record
         if kind is HintKind.REFERENCE:
+            # The digest makes the hint change with each write, which ``forget`` relies on.
             content = records.digest(record).to_bytes(_DIGEST_BYTES)
         return StoredHint.pack(kind, since_ms, content)
 
@@ -296,9 +298,9 @@ class HintStore:
         return self._page(first, first, items)
 
     def _page(self, start: bytes, first: bytes, items: int) -> HintPage:
-        """One attempt from ``start``. After an unreadable row, continue with the readable rest of
-        its partition, then with the partitions after it."""
-        page = HintPage([], [], [], [], start)
+        """Read one page from ``start`` on. ``first`` is the prefix of the target's hints. After an
+        unreadable row, try the readable rest of its partition, and then the later partitions."""
+        page = HintPage(rows=[], keys=[], records=[], gone=[], next=start)
         stats = self.by_target.get(NodeId(first[len(row_keys.HINTS) :]))
         partitions = sorted(stats.partitions) if stats is not None else []
         begins = [first + partition.to_bytes(2) for partition in partitions]
@@ -371,7 +373,8 @@ class HintStore:
         self, owners: Sequence[Sequence[NodeId]], items: int = limits.HINT_COUNT_ITEMS
     ) -> list[tuple[bytes, bytes]]:
         """Count up to ``items`` more rows, or skip one unreadable partition. Returns the strays:
-        hints whose target does not own the row."""
+        hints whose target does not own the row, and which the caller reassigns. ``owners`` has the
+        owners of each partition."""
         strays: list[tuple[bytes, bytes]] = []
         try:
             end = after_window(self._cursor, len(owners))

@@ -10,6 +10,13 @@ coming back afterwards. All are times of the hybrid logical clock, and 0 means n
 The owners agree on a higher horizon in a *round*, which one of them drives. Meanwhile a *write
 fence* refuses unknown versions below the proposed time, so that the compared copies stay equal.
 
+For example, a key is written at 10 and deleted at 20. At horizon 30, its tombstone is dropped. If a
+late hint then brings the version of time 10, that is unknown and below 30, and so is refused.
+
+A member that loses data cannot reason like this, because the version may be one that it has lost.
+So it drops the horizon (``doubt``). This module keeps the times, and ``repair/tombstone_gc/`` runs
+the rounds, which call ``promise``, ``fence``, ``adopt`` and ``collect``.
+
 ::
 
     horizon row   = version u8 = 1 | horizon u64 | collected u64      one for each partition
@@ -86,8 +93,8 @@ class HorizonTable:
         # The highest horizon so far.
         self._highest = 0
         self._fences: dict[int, WriteFence] = {}
-        # Horizons dropped so far, and how many of them a write to the store has covered.
         self.doubtful: dict[int, int] = {}
+        # The serial number of the latest drop, and of the latest for which a deletion was issued.
         self._doubts = self._doubts_written = 0
         self._clock = clock
         self._counters = counters
@@ -192,7 +199,8 @@ class HorizonTable:
     # --- raising horizons -------------------------------------------------------------------------
 
     def want(self, partition: int, context: Context) -> None:
-        """Note a long context. The horizon has to pass its entries even if nothing was deleted."""
+        """Note a long vector clock. Its entries can be pruned only once the horizon has passed
+        them, so a round is wanted even if nothing was deleted."""
         collected = self.collected.get(partition, 0)
         if times := [time for time in context.values() if time >= collected]:
             self.wanted[partition] = min(*times, self.wanted.get(partition, times[0]))
@@ -216,8 +224,8 @@ class HorizonTable:
     def is_fenced(
         self, partition: int, time: int, drawn_by: bytes, drawn: int | None = None
     ) -> bool:
-        """Whether the fence of this round is active, and is not newer than fence number
-        ``drawn``."""
+        """Whether the fence that ``drawn_by`` has set for this time is active. ``drawn`` is an
+        earlier value of ``self.drawn``: the fence must then have stood without a break since."""
         fence = self._fence(partition)
         if fence is None or (fence.time, fence.drawn_by) != (time, drawn_by):
             return False
@@ -274,7 +282,8 @@ class HorizonTable:
             self.doubtful[partition] = self._doubts
 
     def before(self, effects: list[Effect]) -> list[Effect]:
-        """Put the deletion of dropped horizon rows before these effects.
+        """Put the deletion of dropped horizon rows before these effects. The node passes the
+        effects of each event through here while any such row is left.
 
         The disk may refuse it, so every later write repeats it until it is applied. No record may
         be stored while the store still has a dropped horizon.

@@ -26,7 +26,8 @@ class Identity(NamedTuple):
         node_id: created once for each store. The address is no part of it, so a member can move.
         clean: the last run ended with a clean shutdown. This is durably reset before the first
             write of the next run.
-        ceiling: the wall clock was below this at each stored write, so the next run starts there.
+        ceiling: an upper bound of the wall clock at all stored writes. The next run's logical clock
+            starts there, so it does not go back even if the wall clock does.
     """
 
     node_id: NodeId

@@ -7,6 +7,9 @@ crash could revoke what a client has seen.
 
 The caller has checked that the sender's topology agrees with this member's. A message with id 0
 expects no answer. One whose purpose is ``REPAIR`` carries old writes, and counts in no quorum.
+
+A record is ``KeptOut`` if it is so old that it could bring back a value whose tombstone is gone:
+for good (``OUTDATED``), or while a tombstone collection is in progress (``FENCED``).
 """
 
 from __future__ import annotations
@@ -71,8 +74,9 @@ def serve_replicate(state: NodeState, peer: bytes, message: Replicate) -> list[E
 
 
 def grows(state: NodeState, message: Any) -> bool:
-    """Whether this is a new write that adds data to this member's store, as its coordinator or as
-    a replica. Repair may use the reserve of a full store."""
+    """Whether a message is a new write that would make this member's store larger. It may be a
+    replica's write, or a client's request that this member would coordinate. Repair never counts,
+    because it may use the reserve of a full store."""
     if isinstance(message, (Replicate, Accept, AcceptAll)):
         is_new = not isinstance(message, Replicate) or message.purpose is not REPAIR
         return is_new and any_grows(message.keys, message.records, state.store.peek)
@@ -87,8 +91,9 @@ def grows(state: NodeState, message: Any) -> bool:
 def supersede(
     state: NodeState, peer: bytes, id: int, keys: list[bytes], found: list[bytes], purpose: Purpose
 ) -> list[Effect] | None:
-    """Store the usual write, which needs no merge: each record is one write of another member,
-    directly over what this one holds. Returns ``None`` for other records."""
+    """Store the usual write, which needs no merge: each incoming record in ``found`` is a single
+    version by another member, which directly replaces the stored record. Returns ``None`` if the
+    records need the full merge."""
     reader, wall_ms = state.reader, state.clock.wall_ms()
     try:
         # ``time_over`` is the timestamp of such a write, and 0 for any other record.
@@ -96,14 +101,19 @@ def supersede(
         earliest, latest = times[0], times[-1]
     except (StorageError, IndexError):
         return None
+    # The full merge also decides on writes that may be too old for tombstone collection
+    # (``let_in``), or too far ahead of this member's clock (``observe``).
     if not (earliest and state.horizons.let_in(earliest) and state.hybrid.observe(latest, wall_ms)):
-        return None  # also if tombstone collection or clock drift may forbid the write
+        return None
     if purpose is not REPAIR:
+        # Sample the replication lag: the present time, and the age of the write.
         state.store.lags_ms.append((wall_ms, wall_ms - (latest >> COUNTER_BITS)))
     elif peer in state.ring.abroad:
         return None  # repair from another region has to be passed on
-    is_own = peer == state.node_id  # another owner has proposed this member's write
+    # The write may be this member's own request, for which another owner was the Paxos proposer.
+    is_own = peer == state.node_id
     done = _new(Written, (id,)) if is_own else _new(Send, (peer, _new(Replicated, (id,))))
+    # Refused(id, reason, detail, no_room), and Write(rows, then, otherwise, synced).
     refused = _new(Send, (peer, _new(Refused, (id, _STORAGE, DISK_REFUSED, True))))
     return [_new(Write, (reader.stage(zip(keys, found, strict=True)), done, refused, False))]
 
@@ -124,6 +134,7 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 continue
             if merged is not None and is_new:
                 _note_lag(state, key, theirs)
+            # The result is not simply the sender's record, and the sender awaits an answer.
             must_report = merged is not incoming and message.id
             if must_report and (held := merged or store.read_for_write(key)):
                 if is_new and _is_below_floor(held, incoming):
@@ -135,6 +146,7 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
                 elif is_new and _has_replaced(held, incoming) and _has_copy(ring, peer, key):
                     # The coordinator gets the later write ahead of the acknowledgement. Otherwise
                     # it might reissue its put, and erase a write that had seen it.
+                    # Its id and its time budget are 0, because it expects no answer.
                     repairs.append(Send(peer, Replicate(0, ring.version, 0, [key], [held], REPAIR)))
             if merged is None and message.id:
                 # The same record may still await an fsync, which may fail. Then write it again.
@@ -156,7 +168,8 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
         # so the coordinator must not count this replica.
         return refuse(peer, message.id, RefusedReason.NOT_READY, KeptOut.FENCED.value)
     if is_new and state.health.why_not(eligibility.COUNT, map(partition_of, message.keys)):
-        # The write met a damaged record, so this replica cannot say what it has to replace.
+        # The merge has overwritten a damaged record, which takes the partition out of quorums:
+        # this replica cannot report the siblings that the record had.
         done = Send(peer, Refused(message.id, RefusedReason.NOT_READY, NotAsked.IN_DOUBT.value))
     elif kept_out:
         done = Send(peer, Refused(message.id, RefusedReason.OUTDATED, KeptOut.OUTDATED.value))
@@ -171,8 +184,8 @@ def _merge(state: NodeState, peer: bytes, message: Replicate) -> list[Effect]:
 
 
 def _note_lag(state: NodeState, key: bytes, theirs: Context) -> None:
-    """Note the age of a write that is new here. ``extend`` sends an old write once more, with a
-    later expiry, and its age is no lag."""
+    """Sample the replication lag: the age of a write that is new here. A write whose expiry is
+    extended arrives again under the same vector clock, and is not sampled."""
     held, wall_ms = state.store.read_for_write(key), state.clock.wall_ms()
     if not held or not dominates(records.context_of(held), theirs):
         state.store.lags_ms.append((wall_ms, wall_ms - wall_ms_of(max(theirs.values(), default=0))))
@@ -182,7 +195,8 @@ def _is_below_floor(held: bytes, incoming: bytes) -> bool:
     """Whether ``held`` lacks the newest write in ``incoming``, and its floor covers that.
 
     The *floor* of a pruned vector clock covers all writes up to its time, so a merge would take
-    this one for replaced. Its coordinator has lost the record of how old a new write may be.
+    this one for replaced, and drop it. It must not be acknowledged. This happens only if its
+    coordinator has lost its stored promise to create no writes that old.
     """
     floor, kept = records.context_of(held).get(FLOOR, 0), records.dots_of(held)
     newest = max(records.dots_of(incoming), key=attrgetter("time"), default=None)
@@ -210,6 +224,7 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
     if message.digests and [*map(records.digest, found)] == message.digests:
         return [_new(Send, (peer, _new(DigestMatch, (message.id,))))]
+    # If the records are too large for one answer, only the first ones are sent.
     shown = records.fitting([record or records.ABSENT for record in found])
     return [Send(peer, Fetched(message.id, shown))]
 
@@ -233,7 +248,7 @@ def read_rows(state: NodeState, message: Scan) -> Scanned:
         StorageError: a partition cannot be read.
     """
     held = (it for it in message.partitions if state.node_id in state.ring.replicas(it))
-    return read_partitions(state, message, held, 1, records.without_values)[0]
+    return read_partitions(state, message, held, pages=1, shown=records.without_values)[0]
 
 
 def read_partitions(
@@ -254,6 +269,7 @@ def read_partitions(
         skips_deleted: leave out the rows that have no value, whatever the reader's clock says.
     """
     ring = state.ring
+    # The budgets of this answer: ``left`` in rows, and ``room`` in bytes.
     left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
     keys, found = list[bytes](), list[bytes]()
     skipped = 0
@@ -271,6 +287,7 @@ def read_partitions(
                     record = _with_tombstone(key, record)
                     if skips_deleted and last_expiry_ms(record) <= records.LONG_AGO_MS:
                         skipped += 1
+                        # Every ``SKIPPED_PER_ROW``-th skipped row is charged as one row.
                         left -= not skipped % SKIPPED_PER_ROW
                         continue
                 left -= 1
@@ -283,8 +300,11 @@ def read_partitions(
 
 
 def _with_tombstone(key: bytes, record: bytes) -> bytes:
-    """A record for a listing. A deleted atomic key is stored as a value that expired when it was
-    deleted. A listing omits values, so only a tombstone can show that no clock makes it live."""
+    """Turn the record of a deleted atomic (Paxos) key into a tombstone, and leave others alone.
+
+    Such a key is stored as an empty value that expired when it was deleted. A listing omits values,
+    so a reader whose clock is behind would otherwise take the key for live.
+    """
     if not is_atomic_row(key) or not is_emptied(records.only_value(record) or b""):
         return record
     (version,), context = records.decode(record)

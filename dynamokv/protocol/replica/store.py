@@ -3,6 +3,9 @@
 A *record* holds the concurrent versions (siblings) of one key, and a vector clock, its *context*.
 A merge keeps each version that the other record's context does not show to be replaced. Nothing
 here writes: the caller puts the merged record into a ``Write`` effect.
+
+The *actor* id stands for this member in vector clocks. A partition's *horizon* is the time below
+which its tombstones may be gone, so that an unknown older version counts as deleted.
 """
 
 from __future__ import annotations
@@ -78,7 +81,7 @@ class ReplicaStore:
             # Under a new actor id, the write's context does not cover the lost versions, which
             # stay on the other owners as siblings.
             self._dots.take_new_actor()
-            # Repair has to bring those back, however old they are.
+            # Drop the horizon, which would refuse old versions when repair brings them back.
             self._horizons.doubt(partition)
             return None
 
@@ -133,7 +136,8 @@ class ReplicaStore:
         if isinstance(admitted, KeptOut):
             return admitted
         if horizons.forgets(key, theirs.get(actor, 0), known_until(ours, actor)):
-            # The peer has a write of this member that this store lacks.
+            # The peer has a write of this member that this store lacks. Under the same actor id,
+            # the next write's vector clock would cover that write, and erase it.
             self._dots.take_new_actor()
         if len(theirs) > records.SHORT_ENTRIES:
             # The vector clock is long. Ask for what the next write needs to prune it: a newer
@@ -144,6 +148,7 @@ class ReplicaStore:
         if joined is held:
             return None
         if held and dominates(ours, theirs) and (ended := has_ended(horizons, key, held)):
-            # A late extension of the expiry must not revive what other owners may have collected.
+            # The record has changed without a new version, so its expiry was extended. That comes
+            # too late if other owners may already have collected the expired value.
             return ended
         return joined

@@ -9,6 +9,13 @@ values.
 A missing tree is built from a snapshot of the store, in slices. A clean shutdown stores the trees,
 so that the next start need not build them (``docs/formats/trees.md``). Each tree carries an *expiry
 index* of its tombstones and expiring values, the *passing* rows.
+
+The store calls ``about_to_change`` before each batch, and ``changed`` after it. ``TreeBuilder``
+calls ``begin``, ``grow`` and ``finish``, for missing trees and to verify known ones.
+
+Since the trees see every write, they also record changed keys for two other jobs: for a *stream*,
+which copies a partition to a new owner in *blocks* of rows (``written``), and for a round of
+tombstone collection, which compares the owners' copies while writes go on (the *notes*).
 """
 
 from __future__ import annotations
@@ -42,8 +49,8 @@ from dynamokv.wire.stored.keys import is_data_row, partition_of
 from dynamokv.wire.stored.record import head_of
 
 QUEUED_MAX: Final = 8
-"""Pending changes of a tree. To count the rows of all trees, a node looks at each of these in one
-step."""
+"""The most changes that a tree queues before it hashes them. It is small, because counting the rows
+of a member goes through the queues of all its trees in one step."""
 
 WRITTEN_MAX: Final = 4096
 """Written keys that are noted while a partition is streamed to a new owner. Beyond that,
@@ -87,12 +94,13 @@ class PartitionTree:
         self.seed = tree.seed
         self.after: dict[bytes, bytes | None] = {}
         self.written: set[bytes] | None = None
+        # For each queued key, the head of the record that the hashes still include.
         self._before: dict[bytes, bytes | None] = {}
         self._noted: dict[bytes, bytes | None] | None = None
         self._tree = tree
         self._rows = rows
         self._passing = passing
-        # What the queue adds to that, once it is counted: each status asks for it.
+        # By how much the queued changes alter ``_passing``; ``None`` until that is computed.
         self._more_passing: int | None = 0
         self._index = index or ExpiryIndex()
 
@@ -187,7 +195,7 @@ class PartitionTree:
         return self._passing + self._more_passing
 
     def expiry_index(self) -> ExpiryIndex:
-        # Each round of collection asks all trees in one step, so none hashes without need.
+        # Apply the queue only if it affects the index: the collector asks all trees in one step.
         changes = chain(self._before.values(), self.after.values())
         if any(map(records.is_passing, filter(None, changes))):
             self._apply_pending()
@@ -223,7 +231,7 @@ _STORED_HEADER: Final = Struct(">B8sQQ")
 """Header of a stored tree: version, actor, rows, rows that are tombstones or expire."""
 
 _LENGTH_BYTES: Final = 4
-"""Of the length of the expiry index, which follows the header from version 2 on."""
+"""From version 2 on, the header is followed by the expiry index, after a length of this size."""
 
 
 class TreeBuild:
@@ -254,7 +262,7 @@ class MerkleTrees:
         seed: hash seed of all trees.
         by_partition: the known trees.
         unknown: owned partitions without a tree, in the order in which they are built.
-        build: the build in progress, for a partition in either of these.
+        build: the build in progress, of a missing tree or to verify a known one.
         unreadable: damage of partitions that cannot be read; these have no tree.
         fresh: partitions to schedule for comparison, because their tree has become known or because
             they are damaged.
@@ -279,6 +287,7 @@ class MerkleTrees:
         self.kept: list[bytes] = []
         self.late = self.was_written = False
         self._reader = reader
+        # The keys of the stored trees that were found at the start; ``None`` until they are loaded.
         self._in_store: list[bytes] | None = None
         self._index_room = PARTITION_BYTES
 
@@ -309,7 +318,7 @@ class MerkleTrees:
     def adopt(self, topology: RingRecord, owned: Iterable[int], actor: Actor) -> None:
         """Keep trees for these partitions from now on. The first call loads the trees that the last
         clean shutdown stored under ``actor``."""
-        # All owners share this secret, and nobody else knows it.
+        # The seed comes from the ring's secret, so all owners share it, and nobody else has it.
         seed = xxh3_64_intdigest(topology.context_key, topology.seed)
         if seed != self.seed:
             self.by_partition, self.unknown, self.build = {}, {}, None
@@ -473,8 +482,11 @@ class MerkleTrees:
         return list(rows.items())
 
     def while_clean(self, effects: list[Effect], *, stopping: bool) -> list[Effect]:
-        """Delete the stored trees, in the same batch, if these effects change a record while the
-        store is still marked as cleanly stopped."""
+        """Return a write that deletes the stored trees, if these effects change a record.
+
+        The node calls this during a shutdown and just after a start, when the store may be marked
+        as cleanly stopped. The next start would then trust trees that lack the change.
+        """
         changed = any(
             is_data_row(key)
             for effect in effects
