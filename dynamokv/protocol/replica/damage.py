@@ -29,7 +29,7 @@ class UnreadableTree(Tree):
 
 
 class PartitionDamage:
-    """The repair of one partition. If more is lost meanwhile, a new object replaces this one."""
+    """The repair of one partition. If more is lost meanwhile, a new object replaces this one.
 
     Attributes:
         lost: quarantined ranges of the partition, as of the last check.
