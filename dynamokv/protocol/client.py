@@ -5,6 +5,9 @@ the members and the owners of each partition, and adopts any newer one that a me
 first topology comes from the seeds: the addresses that the application has configured. The client
 returns to them whenever no member answers, so it finds its ring even after every member has moved.
 
+A topology's *epoch* rises with every change. A member's *feature level* is its protocol version,
+for which the client asks on each connection. A *ticket* identifies a call of the application.
+
 Like a member's core, it takes events and returns effects, and does no I/O.
 """
 
@@ -63,7 +66,7 @@ FOLLOW_SECONDS: Final = 5.0
 _ATTEMPTED: Final = frozenset({m.GetRequest, m.PutRequest, m.AtomicRequest})
 
 _ATTEMPT_IDS: Final = 1 << 60
-"""Distance of the ids of attempts from those that the core gives out."""
+"""The ids of attempts begin this far above the core's, so that the two never collide."""
 
 
 class Attempt:
@@ -74,7 +77,7 @@ class Attempt:
 
     Attributes:
         message: the request as it is sent.
-        turn: when the next owner is asked as well.
+        turn: the time at which the request is hedged: sent to the next owner as well.
         patience: seconds after which the answer is late, and the core has to know of the attempt.
     """
 
@@ -82,9 +85,11 @@ class Attempt:
         self.id = id
         self.request = request
         self.epoch = state.ring.epoch
+        # A copy of the request, with new values in its first two fields: id and topology version.
         self.message = _new(type(request), (id, state.ring.version, *request[2:]))
         self.began = now = state.clock.monotonic()
         self.deadline = now + request.budget_ms / 1000
+        # ``route`` orders the owners. ``late`` is the seconds until hedging, or 0 for never.
         self.owners, late = route(state, request, state.ring.locate(request.names[0])[1], id, now)
         self.turn = now + late if late else self.deadline
         self.patience = min(late or state.round_trips.forward_late, request.budget_ms / 1000)
@@ -101,7 +106,7 @@ class Attempt:
         state.load.answer_times.answered(self.owners[0], type(reply), now - self.began, now)
 
     def full(self, state: ProcessState, origin: Origin) -> ForwardOp:
-        """Convert it into the full operation, which has asked the first owner."""
+        """Return the operation with which the core goes on, as if it had asked the first owner."""
         sent = self.id, origin, self.request, self.owners, self.owners[0]
         down = [owner for owner in self.owners[1:] if owner not in state.peers.up]
         epoch, version = self.epoch, self.message.version
@@ -231,6 +236,7 @@ class ClientNode:
         state = self._snapshot
         attempt = Attempt(next(self._attempt_ids), request, state)
         if not attempt.owners or (state.features.earlier and is_regional(request)):
+            # A member of an earlier release may not know a regional consistency level.
             return None
         owner = attempt.owners[0]
         is_stopping = state.peers.stopping.get(owner, 0) > attempt.began
@@ -242,7 +248,8 @@ class ClientNode:
         return attempt
 
     def take_over(self, ticket: int, attempt: Attempt) -> None:
-        """Continue a request whose first attempt was sent. Admission control cannot refuse it."""
+        """Continue a request whose first attempt was late or has failed. The runtime calls this.
+        The request is already sent, so admission control cannot refuse it."""
         owner, size = attempt.owners[0], message_bytes(attempt.request)
         self.pending.track(attempt.full(self.state, Origin(e.LOCAL, ticket)), attempt.began, size)
         self.state.load.credit.take(owner, attempt.id, (size, attempt.began, attempt.deadline))
@@ -263,6 +270,7 @@ class ClientNode:
         return []
 
     def _on_refused(self, peer: bytes, message: m.Refused | m.JoinAnswer) -> list[Effect]:
+        # ``untouched``: the member has certainly not applied the request.
         return self.pending.fail(message.id, peer, message.detail, untouched=True)
 
     def _on_refresh(self, peer: bytes, message: m.Refresh) -> list[Effect]:
@@ -325,7 +333,7 @@ class ClientNode:
         if known is not None and topology.cluster_id != known.cluster_id:
             return self._on_other_ring(peer) + self._follow(topology, fields)
         self._trust_ring()
-        # A member may confirm an address without a new epoch.
+        # A member's real address may replace its placeholder without a new epoch.
         has_more = _real_addresses(topology).keys() > _real_addresses(known).keys()
         is_better = topology.epoch > epoch or (topology.epoch == epoch and has_more)
         return self._adopt(topology, fields) if is_better else []
@@ -400,7 +408,8 @@ class ClientNode:
         state.peers.up.add(peer)
         state.peers.changed_at[peer] = state.clock.monotonic()
         if state.peers.connecting.pop(peer, None):
-            # Restart the requests that have waited for a first connection.
+            # Restart the requests that have waited for a first connection. ``outdated`` has the
+            # epoch for which each request waits, so 0 restarts it at once.
             for id, request in self.pending.operations.items():
                 if isinstance(request, ForwardOp) and request.stage is HOLD:
                     self.pending.outdated[id] = 0
@@ -443,8 +452,8 @@ class ClientNode:
         return self.pending.on_peer_down(peer) + self.feeds.on_peer_down(peer)
 
     def _members_for(self, name: bytes) -> list[NodeId]:
-        """The members that can serve polls: the nearest first, and among them this name's
-        owners."""
+        """The members to ask for news of a watched key or a channel: the nearest first, and among
+        equally near ones the owners of this name."""
         state = self.state
         members = dict.fromkeys((*state.ring.locate(name)[1], *state.ring.member_ids))
         return state.nearest_first([member for member in members if member in state.peers.up])

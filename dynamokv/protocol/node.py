@@ -7,6 +7,10 @@ the same store, clock and random source give the same effects, so a simulation c
 Requests and messages go to the router (``router.py``). Background work is done by mechanisms, such
 as the failure detector or hinted handoff, which name the messages and events that they handle.
 Only those that concern several mechanisms have a handler here.
+
+The *topology* is the agreed record of the members, and of each partition's owners (replicas). An
+*actor* id stands for this member in vector clocks. *Horizons* are the watermarks below which
+tombstones are collected. A *read lease* lets its holder answer reads without a quorum.
 """
 
 from __future__ import annotations
@@ -209,6 +213,7 @@ class MemberNode:
         state.horizons.load(forgot=state.health.store_forgot, partitions=partitions)
         # New versions have to be later than all tombstones that were collected.
         state.hybrid.pass_by(state.horizons.watermark)
+        # After a crash, Paxos promises may be lost. The acceptor then refuses all earlier ballots.
         state.acceptor.load(state.dots.next_ceiling(), is_intact=state.health.was_clean)
         state.health.on_start(partitions)
         effects = state.horizons.before(self.life.start())
@@ -298,6 +303,7 @@ class MemberNode:
         if not self.state.health.refusal:
             effects += self._pings.time(self.state.features.repeat(self.state.ring.member_ids))
         if ready:
+            # Tell the failure detector whether this member is so full that writes go on without it.
             effects += self.reach.set_passed_over(self.eviction.is_passed_over)
         for part in self.mechanisms:
             if ready or not part.upkeep_needs_ready:
@@ -320,6 +326,7 @@ class MemberNode:
     def _may_write(self) -> bool:
         """Whether this member may write of its own accord, as eviction does."""
         if self.ready:
+            # Take a new actor id, unless the peers have confirmed that this disk is current.
             self.stale_disk.distrust_actor()
         return self.ready
 
@@ -377,7 +384,8 @@ class MemberNode:
         return effects + ping
 
     def _on_identify(self, peer: bytes, message: m.Identify) -> list[Effect]:
-        """The peer's own connection is new. Its answers may have been lost until now."""
+        """A peer has opened its connection to this member. It answers over that connection, so
+        earlier answers may have been lost: repeat the open questions."""
         effects = self.life.on_identify(peer, message)
         effects += self._pings.time(self.state.features.repeat([peer]))
         return effects + self.stale_disk.on_link(NodeId(peer))

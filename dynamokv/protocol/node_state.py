@@ -1,7 +1,8 @@
-"""The parts of a member that its mechanisms share, put together.
+"""The state that a member's mechanisms share: its replica, its Paxos roles and its read leases.
 
-What a client has too is in ``base/process_state.py``. What only one mechanism needs is not here:
-``node.py`` passes it to constructors. No other module assigns an attribute of the state.
+It extends ``ProcessState``, which clients have too: ``ring`` holds the *topology*, the agreed
+record of each partition's owners, and ``peers`` says who is up. What only one mechanism needs is
+not here: ``node.py`` passes it to constructors. No other module assigns an attribute of the state.
 """
 
 from __future__ import annotations
@@ -37,6 +38,14 @@ TopologyListener: TypeAlias = Callable[[frozenset[int]], None]
 class NodeState(ProcessState):
     """The shared state of one member.
 
+    Args:
+        actor: the id that stands for this member in vector clocks.
+        forgot: the store found data missing when it was opened.
+        was_clean: the last run ended with a clean shutdown, or there was none.
+        damaged: the store may have lost synced writes, and does not know of which keys.
+        table: holds the copies that may be read without a quorum, under a read lease.
+        bounded: the storage engine, if its size has a limit.
+
     Attributes:
         reader: the rows of the storage engine. Writes are effects.
         store, health, dots: the replica's records, its condition, and the stamps of new versions.
@@ -45,7 +54,8 @@ class NodeState(ProcessState):
         acceptor, proposer: the Paxos ballots of atomic keys that it has promised, and its own.
         leases: the read leases that it holds and has granted, and the copies that it has lent.
         calls: the background requests that await an answer.
-        is_arriving: this member owns nothing, or has yet to get a partition that lacks copies.
+        is_arriving: this member owns nothing yet, or is new and has still to get a partition that
+            has fewer than ``n`` owners in its region.
         topology_listeners: called after each change of the topology.
     """
 
@@ -88,6 +98,7 @@ class NodeState(ProcessState):
         )
 
     def adopt(self, topology: RingRecord) -> None:
+        """Use a new topology, and tell all parts that depend on it."""
         changed = self.set_topology(topology)
         self.is_arriving = not self.ring.owns_data or (
             self.is_arriving
@@ -98,6 +109,7 @@ class NodeState(ProcessState):
         )
         held = filter(self.ring.holds, range(topology.partitions)) if self.node_id else ()
         self.trees.adopt(topology, held, self.dots.actor)
+        # A tombstone collection among the old owners is void, so stop refusing writes for it.
         self.horizons.lift_all(changed)
         for on_change in self.topology_listeners:
             on_change(changed)
@@ -106,7 +118,8 @@ class NodeState(ProcessState):
         """Drop what is known of a former member."""
         super().forget_member(peer)
         if self.ring.topology is not None:
-            # A copy may still count on what it was told by an owner that is lost since.
+            # ``heard`` has the members whose tombstone watermarks are known. Those that the ring
+            # still lists as lost stay in it, because a running move may rely on their copies.
             self.horizons.heard.intersection_update([m.node_id for m in self.ring.topology.members])
 
     def leave_ring(self) -> None:
@@ -116,8 +129,8 @@ class NodeState(ProcessState):
             on_change(frozenset())
 
     def leader(self) -> NodeId | None:
-        """The member that proposes changes of the topology: the first voter that answers, and
-        whose disk takes its ballots."""
+        """The member that proposes changes of the topology: the first of the members that vote on
+        it which is up. One with a full disk comes last, because it cannot store its ballots."""
         voters = self.ring.topology.voters if self.ring.topology is not None else ()
         up = [voter for voter in voters if voter in self.peers.up]
         full, slow = self.peers.full, self.peers.slow
@@ -128,15 +141,18 @@ class NodeState(ProcessState):
         return self.peers.up.intersection(self.ring.member_ids) | {self.node_id}
 
     def read_here(self, name: bytes) -> bytes | None:
-        """The record in the own replica, ``b""`` for none. ``None`` if this node does not own the
-        key, cannot read it, or is in doubt or may soon be. Any thread may call."""
+        """Read a key at consistency ``ONE`` from the own replica. Any thread may call.
+
+        Returns its record, or ``b""`` if it has none. ``None`` means that another owner has to
+        answer: this node does not own the key, cannot read it, or may have lost writes.
+        """
         # ``locate``, inlined: such a read takes only some microseconds in total.
         ring = self.ring
         partition = position_of(name, ring.seed) >> ring.shift
         if self.node_id not in ring.requested[partition] or self.health.why_not(READ_ALONE):
             return None
         if self.store.note_reads is not None:
-            self.store.note_reads((name,))
+            self.store.note_reads((name,))  # eviction spares the keys that are read
         try:
             return self.reader.visible(ring.prefixes[partition] + name) or b""
         except StorageError:
@@ -144,6 +160,7 @@ class NodeState(ProcessState):
             return None
 
     def after_forward(self, began: float, request: Any, done: AtomicDone) -> None:
+        """Show the read leases what another owner has answered to a read of an atomic key."""
         if self.leases.leased and request.action == READ:
             self.leases.after_forwarded_read(began, self.ring.locate(request.names[0])[0], done)
 
@@ -151,9 +168,11 @@ class NodeState(ProcessState):
         return self.health.writable
 
     def _on_damage(self, partitions: set[int], is_new: bool) -> None:
+        """Called by ``health`` after a failed read. ``is_new``: a partition was intact so far."""
         self.counters["damaged_reads"] += 1
         if is_new:
-            # The other owners may restore an older record than this node has accepted.
+            # Repair may restore an older record than this Paxos acceptor has accepted, so it
+            # refuses all ballots up to the present time.
             self.acceptor.on_data_loss(self.dots.next_ceiling())
         self.leases.on_damage(partitions, is_new=is_new)
         self.deadlines.report()  # their trees are built again

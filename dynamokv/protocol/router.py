@@ -10,8 +10,9 @@ A request takes the first of three paths that can serve it:
 
 Every handler returns effects: messages to send, rows to write and replies to the application.
 
-After most events, the node reviews its whole state (``MemberNode.review``). That would add half to
-the cost of a request, so the events of requests skip it unless they have met with trouble.
+After most events, the node *reviews* its whole state: it stores changed metadata, resumes waiting
+requests, and calls ``choose_paths``. That would add half to the cost of a request, so the events of
+requests skip it unless they have met with trouble.
 """
 
 from __future__ import annotations
@@ -130,6 +131,7 @@ class RequestRouter:
         handlers = {
             **handlers,
             **dict.fromkeys(_KEY_REQUESTS, gated(self._coordinate_for)),
+            # ``Submit`` wraps an atomic write for the fast path. Here it is an ordinary request.
             Submit: lambda peer, submit: self._dispatch(peer, request_of(submit)),
             m.Replicate: gated(serve_replicate),
             m.Fetch: gated(serve_fetch),
@@ -161,6 +163,7 @@ class RequestRouter:
             return effects
         fast = self.uses_fast_path and self._fast_requests.get(kind)
         if fast and (effects := fast(origin, message)):
+            # Only a review stores a new id for vector clocks, or a new upper bound of the clock.
             has_to_store = state.dots.has_new_actor or state.hybrid.needs_ceiling
             return node.review(effects) if has_to_store else effects
         effects = self.coordinate(origin, message)
@@ -211,6 +214,7 @@ class RequestRouter:
         self.is_steady = self._node.life.phase is SERVING and not self._has_trouble()
         self.uses_fast_path = self.is_steady and self._state.settings.fast_path
         self._fast = self._guarded if confirmations.is_needed(self._state) else self._unguarded
+        # The fast path caches which owners it may ask, and that may have changed.
         self._node.fast_path.healthy_others.clear()
 
     def _has_trouble(self) -> bool:
@@ -256,6 +260,7 @@ class RequestRouter:
         return self._pending.start(GetOp(state.new_id(), origin, request, now), now)
 
     def _begin_put(self, origin: Origin, request: m.PutRequest) -> list[Effect]:
+        # ``admit`` returns ``None`` if this member owns the key, is healthy, and has room.
         if (forwarded_or_refused := admit(self._pending, origin, request)) is not None:
             return forwarded_or_refused
         # If this disk may be an old copy, new versions need a new id in version vectors.
@@ -302,7 +307,7 @@ class RequestRouter:
             state.counters["unexpected_messages"] += 1
             return []
         if state.peers.unheard and self._node.stale_disk.holds_back(peer, message):
-            # It comes again when its sender has said whether this member's disk is current.
+            # After a start, a peer's messages wait until it has said whether this disk is current.
             return []
         return handler(peer, message)
 

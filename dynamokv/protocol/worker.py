@@ -7,6 +7,9 @@ Most of this file deals with failover. If the member's process ends, another pro
 becomes the member. Requests wait for it until their time is over, and those that were under way
 are sent again, in such a way that no write is applied twice (``_send``).
 
+The *topology* is the record of the ring's members and owners, and its *epoch* rises with every
+change. A *feature level* is a protocol version. A *ticket* identifies a call of the application.
+
 Like a member's core, it takes events and returns effects, and does no I/O.
 """
 
@@ -70,16 +73,17 @@ _OF_LATER_RELEASES: Final = {
 
 
 class _Call:
-    """An unanswered request. Its names are its keys, and a context is a key's version vector.
+    """An unanswered request. In a request, keys are *names*, and vector clocks are *contexts*.
 
     Attributes:
-        sent: the member has it.
+        sent: it was sent to the present member.
         began, began_ms: the monotonic and the wall-clock time at which it was made.
-        lost: a member was lost while it had it, so it may have been applied.
+        lost: a member went away without answering it, so it may have been applied.
         is_uncertain: it is a write that was lost at least once.
         lookup: finds out whether a lost put was applied.
         written: by position, the contexts of the names whose write was found.
-        regroup: the answer that its names have other owners. It waits for the new topology.
+        regroup: the member's answer that the keys of this batch do not share their owners. It is
+            held until the new topology is here, by which the caller splits the batch again.
     """
 
     __slots__ = (
@@ -128,12 +132,14 @@ class WorkerNode:
         self._address = address
         self.linked = False
         self._unlinked_at = inf
-        # The member may not have read the requests up to this id, and nobody waits for some.
+        # Nobody waits for some request up to this id, and the member may not have read it yet.
+        # 0 if there is none. See ``may_be_bypassed``.
         self._unread_id = 0
         self._calls: dict[int, _Call] = {}
         self._next_deadline = inf
         self._receipts: deque[tuple[float, bytes]] = deque(maxlen=RECEIPTS_MAX)
-        # Watches of keys, and publish/subscribe channels.
+        # Watches of keys, and publish/subscribe channels. ``* self.linked`` gives them an empty
+        # destination while no member is linked.
         self._feeds = FeedClient(
             state,
             PollRelay(state, lambda _: [MEMBER] * self.linked, why_absent),
@@ -151,7 +157,8 @@ class WorkerNode:
         return self.linked and not (self._unread_id or self.state.features.earlier)
 
     def note_receipt(self, done: m.PutDone) -> None:
-        """Remember a write, to tell it later from a lost one. Any thread may call."""
+        """Remember the context of an acknowledged put, so that the lookup of a lost put does not
+        mistake this write for its own. Any thread may call."""
         self._receipts.append((self.state.clock.monotonic(), done.contexts[-1]))
 
     def start(self) -> list[Effect]:
@@ -189,7 +196,8 @@ class WorkerNode:
         """``step`` for a ``Request``, without the event object."""
         is_expected = self.linked or is_recent(self.state, self._unlinked_at)
         if not is_expected and type(message) not in _ALWAYS_WAIT:
-            # The outage has lasted, so fail at once and do not block the application.
+            # The member has been away for longer than a restart takes, so fail at once and do not
+            # block the application. The numbers say that 1 answer was needed, and 0 came.
             failed = m.Failed(ticket, m.FailedCode.UNAVAILABLE, 1, 0, [], self._why_absent())
             return [e.Reply(ticket, failed)]
         if type(message) in FEED_REQUESTS:
@@ -245,13 +253,16 @@ class WorkerNode:
             call.lookup = call.lookup or self._look_up(call, request)
             request = call.lookup.question(left_ms)
             left_ms = request.budget_ms
+        # Copy the request with new first fields: id, topology version and time budget.
         request = type(request)(id, self.state.ring.version, left_ms, *request[3:])
         if self.state.features.earlier:
+            # The member's release may not know the consistency levels of multi-region rings.
             request = self.state.for_any_release(request)
         needed = _OF_LATER_RELEASES.get(type(request))
         if needed is None or self.state.features.supports(MEMBER, needed):
             return [Send(MEMBER, request)]
         if type(request) is m.ReadPage:
+            # An earlier release can at least list the page's keys, without their values.
             return [Send(MEMBER, m.scan_of(request))]
         return self._reply(id, call, m.Failed.because(0, m.FailedCode.UNSUPPORTED, EARLIER_RELEASE))
 
@@ -374,6 +385,7 @@ class WorkerNode:
                     code = m.FailedCode.UNAVAILABLE
                 text = _LATE if self.linked else self._why_absent()
                 text = text if call.lookup is None else _UNKNOWN
+                # The fields: id (set by ``_reply``), code, answers needed and got, failed, detail.
                 effects += self._reply(id, call, m.Failed(0, code, 1, 0, [], text))
         deadlines = [call.deadline for call in self._calls.values()]
         self._next_deadline = min(deadlines, default=inf)
