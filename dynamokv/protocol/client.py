@@ -14,7 +14,6 @@ Like a member's core, it takes events and returns effects, and does no I/O.
 from __future__ import annotations
 
 from collections.abc import Callable
-from copy import copy
 from itertools import count
 from math import inf
 from typing import Any, Final
@@ -150,7 +149,7 @@ class ClientNode:
         # The members that are called at the address of a seed.
         self._moved: set[NodeId] = set()
         # The state with a topology that never changes, for other threads.
-        self._snapshot = copy(state)
+        self._snapshot = state.snapshot()
         self._attempt_ids = count(state.requests.last_id + _ATTEMPT_IDS)
         self._handlers: dict[type[Any], Callable[[Any], list[Effect]]] = {
             e.Manage: lambda event: self.request(*event),
@@ -373,7 +372,7 @@ class ClientNode:
         state = self.state
         old, new = addresses_of(state.ring.topology), addresses_of(topology)
         state.set_topology(topology)
-        self._snapshot = copy(state)
+        self._snapshot = state.snapshot()
         self._adopted = fields
         if self.borrower:
             self.borrower.on_topology_changed()

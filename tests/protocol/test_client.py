@@ -484,6 +484,13 @@ def test_the_attempt_of_a_write_is_what_the_core_would_send():
     assert attempt.id != message.id
 
 
+def test_an_attempt_sees_no_topology_that_is_half_adopted():
+    client = Asking().client
+    before = client.attempt(put_request()).message.version
+    client.state.ring.version += 1
+    assert client.attempt(put_request()).message.version == before
+
+
 def test_attempts_of_reads_rotate_over_the_owners():
     client = Asking().client
     assert {client.attempt(get_request()).owners[0] for _ in MEMBERS} == {*MEMBERS}

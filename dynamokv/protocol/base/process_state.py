@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 from enum import Enum
 from math import inf
 from typing import Any
@@ -181,6 +182,13 @@ class ProcessState:
         changed = self.ring.set_topology(topology)
         self.peers.on_new_topology(self.ring.member_ids, self.clock.monotonic())
         return changed
+
+    def snapshot(self) -> ProcessState:
+        """This state with a topology that never changes. Another thread could otherwise pair the
+        version of a new topology with the owners of the old one."""
+        frozen = copy(self)
+        frozen.ring = copy(self.ring)
+        return frozen
 
     def change_settings(self, **changes: Any) -> None:
         self.settings = self.settings._replace(**changes)
