@@ -93,8 +93,9 @@ class _Processes:
     def do_client(self, name: str, *seeds: str) -> None:
         self.processes[name] = self.cluster.client(name, *seeds, **self.settings)
 
-    def do_restart(self, name: str, at: str = "") -> None:
-        self._start(self.cluster.machines[name], address=at or f"{name}:1")
+    def do_restart(self, name: str, at: str = "", seed: str = "") -> None:
+        seeds = (seed,) if seed else ()
+        self._start(self.cluster.machines[name], address=at or f"{name}:1", seeds=seeds)
 
     def do_copy(self, name: str, to: str) -> None:
         self._start(self.cluster.clone(self.cluster.machines[name], to))

@@ -235,7 +235,11 @@ class Trace:
 
     def _after(self, after: Any) -> str:
         match after:
-            case e.Send(peer, message) | e.AskAnyRing(peer, message):
+            case (
+                e.Send(peer, message)
+                | e.AskAnyRing(peer, message)
+                | e.AskAnonymously(peer, message)
+            ):
                 return f"to {self.name(peer)}: {self.message(message)}"
             case e.Written(id):
                 return f"has written {self.request(id)}"
@@ -259,7 +263,7 @@ class Trace:
 
     def _effect(self, effect: Effect) -> str:
         match effect:
-            case e.Send() | e.AskAnyRing():
+            case e.Send() | e.AskAnyRing() | e.AskAnonymously():
                 return self._after(effect)
             case e.Write(rows, then):
                 written = [self._row(key, held) for key, held in rows]
