@@ -20,14 +20,7 @@ from typing import Final
 
 from dynamokv.api.feeds.keys import SharedName, SharedNames
 from dynamokv.api.feeds.subscriptions import FeedSubscription, Subscriptions
-from dynamokv.wire.messages.channels import (
-    ELSEWHERE,
-    GAP,
-    NUMBERS_PER_SECOND,
-    SUBSCRIBED,
-    decode_message,
-    is_message,
-)
+from dynamokv.wire.messages import channels as wire
 from dynamokv.wire.messages.polls import Feed
 
 PUBLISHERS_MAX: Final = 10_000
@@ -49,29 +42,31 @@ class _Channel(SharedName):
         self._began = subscriptions.now()
 
     def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
-        for item in self._in_order(record) if is_message(record) else [record]:
+        for item in self._in_order(record) if wire.is_message(record) else [record]:
             super().on_record(subscription, item, seal)
 
     def on_restart(self, subscription: FeedSubscription) -> None:
         if subscription is self._present:
-            self.on_record(subscription, GAP, b"")
+            self.on_record(subscription, wire.GAP, b"")
 
     def _note(self, record: bytes, seal: bytes) -> bool:
-        return record != SUBSCRIBED
+        return record != wire.SUBSCRIBED
 
     def _in_order(self, record: bytes) -> Iterator[bytes]:
         """What the listeners get for a message: itself, a gap, both or nothing."""
-        publisher, number, previous, _ = decode_message(record)
+        publisher, number, previous, _ = wire.decode_message(record)
         last = self._last.pop(publisher, None)
         self._last[publisher] = max(number, last or 0)
         if len(self._last) > PUBLISHERS_MAX:
             self._last.popitem(last=False)
-        went_elsewhere, previous = previous >= ELSEWHERE, previous % ELSEWHERE
+        went_elsewhere, previous = previous >= wire.ELSEWHERE, previous % wire.ELSEWHERE
         if last is None:
-            if went_elsewhere and self._has_begun_before((number - previous) / NUMBERS_PER_SECOND):
-                yield GAP
+            if went_elsewhere and self._has_begun_before(
+                (number - previous) / wire.NUMBERS_PER_SECOND
+            ):
+                yield wire.GAP
         elif previous > last or number < last:
-            yield GAP
+            yield wire.GAP
         if last is None or number > last:
             yield record
 

@@ -16,11 +16,7 @@ from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
 from dynamokv.ring.record import JointOwners
 from dynamokv.types import MAJORITIES, Consistency, NodeId
-from dynamokv.wire.messages import (
-    GetRequest,
-    PutRequest,
-    StatusRequest,
-)
+from dynamokv.wire import messages as m
 from dynamokv.wire.schema import (
     Trait,
     having,
@@ -55,13 +51,13 @@ def route(
         order = state.read_order(owners, id, now)
         late = limits.FORWARD_LATE_SECONDS if kind in HEDGED else 0
         # A get that asks a lagging owner is hedged early.
-        if order[0] in answer_times.lags and kind is GetRequest:
+        if order[0] in answer_times.lags and kind is m.GetRequest:
             late = state.load.hedging.early(answer_times.gets.outlier, late)
         if late and state.round_trips.distances:
             # Allow for the way to the coordinator, and for its own way to far owners.
-            is_local = kind is GetRequest and request.level in LOCAL_LEVELS
+            is_local = kind is m.GetRequest and request.level in LOCAL_LEVELS
             late = state.patience(late, order[:1]) if is_local else state.round_trips.forward_late
-            if kind is StatusRequest:
+            if kind is m.StatusRequest:
                 # Its sender reaches all members by asking again and again.
                 order = [*owners[id % len(owners) :], *owners[: id % len(owners)]]
         return order, late
@@ -79,7 +75,7 @@ def route(
     lags = None
     # At these levels, a put replaces all that a quorum has acknowledged, whichever owner
     # coordinates it. At ``ONE``, only the same coordinator is sure to replace the last put.
-    any_owner_will_do = kind is PutRequest and request.level in _OVERLAPPING
+    any_owner_will_do = kind is m.PutRequest and request.level in _OVERLAPPING
     if any_owner_will_do and answer_times.lags:
         # Lagging owners go last. The others keep their order, so that all senders choose alike.
         up = state.peers.up.intersection(order) - {state.node_id}
@@ -89,7 +85,7 @@ def route(
         # The partition is moving. If a coordinator lost the key during the put, it would need
         # further round trips, and could not replace writes that it has missed.
         order.sort(key=lambda owner: owner not in owners.next_owners)
-    if state.round_trips.distances and kind is PutRequest:
+    if state.round_trips.distances and kind is m.PutRequest:
         # The first among the nearest, so that senders in one place agree.
         order = state.nearest_first(order, lags)
     return order, 0

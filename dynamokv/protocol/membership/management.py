@@ -33,14 +33,7 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord, named
 from dynamokv.ring.record_plan import due_regions, plan_moves
 from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import (
-    LEAVING_IF_SPARE,
-    ChangeRequest,
-    JoinAnswer,
-    JoinReason,
-    Management,
-    ManageRequest,
-)
+from dynamokv.wire import messages as m
 
 PLANS_MAX: Final = 2 * limits.REPLICAS_MAX
 """Plans that follow each other until nothing more would move."""
@@ -50,18 +43,18 @@ LEARN_SECONDS: Final = 3.0
 
 _NOT_HERE: Final = "this member has left the ring, or is cut off from it: call another member"
 
-_STOPS: Final = (Management.HAND_OVER, Management.HAND_OVER_ON_GUESS, Management.STEP_ASIDE)
+_STOPS: Final = (m.Management.HAND_OVER, m.Management.HAND_OVER_ON_GUESS, m.Management.STEP_ASIDE)
 
 _STATES: Final[dict[int, int]] = {
-    Management.LEAVE: MemberState.LEAVING,
-    Management.LEAVE_IF_SPARE: LEAVING_IF_SPARE,
-    Management.REMOVE: MemberState.LOST,
+    m.Management.LEAVE: MemberState.LEAVING,
+    m.Management.LEAVE_IF_SPARE: m.LEAVING_IF_SPARE,
+    m.Management.REMOVE: MemberState.LOST,
 }
 """What each action asks the leader for."""
 
 
-def _is_granted(request: ChangeRequest, member: RingMember) -> bool:
-    state = MemberState.LEAVING if request.state == LEAVING_IF_SPARE else request.state
+def _is_granted(request: m.ChangeRequest, member: RingMember) -> bool:
+    state = MemberState.LEAVING if request.state == m.LEAVING_IF_SPARE else request.state
     return member.state in (state, MemberState.LOST)
 
 
@@ -98,7 +91,7 @@ class Manager:
         if self.state.settings.leave_on_exit:
             self._restarted_at = self.state.clock.monotonic()
 
-    def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
+    def begin(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
         topology = self.state.ring.topology
         if topology is None:
             return refused(origin, "this process has not joined a ring yet: wait until it is ready")
@@ -106,22 +99,22 @@ class Manager:
             return not_here(origin, _NOT_HERE)
         if request.action in _STOPS:
             return self._hand_over(origin, request)
-        if request.action == Management.RECOVER:
+        if request.action == m.Management.RECOVER:
             return self._recovery.begin(origin, request)
-        if request.action == Management.DROP_REGION:
+        if request.action == m.Management.DROP_REGION:
             return self.drops.begin(origin, request)
         found: list[RingMember] = []
         region = self.state.ring.region
-        if request.action == Management.PLAN_IN_REGION and request.members:
+        if request.action == m.Management.PLAN_IN_REGION and request.members:
             region = request.members[-1]
-            request = request._replace(action=Management.PLAN, members=request.members[:-1])
+            request = request._replace(action=m.Management.PLAN, members=request.members[:-1])
         for name in request.members:
             # A client may repeat its call, at another member.
-            member = named(topology, name, lost=request.action != Management.PLAN)
+            member = named(topology, name, lost=request.action != m.Management.PLAN)
             if member is None:
                 return unknown_member(origin, name)
             found.append(member)
-        if request.action == Management.PLAN:
+        if request.action == m.Management.PLAN:
             try:
                 return [done(origin, self._plan(topology, found, request.newcomers, region))]
             except ValueError as error:
@@ -135,7 +128,7 @@ class Manager:
         if len(found) != 1:
             return refused(origin, "leave and remove take exactly one member at a time")
         (member,) = found
-        if request.action == Management.REMOVE and member.node_id in self.state.peers.up:
+        if request.action == m.Management.REMOVE and member.node_id in self.state.peers.up:
             text = (
                 f"cannot remove member {member.address}, because it is up: call leave() on it, so "
                 "that its data is copied first"
@@ -143,18 +136,18 @@ class Manager:
             return refused(origin, text)
         self._background.cancel(member.node_id)
         self._restarted_at = -math.inf
-        change = ChangeRequest(self.state.new_id(), member.node_id, _STATES[request.action])
+        change = m.ChangeRequest(self.state.new_id(), member.node_id, _STATES[request.action])
         self._waiting.send(origin, ANY_LEADER, change)
         return self.tick(self.state.clock.monotonic(), anyway=True)
 
-    def _hand_over(self, origin: Origin, request: ManageRequest) -> list[Effect]:
-        me, for_good = self.state.node_id, request.action != Management.STEP_ASIDE
+    def _hand_over(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
+        me, for_good = self.state.node_id, request.action != m.Management.STEP_ASIDE
         if request.members not in ([me.hex()], [self.state.settings.address]):
             return refused(origin, "only a member's own host can say that it stops: see leave()")
         if for_good:
             self._restarted_at = -math.inf
             self._background.cancel(me)
-        is_guess = request.action == Management.HAND_OVER_ON_GUESS
+        is_guess = request.action == m.Management.HAND_OVER_ON_GUESS
         return self.hand_over.begin(origin, for_good=for_good, is_guess=is_guess)
 
     def forget(self, ticket: int) -> list[Effect]:
@@ -183,12 +176,12 @@ class Manager:
         mine = ring.topology.member(state.node_id) if ring.topology is not None else None
         is_leaving = mine is not None and mine.state is MemberState.LEAVING
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
-            stay = ChangeRequest(state.new_id(), state.node_id, MemberState.UP)
+            stay = m.ChangeRequest(state.new_id(), state.node_id, MemberState.UP)
             self._background.send(state.node_id, ANY_LEADER, stay)
         if self._waiting.open or self._background.open:
             self.due = now
 
-    def _pursue(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
+    def _pursue(self, origin: Origin, request: m.ChangeRequest) -> list[Effect]:
         member = self._member(request)
         if member is None:
             self._waiting.cancel(origin)
@@ -198,7 +191,7 @@ class Manager:
             return (undecided if origin.peer == LOCAL else not_here)(origin, _NOT_HERE)
         return [] if _is_granted(request, member) else self._ask_leader(request)
 
-    def _pursue_in_background(self, request: ChangeRequest) -> list[Effect]:
+    def _pursue_in_background(self, request: m.ChangeRequest) -> list[Effect]:
         state, member = self.state, self._member(request)
         is_back = request.state == MemberState.LOST and request.node_id in state.peers.up
         is_over = member is None or _is_granted(request, member) or is_back
@@ -207,11 +200,11 @@ class Manager:
             return []
         return self._ask_leader(request)
 
-    def _member(self, request: ChangeRequest) -> RingMember | None:
+    def _member(self, request: m.ChangeRequest) -> RingMember | None:
         topology = self.state.ring.topology
         return topology.member(NodeId(request.node_id)) if topology is not None else None
 
-    def _ask_leader(self, request: ChangeRequest) -> list[Effect]:
+    def _ask_leader(self, request: m.ChangeRequest) -> list[Effect]:
         leader = self.state.leader()
         if leader == self.state.node_id:
             return self._join_server.on_change_request(Origin(leader, request.id), request)
@@ -226,7 +219,7 @@ class Manager:
         return origin.peer != LOCAL and not GroupService(topology, state.peers.up).can_decide()
 
     def _on_answer(self, call: Rpc[Any], message: RpcResult) -> list[Effect]:
-        if type(message) is not JoinAnswer or message.reason != JoinReason.REFUSED:
+        if type(message) is not m.JoinAnswer or message.reason != m.JoinReason.REFUSED:
             return []
         call.caller.cancel(call.subject)
         if call.caller is self._waiting:

@@ -11,28 +11,17 @@ from dynamokv.protocol.membership.joining.verdicts import IGNORE, STOP, meet, sa
 from dynamokv.ring.record import MemberState, RingMember
 from dynamokv.types import NodeId
 from dynamokv.wire import codec
-from dynamokv.wire.messages import (
-    AnyJoinRequest,
-    Failed,
-    FailedCode,
-    JoinAnswer,
-    JoinInRegion,
-    JoinReason,
-    JoinRequest,
-    Refused,
-    RefusedReason,
-    StatusReply,
-)
+from dynamokv.wire import messages as m
 from dynamokv.wire.messages.introductions import Introduction, newcomer
 
 AS_NEW: Final = "move the data directory aside and keep it, then start again as a new member"
 """The cure for a directory that cannot serve. It may have the only copy of some writes."""
 
 
-def join_request(state: ProcessState, *, with_region: bool = False) -> AnyJoinRequest:
+def join_request(state: ProcessState, *, with_region: bool = False) -> m.AnyJoinRequest:
     """The request for a place, or, from a member, for a correction of its entry."""
     settings = state.settings
-    request = JoinRequest(
+    request = m.JoinRequest(
         0,
         settings.cluster,
         state.node_id,
@@ -44,12 +33,12 @@ def join_request(state: ProcessState, *, with_region: bool = False) -> AnyJoinRe
         settings.durable,
         settings.replace,
     )
-    return JoinInRegion(*request, settings.region) if with_region else request
+    return m.JoinInRegion(*request, settings.region) if with_region else request
 
 
-def no(origin: Origin, reason: JoinReason, detail: str) -> list[Effect]:
+def no(origin: Origin, reason: m.JoinReason, detail: str) -> list[Effect]:
     """Refuse a place; ``reason`` says whether to ask again."""
-    return [answer(origin, JoinAnswer(origin.id, reason, detail[: limits.TEXT_BYTES_MAX]))]
+    return [answer(origin, m.JoinAnswer(origin.id, reason, detail[: limits.TEXT_BYTES_MAX]))]
 
 
 def alive(address: str, member: bytes) -> str:
@@ -69,7 +58,7 @@ def taken(address: str, holder: bytes) -> str:
     )
 
 
-def member_of(request: AnyJoinRequest, state: MemberState = MemberState.UP) -> RingMember:
+def member_of(request: m.AnyJoinRequest, state: MemberState = MemberState.UP) -> RingMember:
     """The sender of a join request, as an entry of the record."""
     node_id = NodeId(request.node_id)
     return RingMember(
@@ -90,13 +79,13 @@ def as_newcomer(state: ProcessState) -> Introduction:
     return newcomer(*layout, state.node_id, settings.address, run)
 
 
-def turn_away(me: Introduction, origin: Origin, request: AnyJoinRequest) -> list[Effect]:
+def turn_away(me: Introduction, origin: Origin, request: m.AnyJoinRequest) -> list[Effect]:
     """Refuse a place if the table keeps the asker from this process; nothing otherwise."""
     layout = request.cluster, request.partitions, request.n
     try:
         asker = newcomer(*layout, member_of(request).node_id, request.address, me.run ^ 1)
     except ValueError as error:
-        return no(origin, JoinReason.MISMATCH, str(error))
+        return no(origin, m.JoinReason.MISMATCH, str(error))
     if meet(asker, me) not in (IGNORE, STOP):
         return []
     differences = "; ".join(
@@ -104,31 +93,31 @@ def turn_away(me: Introduction, origin: Origin, request: AnyJoinRequest) -> list
         for name, ours, theirs in zip(("cluster", "partitions", "n"), me, layout, strict=False)
         if not same_name(ours, theirs)
     )
-    reason = JoinReason.MISMATCH if differences else JoinReason.DUPLICATE
+    reason = m.JoinReason.MISMATCH if differences else m.JoinReason.DUPLICATE
     return no(origin, reason, differences or taken(me.address, me.member))
 
 
 def done(origin: Origin, result: dict[str, Any]) -> Effect:
     """The answer to a call that has succeeded."""
-    return answer(origin, StatusReply(origin.id, codec.encode(result)))
+    return answer(origin, m.StatusReply(origin.id, codec.encode(result)))
 
 
 def not_here(origin: Origin, text: str) -> list[Effect]:
     """The answer to a call that only another member can serve. A client tries one."""
     if origin.peer == LOCAL:
         return refused(origin, text)
-    return [answer(origin, Refused(origin.id, RefusedReason.NOT_READY, text))]
+    return [answer(origin, m.Refused(origin.id, m.RefusedReason.NOT_READY, text))]
 
 
 def refused(origin: Origin, text: str) -> list[Effect]:
     """The answer to a call that cannot succeed."""
-    failed = Failed.because(origin.id, FailedCode.USAGE, text[: limits.TEXT_BYTES_MAX])
+    failed = m.Failed.because(origin.id, m.FailedCode.USAGE, text[: limits.TEXT_BYTES_MAX])
     return [answer(origin, failed)]
 
 
 def undecided(origin: Origin, text: str) -> list[Effect]:
     """The answer to a call whose change may still be made. The caller repeats it."""
-    return [answer(origin, Failed.because(origin.id, FailedCode.INDETERMINATE, text))]
+    return [answer(origin, m.Failed.because(origin.id, m.FailedCode.INDETERMINATE, text))]
 
 
 def unknown_member(origin: Origin, name: str) -> list[Effect]:

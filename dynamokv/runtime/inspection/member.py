@@ -29,14 +29,8 @@ from dynamokv.runtime.inspection.reporter import GREETING_SECONDS
 from dynamokv.runtime.inspection.waits import SAMPLE_SECONDS, Blame, WaitLog
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.wire import messages as m
+from dynamokv.wire.messages import inspection as wire
 from dynamokv.wire.messages.atomic import READ
-from dynamokv.wire.messages.inspection import (
-    Inspect,
-    InspectTopic,
-    ReadSample,
-    SampleReads,
-    SlowCall,
-)
 from dynamokv.wire.schema import is_write
 from dynamokv.wire.stored.keys import partition_of
 
@@ -69,12 +63,12 @@ class MemberObserver(CallObserver):
         self._askers: dict[bytes, _Asker] = {}
         # By route, and whether it is a client: when it last spoke, and what sends to it.
         self._reporters = OrderedDict[tuple[bytes, bool], tuple[float, Callable[[Any], None]]]()
-        self._slow: deque[tuple[SlowCall, Blame]] = deque(maxlen=SLOW_CALLS_MAX)
+        self._slow: deque[tuple[wire.SlowCall, Blame]] = deque(maxlen=SLOW_CALLS_MAX)
         self._logged = 0
         self._topics = {
             **stored.topics(runtime.member),
-            InspectTopic.ACTIVITY: self._activity,
-            InspectTopic.WAITS: self._waited_for,
+            wire.InspectTopic.ACTIVITY: self._activity,
+            wire.InspectTopic.WAITS: self._waited_for,
         }
         runtime.executor.handle(Observe, self._on_message)
         runtime.background.every("waits", SAMPLE_SECONDS, self._tick, exact=True)
@@ -82,13 +76,13 @@ class MemberObserver(CallObserver):
     def on_report(
         self,
         route: bytes,
-        report: ReadSample | SlowCall,
+        report: wire.ReadSample | wire.SlowCall,
         send: Callable[[bytes, Any], None],
         *,
         of_client: bool = False,
     ) -> None:
         """Take the report of a worker, or of a client."""
-        if isinstance(report, SlowCall):
+        if isinstance(report, wire.SlowCall):
             if not of_client:
                 self._unreported.append(report)
             elif self._runtime.state.ring.owners:
@@ -105,7 +99,7 @@ class MemberObserver(CallObserver):
 
     def _on_message(self, effect: Observe) -> None:
         origin, message = effect
-        if type(message) is Inspect:
+        if type(message) is wire.Inspect:
             reply = stored.reply_to(self._runtime.member.state, self._topics, origin.id, message)
             self._runtime.executor.perform([answer(origin, reply)])
         else:
@@ -128,22 +122,22 @@ class MemberObserver(CallObserver):
 
     # --- slow calls -------------------------------------------------------------------------------
 
-    def _blame(self, call: SlowCall) -> Blame:
+    def _blame(self, call: wire.SlowCall) -> Blame:
         """The cause of a call of this host. What the member has not seen was in the caller."""
         since, until = call.since_ms / 1000, (call.since_ms + call.duration_ms) / 1000
         return self._waits.blame(call.name, since, until) or Blame(cause_in_caller(call), ())
 
-    def _log(self, call: SlowCall, blame: Blame) -> None:
+    def _log(self, call: wire.SlowCall, blame: Blame) -> None:
         self._slow.append((call, blame))
         self._logged += 1
 
-    def _waited_for(self, request: Inspect) -> dict[str, Any]:
+    def _waited_for(self, request: wire.Inspect) -> dict[str, Any]:
         since, until = request.since_ms / 1000, request.until_ms / 1000
         return {"blame": self._waits.blame(request.subject, since, until)}
 
     # --- hot keys ---------------------------------------------------------------------------------
 
-    def _activity(self, request: Inspect) -> dict[str, Any]:
+    def _activity(self, request: wire.Inspect) -> dict[str, Any]:
         if request.subject not in self._askers and len(self._askers) >= ASKERS_MAX:
             raise ValueError(f"{ASKERS_MAX} others run top already: end one of them")
         self._share_samples()
@@ -171,7 +165,7 @@ class MemberObserver(CallObserver):
         self._taps.set(runtime.core, "receive", self._on_receive)
         for heard, send in self._reporters.values():
             if now < heard + 2 * GREETING_SECONDS:
-                send(SampleReads(round(LOOK_SECONDS * 1000)))
+                send(wire.SampleReads(round(LOOK_SECONDS * 1000)))
 
     def _on_submit(self, submit: Callable[..., Any], request: Any, waiter: Any) -> Any:
         self._count(request)

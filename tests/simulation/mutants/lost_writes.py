@@ -165,8 +165,8 @@ LOST_WRITES = (
         "a copy is reported before it is durable",
         Edit(
             "dynamokv.protocol.repair.range_transfer.copies:PartitionCopies._report_done",
-            "[Write(NO_ROWS, CopiesStored(done), None, synced=True)]",
-            "self.on_stored(CopiesStored(done))",
+            "[e.Write(e.NO_ROWS, e.CopiesStored(done), None, synced=True)]",
+            "self.on_stored(e.CopiesStored(done))",
         ),
         "protocol/repair/range_transfer/test_copies.py::test_a_copy_is_reported_when_it_is_on_the_disk",
     ),

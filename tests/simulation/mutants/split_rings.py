@@ -181,7 +181,7 @@ SPLIT_RINGS = (
         Edit(
             "dynamokv.protocol.membership.agreeing.paxos:RingAcceptor.receive",
             "return self.state, answer",
-            "return self.state if isinstance(request, RingPrepare) else None, answer",
+            "return self.state if isinstance(request, votes.RingPrepare) else None, answer",
         ),
         "protocol/membership/agreeing/test_paxos.py::test_an_epoch_has_one_value",
     ),

@@ -25,13 +25,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import ClearMark
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import Failed, FailedCode, KnownEpoch, Message
-from dynamokv.wire.messages.clears import (
-    AskVersion,
-    ClearReply,
-    ClearRequest,
-    StoredVersion,
-    WantClear,
-)
+from dynamokv.wire.messages import clears as wire
 from dynamokv.wire.messages.features import Feature
 
 POLL_SECONDS: Final = 0.005
@@ -56,7 +50,7 @@ class _ClearCall:
     """
 
     origin: Origin
-    request: ClearRequest
+    request: wire.ClearRequest
     deadline: float
     mark: ClearMark | None = None
     versions: dict[NodeId, int] = field(default_factory=dict)
@@ -77,14 +71,14 @@ class ClearCalls:
         self._calls: dict[int, _ClearCall] = {}
         self._silent: set[NodeId] = set()
 
-    def begin(self, origin: Origin, request: ClearRequest) -> list[Effect]:
+    def begin(self, origin: Origin, request: wire.ClearRequest) -> list[Effect]:
         self.due = now = self._state.clock.monotonic()
         self._calls[self._state.new_id()] = _ClearCall(
             origin, request, now + request.budget_ms / 1000
         )
         return self.tick(now)
 
-    def on_version(self, peer: bytes, message: StoredVersion) -> list[Effect]:
+    def on_version(self, peer: bytes, message: wire.StoredVersion) -> list[Effect]:
         self._silent.discard(NodeId(peer))
         if (call := self._calls.get(message.id)) is not None:
             call.versions[NodeId(peer)] = max(message.version, call.versions.get(NodeId(peer), 0))
@@ -103,11 +97,11 @@ class ClearCalls:
         self.due = now + POLL_SECONDS if self._calls else inf
         return effects
 
-    def _outcome(self, call: _ClearCall, now: float) -> ClearReply | Failed | None:
+    def _outcome(self, call: _ClearCall, now: float) -> wire.ClearReply | Failed | None:
         state, after = self._state, call.request.after
         if now >= call.deadline or state.ring.topology is None:
             return Failed.because(0, FailedCode.INDETERMINATE, TOO_LATE)
-        if not (has_to_wait(state, AskVersion(0, 0)) or state.health.doubt.partitions):
+        if not (has_to_wait(state, wire.AskVersion(0, 0)) or state.health.doubt.partitions):
             call.versions[state.node_id] = state.ring.version
         if not after:
             return self._version(call)
@@ -115,16 +109,18 @@ class ClearCalls:
             call.mark = mark
         if call.mark is not None:
             return self._barrier(call, call.mark, now)
-        return ClearReply(0, False, state.ring.version) if state.ring.version > after else None
+        return wire.ClearReply(0, False, state.ring.version) if state.ring.version > after else None
 
-    def _version(self, call: _ClearCall) -> ClearReply | Failed | None:
+    def _version(self, call: _ClearCall) -> wire.ClearReply | Failed | None:
         state = self._state
         if obstacle := self._obstacle(call.request):
             return Failed.because(0, FailedCode.UNSUPPORTED, obstacle)
         agree = [peer for peer, version in call.versions.items() if version <= state.ring.version]
-        return ClearReply(0, False, state.ring.version) if self._are_majorities(agree) else None
+        return (
+            wire.ClearReply(0, False, state.ring.version) if self._are_majorities(agree) else None
+        )
 
-    def _barrier(self, call: _ClearCall, mark: ClearMark, now: float) -> ClearReply | None:
+    def _barrier(self, call: _ClearCall, mark: ClearMark, now: float) -> wire.ClearReply | None:
         state = self._state
         stored = [peer for peer, version in call.versions.items() if version >= mark.epoch]
         if not self._are_majorities(stored):
@@ -134,7 +130,7 @@ class ClearCalls:
         if missing and now < call.patient_until:
             return None
         self._silent |= missing
-        return ClearReply(0, not missing, state.ring.version)
+        return wire.ClearReply(0, not missing, state.ring.version)
 
     def _ask(self, id: int, call: _ClearCall, now: float) -> list[Effect]:
         state, ring, request = self._state, self._state.ring, call.request
@@ -146,18 +142,18 @@ class ClearCalls:
         effects: list[Effect] = [Send(peer, KnownEpoch(ring.epoch)) for peer in peers]
         if call.mark is not None or not request.after:
             able = [peer for peer in peers if state.features.supports(peer, Feature.CLEARS)]
-            effects += [Send(peer, AskVersion(id, ring.epoch)) for peer in able]
+            effects += [Send(peer, wire.AskVersion(id, ring.epoch)) for peer in able]
         elif ring.version == request.after and not self._obstacle(request):
             absent: list[bytes] = [*sorted(set(ring.member_ids) - (self._fit() - self._silent))]
-            want = WantClear(ring.epoch, request.prefix, request.lengths, absent)
+            want = wire.WantClear(ring.epoch, request.prefix, request.lengths, absent)
             effects += self._tell_leader(want)
         return effects
 
-    def _mark_for(self, request: ClearRequest) -> ClearMark | None:
+    def _mark_for(self, request: wire.ClearRequest) -> ClearMark | None:
         wanted = request.prefix, tuple(request.lengths)
         return next((mark for mark in self._state.ring.clears if mark.selection == wanted), None)
 
-    def _obstacle(self, request: ClearRequest) -> str:
+    def _obstacle(self, request: wire.ClearRequest) -> str:
         """Why no mark can be made now."""
         state, fit = self._state, self._fit()
         for peer in state.ring.member_ids:

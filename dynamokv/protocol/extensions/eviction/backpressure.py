@@ -30,14 +30,7 @@ from dynamokv.protocol.replica.requests import grows
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages.atomic import (
-    Accept,
-    AcceptAll,
-    Action,
-    AtomicBatch,
-    AtomicRequest,
-    calls_of,
-)
+from dynamokv.wire.messages import atomic
 from dynamokv.wire.stored import evictable
 from dynamokv.wire.stored.keys import is_barrier_row, row_key
 from dynamokv.wire.stored.part_names import parts_beside
@@ -54,9 +47,9 @@ ADMITTED_SECONDS: Final = 0.05
 WAITING_SHARE_MAX: Final = 1 / 2
 """The most room that is made for waiting writes at once."""
 
-_OF_REPLICAS: Final = (m.Replicate, Accept, AcceptAll)
+_OF_REPLICAS: Final = (m.Replicate, atomic.Accept, atomic.AcceptAll)
 
-WRITES: Final = frozenset({m.PutRequest, AtomicRequest, AtomicBatch, *_OF_REPLICAS})
+WRITES: Final = frozenset({m.PutRequest, atomic.AtomicRequest, atomic.AtomicBatch, *_OF_REPLICAS})
 """The messages that may have to wait."""
 
 
@@ -200,7 +193,7 @@ class WaitingWrites:
             return None
         cure = f"no eviction makes room for an entry of {size_bytes:,} bytes, so {bound.cure}"
         full = memory_full(state.settings.address, bound._replace(cure=cure))
-        is_part = type(message) is AtomicRequest and parts_beside(message.names[0])
+        is_part = type(message) is atomic.AtomicRequest and parts_beside(message.names[0])
         if is_part and _is_marked(message):
             # No other owner is tried after this code. Its copy would empty this member's cache.
             veto = m.Failed.because(origin.id, m.FailedCode.USAGE, full.text, no_room=True)
@@ -215,7 +208,7 @@ def _is_marked(message: Any) -> bool:
         return False
     if type(message) is m.PutRequest:
         return any(value.startswith(evictable.HEADER) for value in message.values)
-    writes = [call for call in calls_of(message) if call.action == Action.WRITE]
+    writes = [call for call in atomic.calls_of(message) if call.action == atomic.Action.WRITE]
     return any(call.content.startswith(evictable.KINDS) for call in writes)
 
 

@@ -7,18 +7,8 @@ from functools import partial
 from math import inf
 from typing import Any
 
-from dynamokv.protocol.base.effects import (
-    LOCAL,
-    Confirm,
-    Effect,
-    GrantDue,
-    Origin,
-    PromisesStored,
-    Received,
-    Requeue,
-    Send,
-    answer,
-)
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.base.mechanism import Mechanism, MessageHandler
 from dynamokv.protocol.extensions.leases import confirmations, summaries
 from dynamokv.protocol.extensions.leases.borrower import Borrower
@@ -86,9 +76,9 @@ class ReadLeases(Mechanism):
         self.handlers[wire.PartialLeaseRequest] = self._on_request
         self.gated = {wire.Invalidate: lambda _, *received: self._answers.invalidate(*received)}
         self.events = {
-            Confirm: partial(confirmations.on_confirm, state),
-            GrantDue: self._grants.on_due,
-            PromisesStored: lambda event: state.acceptor.on_stored(event.ballots),
+            e.Confirm: partial(confirmations.on_confirm, state),
+            e.GrantDue: self._grants.on_due,
+            e.PromisesStored: lambda event: state.acceptor.on_stored(event.ballots),
         }
 
     def start(self) -> None:
@@ -143,7 +133,7 @@ class ReadLeases(Mechanism):
             self.holder.on_run(peer, message.run)
         # The answer ends the lease that a new run assumes, and with it the wait for its loans.
         if recalls := self._loans.total():
-            return self._loans.after(recalls, lambda: [Requeue(Received(peer, message))])
+            return self._loans.after(recalls, lambda: [e.Requeue(e.Received(peer, message))])
         return None
 
     def on_peer_down(self, peer: NodeId) -> None:

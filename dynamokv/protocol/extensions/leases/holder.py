@@ -37,15 +37,8 @@ from dynamokv.protocol.extensions.leases.state.gate import TableGate
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
+from dynamokv.wire.messages import read_leases as wire
 from dynamokv.wire.messages.features import Feature
-from dynamokv.wire.messages.read_leases import (
-    LeaseGranted,
-    LeaseRefused,
-    LeaseRequest,
-    LeaseReturned,
-    PartialLeaseRequest,
-    RefusalReason,
-)
 
 RENEWALS: Final = 4
 """Requests to each grantor in a lease time."""
@@ -56,9 +49,9 @@ PROBATION_LEASES: Final = 2
 NOT_READ: Final = "this member's keys are not being read"
 
 _REFUSALS: Final[dict[int, str]] = {
-    RefusalReason.SWITCHED_OFF: "has read_lease=0",
-    RefusalReason.SHORT_TIMEOUT: "has a request_timeout of less than twice its read_lease",
-    RefusalReason.SLOW_HOLDER: (
+    wire.RefusalReason.SWITCHED_OFF: "has read_lease=0",
+    wire.RefusalReason.SHORT_TIMEOUT: "has a request_timeout of less than twice its read_lease",
+    wire.RefusalReason.SLOW_HOLDER: (
         "refuses for a while, because its writes have waited for this member"
     ),
 }
@@ -197,7 +190,7 @@ class LeaseHolder:
     def _why_none(self) -> str:
         state = self._state
         if state.settings.request_timeout < 2 * self._lease_seconds:
-            return f"this member {_REFUSALS[RefusalReason.SHORT_TIMEOUT]}"
+            return f"this member {_REFUSALS[wire.RefusalReason.SHORT_TIMEOUT]}"
         if unfit := state.health.why_not(eligibility.HOLD_LEASE):
             return unfit
         if not self._balance.pays:
@@ -250,7 +243,7 @@ class LeaseHolder:
             self._reset()
         self._open(now)
         effects: list[Effect] = [
-            Send(peer, LeaseReturned(self._run, self._number)) for peer in returned
+            Send(peer, wire.LeaseReturned(self._run, self._number)) for peer in returned
         ]
         for peer in wanted:
             self._grantors.setdefault(peer, _Grantor(self._number))
@@ -258,8 +251,8 @@ class LeaseHolder:
         self._sent[self._number] = now, state.clock.wall_ms()
         self._sent.pop(self._number - RENEWALS, None)
         term_ms = round(self._lease_seconds * 1000)
-        request = LeaseRequest(self._run, self._number, state.ring.epoch, 0, term_ms)
-        partial = PartialLeaseRequest(*request, sorted(without))
+        request = wire.LeaseRequest(self._run, self._number, state.ring.epoch, 0, term_ms)
+        partial = wire.PartialLeaseRequest(*request, sorted(without))
         for peer in wanted:
             is_partial = without and state.features.supports(peer, Feature.PARTIAL_LEASES)
             effects.append(Send(peer, partial if is_partial else request))
@@ -291,7 +284,7 @@ class LeaseHolder:
         )
         self._gate.set(self._state.node_id, until if self._state.leases.leased else None)
 
-    def on_granted(self, peer: bytes, message: LeaseGranted) -> list[Effect]:
+    def on_granted(self, peer: bytes, message: wire.LeaseGranted) -> list[Effect]:
         grantor, sent = self._grantors.get(NodeId(peer)), self._sent.get(message.number)
         if grantor is None or sent is None or message.run != self._run:
             return []
@@ -309,7 +302,7 @@ class LeaseHolder:
         self._open(self._state.clock.monotonic())
         return []
 
-    def on_refused(self, peer: bytes, message: LeaseRefused) -> list[Effect]:
+    def on_refused(self, peer: bytes, message: wire.LeaseRefused) -> list[Effect]:
         if peer in self._grantors:
             now = self.due = self._state.clock.monotonic()
             text = _REFUSALS.get(message.reason, "refuses")

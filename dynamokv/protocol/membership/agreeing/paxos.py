@@ -27,17 +27,7 @@ from typing import TypeAlias
 
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.messages.votes import (
-    NO_BALLOT,
-    Outvoted,
-    RingAccept,
-    RingAccepted,
-    RingPrepare,
-    RingPromise,
-    Superseded,
-    VoteAnswer,
-    VoteRequest,
-)
+from dynamokv.wire.messages import votes
 
 _COUNTER_BYTES = 8
 
@@ -49,7 +39,7 @@ class Chosen(NamedTuple):
     value: bytes
 
 
-Outcome: TypeAlias = Chosen | Outvoted | Superseded
+Outcome: TypeAlias = Chosen | votes.Outvoted | votes.Superseded
 
 
 class AcceptorState(NamedTuple):
@@ -64,8 +54,8 @@ class AcceptorState(NamedTuple):
     """
 
     epoch: int
-    promised: bytes = NO_BALLOT
-    accepted: bytes = NO_BALLOT
+    promised: bytes = votes.NO_BALLOT
+    accepted: bytes = votes.NO_BALLOT
     value: bytes = b""
 
 
@@ -89,8 +79,8 @@ class RingAcceptor:
             self.state = AcceptorState(epoch)
 
     def new_ballot(
-        self, node: NodeId, above: bytes = NO_BALLOT
-    ) -> tuple[AcceptorState, RingPrepare]:
+        self, node: NodeId, above: bytes = votes.NO_BALLOT
+    ) -> tuple[AcceptorState, votes.RingPrepare]:
         """Begin an attempt of the proposer in the same process, in the newest epoch.
 
         Args:
@@ -100,9 +90,11 @@ class RingAcceptor:
         last = max(self.state.promised, above)
         ballot = (int.from_bytes(last[:_COUNTER_BYTES]) + 1).to_bytes(_COUNTER_BYTES) + node
         self.state = self.state._replace(promised=ballot)
-        return self.state, RingPrepare(self.state.epoch, ballot)
+        return self.state, votes.RingPrepare(self.state.epoch, ballot)
 
-    def receive(self, request: VoteRequest) -> tuple[AcceptorState | None, VoteAnswer] | None:
+    def receive(
+        self, request: votes.VoteRequest
+    ) -> tuple[AcceptorState | None, votes.VoteAnswer] | None:
         """Vote, or refuse. A refusal comes without a state, and may leave at once.
 
         Returns None if the request is of a newer epoch. Then fetch that record, ``adopt`` its
@@ -112,16 +104,16 @@ class RingAcceptor:
         if request.epoch > state.epoch:
             return None
         if request.epoch < state.epoch:
-            return None, Superseded(state.epoch)
+            return None, votes.Superseded(state.epoch)
         if request.ballot < state.promised:
-            return None, Outvoted(request.epoch, request.ballot, state.promised)
-        answer: VoteAnswer
-        if isinstance(request, RingPrepare):
+            return None, votes.Outvoted(request.epoch, request.ballot, state.promised)
+        answer: votes.VoteAnswer
+        if isinstance(request, votes.RingPrepare):
             self.state = state._replace(promised=request.ballot)
-            answer = RingPromise(request.epoch, request.ballot, state.accepted, state.value)
+            answer = votes.RingPromise(request.epoch, request.ballot, state.accepted, state.value)
         else:
             self.state = AcceptorState(state.epoch, request.ballot, request.ballot, request.value)
-            answer = RingAccepted(request.epoch, request.ballot)
+            answer = votes.RingAccepted(request.epoch, request.ballot)
         # A repeated request changes nothing, but its first answer may still wait for the disk.
         return self.state, answer
 
@@ -144,21 +136,23 @@ class RingProposer:
 
     __slots__ = ("_answered", "_found", "_request", "_value", "_voters", "outcome")
 
-    def __init__(self, prepare: RingPrepare, value: bytes, voters: Iterable[bytes]) -> None:
+    def __init__(self, prepare: votes.RingPrepare, value: bytes, voters: Iterable[bytes]) -> None:
         self.outcome: Outcome | None = None
-        self._request: VoteRequest = prepare
+        self._request: votes.VoteRequest = prepare
         self._value = value
-        self._found = NO_BALLOT
+        self._found = votes.NO_BALLOT
         self._voters = tuple(dict.fromkeys(voters))
         self._answered: set[bytes] = set()
 
-    def requests(self) -> list[tuple[bytes, VoteRequest]]:
+    def requests(self) -> list[tuple[bytes, votes.VoteRequest]]:
         """The present request, for each voter that has not answered it."""
         if self.outcome is not None:
             return []
         return [(voter, self._request) for voter in self._voters if voter not in self._answered]
 
-    def receive(self, voter: bytes, answer: VoteAnswer) -> list[tuple[bytes, VoteRequest]]:
+    def receive(
+        self, voter: bytes, answer: votes.VoteAnswer
+    ) -> list[tuple[bytes, votes.VoteRequest]]:
         """Take an answer, and return what to send next. Late and repeated answers are ignored.
 
         Args:
@@ -167,22 +161,22 @@ class RingProposer:
         request = self._request
         if self.outcome is not None or voter not in self._voters:
             return []
-        if isinstance(answer, Superseded):
+        if isinstance(answer, votes.Superseded):
             if answer.epoch > request.epoch:
                 self.outcome = answer
             return []
         if (answer.epoch, answer.ballot) != (request.epoch, request.ballot):
             return []
-        if isinstance(answer, Outvoted):
+        if isinstance(answer, votes.Outvoted):
             self.outcome = answer
-        elif isinstance(answer, RingPromise) and isinstance(request, RingPrepare):
+        elif isinstance(answer, votes.RingPromise) and isinstance(request, votes.RingPrepare):
             if answer.accepted > self._found:
                 self._found, self._value = answer.accepted, answer.value
             if self._completes_majority(voter):
-                self._request = RingAccept(request.epoch, request.ballot, self._value)
+                self._request = votes.RingAccept(request.epoch, request.ballot, self._value)
                 self._answered.clear()
                 return self.requests()
-        elif isinstance(answer, RingAccepted) and isinstance(request, RingAccept):
+        elif isinstance(answer, votes.RingAccepted) and isinstance(request, votes.RingAccept):
             self.outcome = Chosen(self._value) if self._completes_majority(voter) else None
         return []
 

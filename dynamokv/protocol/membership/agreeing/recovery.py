@@ -53,15 +53,7 @@ from dynamokv.ring.service import GroupService
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire import codec
-from dynamokv.wire.messages import (
-    Failed,
-    FailedCode,
-    JoinAnswer,
-    Management,
-    ManageRequest,
-    RecoverRequest,
-    RecoverState,
-)
+from dynamokv.wire import messages as m
 
 SUPERSEDED: Final = "this recovery was superseded by another recovery call"
 
@@ -77,7 +69,7 @@ class _WaitingCall(NamedTuple):
         was_asked: a leader may have proposed the record.
     """
 
-    request: ManageRequest
+    request: m.ManageRequest
     lost: frozenset[NodeId]
     until: float
     was_asked: bool
@@ -96,7 +88,7 @@ class VotedRecovery:
         """Give these members up, unless the record shows that already."""
         state, now = self.state, self.state.clock.monotonic()
         names = sorted(node_id.hex() for node_id in lost)
-        request = ManageRequest(state.new_id(), 0, 0, Management.RECOVER, names, 0, accept_loss)
+        request = m.ManageRequest(state.new_id(), 0, 0, m.Management.RECOVER, names, 0, accept_loss)
         is_forwarded = state.ring.is_member(origin.peer)
         self._calls[origin] = _WaitingCall(request, lost, now + CHOICE_SECONDS, is_forwarded)
         self._requests.send(origin, ANY_LEADER, request)
@@ -154,8 +146,8 @@ class VotedRecovery:
         state, ring, origin = self.state, self.state.ring, asked.subject
         if ring.topology is not None and _is_done(ring.topology, self._calls[origin].lost):
             return self._pursue(origin, state.clock.monotonic())
-        is_refusal = type(message) is JoinAnswer or (
-            type(message) is Failed and message.code == FailedCode.USAGE
+        is_refusal = type(message) is m.JoinAnswer or (
+            type(message) is m.Failed and message.code == m.FailedCode.USAGE
         )
         # A leader of 0.4.0 or earlier takes a repeated request for another call, and goes on.
         if is_refusal and message.detail != SUPERSEDED:
@@ -239,7 +231,7 @@ class Recovery:
         self._majority_at = state.clock.monotonic()
         self._warned = False
 
-    def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
+    def begin(self, origin: Origin, request: m.ManageRequest) -> list[Effect]:
         """The application gives these members up, by address or by the start of their ids."""
         state, topology = self.state, self.state.ring.record
         if self._voted.has(origin):
@@ -297,24 +289,24 @@ class Recovery:
         """Say once why voters in memory are not replaced."""
         self._warned = True
         voters_down = {*topology.voters} - self.state.peers.up
-        down = [m for m in topology.members if m.node_id in voters_down]
+        down = [it for it in topology.members if it.node_id in voters_down]
         if all(member.durable for member in down):
             return []
         text = (
-            f"the ring waits for a majority of its voters: {', '.join(m.address for m in down)} "
+            f"the ring waits for a majority of its voters: {', '.join(it.address for it in down)} "
             "cannot be reached, and may only be cut off; if these processes have exited, restart "
             f"them at their addresses; {RECOVER_ADVICE}"
         )
         return [Report("ring", "WARNING", text)]
 
-    def on_request(self, peer: bytes, message: RecoverRequest) -> list[Effect]:
+    def on_request(self, peer: bytes, message: m.RecoverRequest) -> list[Effect]:
         """Tell what this node knows, and what it has accepted."""
         topology, votes = self.state.ring.topology, self._ballots.acceptor.state
         if topology is None or not self.state.ring.is_member(peer):
             return []
-        return [Send(peer, RecoverState(message.id, encode(topology), votes.value))]
+        return [Send(peer, m.RecoverState(message.id, encode(topology), votes.value))]
 
-    def on_state(self, peer: bytes, message: RecoverState) -> list[Effect]:
+    def on_state(self, peer: bytes, message: m.RecoverState) -> list[Effect]:
         """Another member has answered. After the last one, continue with the newest record."""
         attempt = self._attempt
         if attempt is None or message.id != attempt.id:
@@ -350,7 +342,7 @@ class Recovery:
         others = self._asked(lost) - {state.node_id}
         if not others:
             return effects + self._recover(attempt)
-        return effects + [Send(peer, RecoverRequest(attempt.id)) for peer in sorted(others)]
+        return effects + [Send(peer, m.RecoverRequest(attempt.id)) for peer in sorted(others)]
 
     def _asked(self, lost: frozenset[NodeId]) -> set[NodeId]:
         return set(self.state.ring.member_ids) - lost

@@ -46,15 +46,7 @@ from dynamokv.ring.record import MemberState, RingMember, RingRecord, Step, addr
 from dynamokv.ring.record_codec import encode
 from dynamokv.ring.record_plan import voters_of
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import (
-    LEAVING_IF_SPARE,
-    AnyJoinRequest,
-    ChangeRequest,
-    Identify,
-    JoinAnswer,
-    JoinReason,
-    TopologyReply,
-)
+from dynamokv.wire import messages as m
 
 CLAIM_SECONDS: Final = 5.0
 """A request that is not repeated for this long is forgotten."""
@@ -85,7 +77,7 @@ class JoinServer:
         # By the asker and the member whose place it wants: its first request, and its last.
         self._claims: dict[tuple[bytes, NodeId], tuple[float, float]] = {}
 
-    def on_join_request(self, origin: Origin, request: AnyJoinRequest) -> list[Effect]:
+    def on_join_request(self, origin: Origin, request: m.AnyJoinRequest) -> list[Effect]:
         """Grant a place to a process that the table does not turn away, or say why not."""
         topology = self.state.ring.record
         known = topology.member(NodeId(request.node_id))
@@ -94,7 +86,7 @@ class JoinServer:
             return effects
         return self._answer(origin, known, request) + effects
 
-    def _follow_move(self, known: RingMember, request: AnyJoinRequest) -> list[Effect]:
+    def _follow_move(self, known: RingMember, request: m.AnyJoinRequest) -> list[Effect]:
         """Connect to a member whose new address cannot be recorded, and pass that address on."""
         state, peer = self.state, known.node_id
         if not state.ring.is_member(peer) or not why_undecidable(state):
@@ -107,31 +99,31 @@ class JoinServer:
         return [Send(other, request._replace(id=RELAYED)) for other in others]
 
     def _answer(
-        self, origin: Origin, known: RingMember | None, request: AnyJoinRequest
+        self, origin: Origin, known: RingMember | None, request: m.AnyJoinRequest
     ) -> list[Effect]:
         topology = self.state.ring.record
         if known is None:
             self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
             text = f"member {request.node_id.hex()[:8]} was replaced, and cannot rejoin: {AS_NEW}"
-            return no(origin, JoinReason.REPLACED, text)
+            return no(origin, m.JoinReason.REPLACED, text)
         if known is not None and known == self._entry(request):
-            return [answer(origin, TopologyReply(origin.id, encode(topology)))]
+            return [answer(origin, m.TopologyReply(origin.id, encode(topology)))]
         if known is not None and known.node_id == self.state.node_id:
             # This node has moved and has reached itself, or there is a copy of it.
             if known.address != self.state.settings.address:
                 return []
-            return no(origin, JoinReason.DUPLICATE, alive(known.address, known.node_id))
+            return no(origin, m.JoinReason.DUPLICATE, alive(known.address, known.node_id))
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
             return elsewhere
         if request.node_id in self.changes.wanted:
-            return no(origin, JoinReason.BUSY, self._choosing(topology))
+            return no(origin, m.JoinReason.BUSY, self._choosing(topology))
         ring, features = self.state.ring, self.state.features
         if known is None and (refusal := region_names.refusal(ring, features, request)):
             return no(origin, *refusal)
-        living = [m for m in topology.members if m.state is not MemberState.LOST]
-        holder = next((m for m in living if m.address == request.address), None)
+        living = [it for it in topology.members if it.state is not MemberState.LOST]
+        holder = next((it for it in living if it.address == request.address), None)
         if known is not None:
             return self._change(origin, known, request)
         if request.replace:
@@ -140,12 +132,12 @@ class JoinServer:
                 text = (
                     f"cannot replace {request.replace!r}: no member has this address or id prefix"
                 )
-                return no(origin, JoinReason.REFUSED, text)
+                return no(origin, m.JoinReason.REFUSED, text)
         if holder is None:
             return self.checks.hold_back(origin, request) or self._grant(origin, request, [])
         return self._replace(origin, holder, request)
 
-    def on_change_request(self, origin: Origin, request: ChangeRequest) -> list[Effect]:
+    def on_change_request(self, origin: Origin, request: m.ChangeRequest) -> list[Effect]:
         """Mark a member as leaving, as lost, or as staying after all. Only members may ask."""
         topology = self.state.ring.topology
         if topology is None or not self.state.ring.is_member(origin.peer):
@@ -157,12 +149,12 @@ class JoinServer:
         elsewhere = self._not_leading(origin, topology)
         if elsewhere:
             return elsewhere
-        if_spare = request.state == LEAVING_IF_SPARE
+        if_spare = request.state == m.LEAVING_IF_SPARE
         if not if_spare and request.state not in [state.value for state in MemberState]:
             text = (
                 f"this release does not know the member state {request.state}: upgrade all members"
             )
-            return self.changes.tell(origin, JoinAnswer(origin.id, JoinReason.REFUSED, text))
+            return self.changes.tell(origin, m.JoinAnswer(origin.id, m.JoinReason.REFUSED, text))
         node_id = NodeId(request.node_id)
         wanted = MemberState.LEAVING if if_spare else MemberState(request.state)
         able = set(voters_of(topology)) - {node_id}
@@ -183,7 +175,7 @@ class JoinServer:
         self.changes.want(request.node_id, Wanted(tuple(steps), is_done, asker))
         return []
 
-    def _entry(self, request: AnyJoinRequest) -> RingMember:
+    def _entry(self, request: m.AnyJoinRequest) -> RingMember:
         """The entry that a request asks for."""
         record = self.state.ring.record
         known = record.member(NodeId(request.node_id))
@@ -213,7 +205,9 @@ class JoinServer:
     def _choosing(self, topology: RingRecord) -> str:
         """What a granted place waits for."""
         voters = topology.voters
-        down = [m.address for m in topology.members if m.node_id in {*voters} - self.state.peers.up]
+        down = [
+            it.address for it in topology.members if it.node_id in {*voters} - self.state.peers.up
+        ]
         if 2 * len(down) < len(voters):
             choosing = "the voters are agreeing on the topology that admits this process"
             return why_undecidable(self.state) or choosing
@@ -231,12 +225,12 @@ class JoinServer:
             # The member that would recover the ring has to know who waits for a place.
             leader = min(self.state.member_ids_up())
         if leader is None or leader == self.state.node_id:
-            voters = [m.address for m in topology.members if m.node_id in topology.voters]
+            voters = [it.address for it in topology.members if it.node_id in topology.voters]
             text = f"all voters are down: start at least one of {', '.join(voters)}"
-            return no(origin, JoinReason.BUSY, f"{text}; {RECOVER_ADVICE}")
-        return no(origin, JoinReason.ASK, self.state.ring.address_of(leader))
+            return no(origin, m.JoinReason.BUSY, f"{text}; {RECOVER_ADVICE}")
+        return no(origin, m.JoinReason.ASK, self.state.ring.address_of(leader))
 
-    def _change(self, origin: Origin, known: RingMember, request: AnyJoinRequest) -> list[Effect]:
+    def _change(self, origin: Origin, known: RingMember, request: m.AnyJoinRequest) -> list[Effect]:
         """A member has another address, zone, region or weight than before."""
         effects: list[Effect] = []
         if known.address != request.address:
@@ -280,23 +274,25 @@ class JoinServer:
         links = [Connect(peer, self.moved.get(peer, addresses[peer])) for peer in unreached]
         return [link for link in links if link.address not in unconfirmed]
 
-    def _replace(self, origin: Origin, holder: RingMember, request: AnyJoinRequest) -> list[Effect]:
+    def _replace(
+        self, origin: Origin, holder: RingMember, request: m.AnyJoinRequest
+    ) -> list[Effect]:
         """A process without the data of a member asks for its place."""
         # If it is this member, the table has turned away a process at its present address.
         if holder.node_id in (self.state.node_id, *self.moved) and not request.replace:
             text = f"the member at {holder.address} has moved: waiting for its new address"
-            return no(origin, JoinReason.BUSY, text)
+            return no(origin, m.JoinReason.BUSY, text)
         if refusal := self._if_alive(origin, request, holder):
             return refusal
         left = limits.REPLACE_SECONDS - self._claimed_for(request, holder)
         if holder.durable and not request.replace and left > 0:
             text = taken(holder.address, holder.node_id)
             text += f"; this process replaces that member if it stays down for {left:.0f} s more"
-            return no(origin, JoinReason.BUSY, with_cure(self.state, text))
-        lost_before = [m for m in self.state.ring.record.members if m.state is MemberState.LOST]
-        if self._successor in self.changes.wanted or any(m.durable for m in lost_before):
+            return no(origin, m.JoinReason.BUSY, with_cure(self.state, text))
+        lost_before = [it for it in self.state.ring.record.members if it.state is MemberState.LOST]
+        if self._successor in self.changes.wanted or any(it.durable for it in lost_before):
             text = "another member is being replaced: waiting until its partitions are copied"
-            return no(origin, JoinReason.BUSY, with_cure(self.state, text))
+            return no(origin, m.JoinReason.BUSY, with_cure(self.state, text))
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
         topology, lost = self.state.ring.record, holder.node_id
@@ -320,7 +316,7 @@ class JoinServer:
         self._replacing = {lost: new for lost, new in self._replacing.items() if new in wanted}
         return effects
 
-    def _grant(self, origin: Origin, request: AnyJoinRequest, before: list[Step]) -> list[Effect]:
+    def _grant(self, origin: Origin, request: m.AnyJoinRequest, before: list[Step]) -> list[Effect]:
         new = self._entry(request)
         # A process that starts twice without its data has two ids, and the first one is gone.
         former = self._granted.get(new.address, new.node_id)
@@ -338,13 +334,13 @@ class JoinServer:
         steps = (*before, lambda record: record.with_member(member))
         # The asker may try again: its address may be that of its former self, which is replaced.
         wanted = Wanted(
-            steps, lambda it: it.member(member.node_id) == member, origin, JoinReason.BUSY
+            steps, lambda it: it.member(member.node_id) == member, origin, m.JoinReason.BUSY
         )
         self.changes.want(member.node_id, wanted)
         return []
 
     def _if_alive(
-        self, origin: Origin, request: AnyJoinRequest, member: RingMember
+        self, origin: Origin, request: m.AnyJoinRequest, member: RingMember
     ) -> list[Effect]:
         """Refuse or postpone a request for the place of a member, unless that is gone."""
         peers, waited = self.state.peers, self._claimed_for(request, member)
@@ -353,12 +349,12 @@ class JoinServer:
         # The link to a host that has just died is still up, but its probes go unanswered.
         if member.node_id in peers.up - peers.slow and waited >= limits.OLD_PLACE_SECONDS:
             why = alive if request.node_id == member.node_id else taken
-            return no(origin, JoinReason.DUPLICATE, why(member.address, member.node_id))
+            return no(origin, m.JoinReason.DUPLICATE, why(member.address, member.node_id))
         # The link asked the same when it came up, but that frame may be lost.
         text = f"checking which process runs at {member.address}"
-        return [*no(origin, JoinReason.BUSY, text), Send(member.node_id, Identify(0))]
+        return [*no(origin, m.JoinReason.BUSY, text), Send(member.node_id, m.Identify(0))]
 
-    def _claimed_for(self, request: AnyJoinRequest, member: RingMember) -> float:
+    def _claimed_for(self, request: m.AnyJoinRequest, member: RingMember) -> float:
         """Note a request for a member's place. Returns for how many seconds it has been made."""
         now, at = self.state.clock.monotonic(), (request.node_id, member.node_id)
         self._claims = {key: it for key, it in self._claims.items() if now - it[1] < CLAIM_SECONDS}

@@ -49,13 +49,7 @@ from dynamokv.protocol.membership.replies import alive
 from dynamokv.ring.record import addresses_of
 from dynamokv.ring.ring_id import founded_ms
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.introductions import (
-    ASKS_INTRODUCTION,
-    Intent,
-    Introduction,
-    Reach,
-    Stake,
-)
+from dynamokv.wire.messages import introductions as wire
 
 OBJECTION_SECONDS: Final = 1.0
 """How long a member is outranked before it gives way. Its fellows answer within milliseconds."""
@@ -70,7 +64,7 @@ LAPSE_SECONDS: Final = 5.0
 ALONE_SECONDS: Final = 0.1
 """How long a member without seeds or fellows listens at its old address."""
 
-_HELLO: Final = m.Identify(ASKS_INTRODUCTION)
+_HELLO: Final = m.Identify(wire.ASKS_INTRODUCTION)
 
 
 class Meetings:
@@ -97,9 +91,9 @@ class Meetings:
         self._topology_for, self._give_way = topology_for, give_way
         self.asked: dict[bytes, str] = {}
         # By the links that are up: the last answer, or None before the first.
-        self._answers: dict[bytes, Introduction | None] = {}
+        self._answers: dict[bytes, wire.Introduction | None] = {}
         # By their addresses: the processes that were met in other ways, and until when they count.
-        self._heard: dict[str, tuple[Introduction, float]] = {}
+        self._heard: dict[str, tuple[wire.Introduction, float]] = {}
         self._old_address = ""
         self._began = self._state.clock.monotonic()
         self._outranked_at = inf
@@ -113,7 +107,7 @@ class Meetings:
             return True
         known = {link: it for link, it in answers.items() if it and meet(me, it) != LEARN}
         # A fellow that serves has been asking all the time.
-        if any(is_fellow(me, it) and it.reach == Reach.SERVING for it in known.values()):
+        if any(is_fellow(me, it) and it.reach == wire.Reach.SERVING for it in known.values()):
             return bool(self._old_address) and self._expects({_link(self._old_address)} - {*known})
         return self._expects(self.asked.keys() - known.keys())
 
@@ -209,14 +203,14 @@ class Meetings:
         text = f"a process of another ring, {message.cluster!r}, answers at {address}"
         return [e.Report("ring", "WARNING", text), *self.on_introduction(link, it)]
 
-    def on_introduction(self, peer: bytes, it: Introduction) -> list[Effect]:
+    def on_introduction(self, peer: bytes, it: wire.Introduction) -> list[Effect]:
         """Note what a process says of itself, or a fellow of a rival, and act on the verdict."""
         state, me = self._state, self._profile.sketch()
         if self.asked.get(peer) in self._remembered.unconfirmed:
             self._remembered.on_answer(self.asked[peer], me, it)
         elif peer in self.asked:
             self._remembered.on_seeds([it.address])
-        elif it.intent != Intent.RELAY:
+        elif it.intent != wire.Intent.RELAY:
             self._remembered.on_caller(it.address)
         if peer in self.asked:
             self._answers[peer] = it
@@ -241,7 +235,7 @@ class Meetings:
         """Whether this was one of its links. A late answer on it must not count as a call."""
         return link.startswith(_link("")) and link not in self.asked
 
-    def _is_unconfirmed(self, link: bytes, it: Introduction) -> bool:
+    def _is_unconfirmed(self, link: bytes, it: wire.Introduction) -> bool:
         return self.asked.get(link, it.address) in self._remembered.unconfirmed
 
     # --- judging ----------------------------------------------------------------------------------
@@ -288,11 +282,11 @@ class Meetings:
         is_final = original and now >= self._began + REFUSAL_SECONDS and not self._expects(silent)
         return [e.JoinFailed(m.JoinReason.DUPLICATE, text)] if is_final else []
 
-    def _ask_again(self, stronger: Introduction | None) -> list[Effect]:
+    def _ask_again(self, stronger: wire.Introduction | None) -> list[Effect]:
         state, me, effects = self._state, self._profile.sketch(), list[Effect]()
         told: list[bytes] = [*sorted(state.member_ids_up() - {state.node_id})] if stronger else []
-        if stronger and stronger.intent != Intent.RELAY:
-            relay = stronger._replace(intent=Intent.RELAY.value)
+        if stronger and stronger.intent != wire.Intent.RELAY:
+            relay = stronger._replace(intent=wire.Intent.RELAY.value)
             effects += [e.AskAnyRing(peer, relay) for peer in told]
         for link, it in self._answers.items():
             if self.asked[link] in self._remembered.unconfirmed:
@@ -306,7 +300,7 @@ class Meetings:
                 told.append(link)
             else:
                 effects.append(Send(link, _HELLO))
-        question = self._profile.full()._replace(intent=Intent.QUESTION.value) if told else me
+        question = self._profile.full()._replace(intent=wire.Intent.QUESTION.value) if told else me
         return effects + [e.AskAnyRing(peer, question) for peer in told]
 
 
@@ -322,11 +316,11 @@ def _not_led_to(address: str) -> str:
     )
 
 
-def described(me: Introduction, rival: Introduction, *, is_stronger: bool) -> str:
+def described(me: wire.Introduction, rival: wire.Introduction, *, is_stronger: bool) -> str:
     """Names a rival, and what the operator should do."""
     if not is_stronger:
         cure = "keep this one" if me.reach else "start the other members of this one"
-        if rival.stake == Stake.WRITES and founded_ms(rival.ring) < founded_ms(me.ring):
+        if rival.stake == wire.Stake.WRITES and founded_ms(rival.ring) < founded_ms(me.ring):
             cure = "keep its data directory, because that ring is older, and see its status"
         return f"another ring, or a copy of this member, runs at {rival.address}: {cure}"
     if rival.member == me.member:

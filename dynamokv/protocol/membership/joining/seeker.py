@@ -41,18 +41,8 @@ from math import inf
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.base.effects import (
-    Connect,
-    Disconnect,
-    Effect,
-    JoinFailed,
-    Origin,
-    SeedResolved,
-    Send,
-    TopologyStored,
-    Write,
-    answer,
-)
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.founding import (
@@ -66,18 +56,12 @@ from dynamokv.protocol.membership.replies import AS_NEW, as_newcomer, join_reque
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingMember, RingRecord, is_withheld
 from dynamokv.types import NodeId
-from dynamokv.wire.messages import (
-    AnyJoinRequest,
-    Identified,
-    Identify,
-    JoinAnswer,
-    JoinReason,
-)
+from dynamokv.wire import messages as m
 from dynamokv.wire.messages.introductions import ASKS_INTRODUCTION, Introduction, newcomer
 
 _KEEP_ASKING = (
-    *(JoinReason.NO_RING, JoinReason.BUSY, JoinReason.ASK),
-    *(JoinReason.WAITING, JoinReason.ELECTED),
+    *(m.JoinReason.NO_RING, m.JoinReason.BUSY, m.JoinReason.ASK),
+    *(m.JoinReason.WAITING, m.JoinReason.ELECTED),
 )
 
 GONE_SECONDS: Final = 30.0
@@ -143,13 +127,13 @@ class Seeker:
     def connect(self) -> list[Effect]:
         """Connect to the seeds. Their connections are named by address until a topology names the
         members."""
-        return [Connect(seed, seed.decode()) for seed in self.seeds]
+        return [e.Connect(seed, seed.decode()) for seed in self.seeds]
 
     def tick(self, state: NodeState, now: float) -> list[Effect]:
         """Found the ring if that is due, or ask the seeds again."""
         election, effects = self.election, list[Effect]()
         if self.seeds and self.refusing.issuperset(self.seeds):
-            return [JoinFailed(JoinReason.MISMATCH, self.said[min(self.seeds)])]
+            return [e.JoinFailed(m.JoinReason.MISMATCH, self.said[min(self.seeds)])]
         if self._ring_is_gone(state, now):
             self.found_a_ring, self.decider, self._told_at = False, "", inf
         self.founder |= self._follows_the_silent(state, now) or election.is_turn_of(self.own, now)
@@ -162,9 +146,9 @@ class Seeker:
             elif are_enough:
                 self.founding = True
                 record = founding_topology(state, (this_member(state), *others))
-                done = TopologyStored(record.epoch, record)
+                done = e.TopologyStored(record.epoch, record)
                 rows = state.reader.stage([topology_row(record)])
-                return [Write(rows, done, TopologyStored(0, record), synced=True)]
+                return [e.Write(rows, done, e.TopologyStored(0, record), synced=True)]
         return effects + [effect for seed in self.seeds for effect in self.ask(state, seed)]
 
     def on_elected(self, state: NodeState, winner: str) -> list[Effect]:
@@ -226,7 +210,7 @@ class Seeker:
             self._connected_at = self.changed_at
             self.grace_ends = self.changed_at + limits.FOUND_GRACE_SECONDS
         self.founder = seeds.founding_addresses(state)[0] in self.own
-        return [*map(Disconnect, gone), *(Connect(link, found[link]) for link in new)]
+        return [*map(e.Disconnect, gone), *(e.Connect(link, found[link]) for link in new)]
 
     def ask(self, state: NodeState, seed: bytes) -> list[Effect]:
         """The request to a seed: for the topology, or for a place in the ring."""
@@ -236,29 +220,29 @@ class Seeker:
             return [Send(seed, state.features.topology_request)]
         return [Send(seed, join_request(state, with_region=self._with_region))]
 
-    def on_answer(self, state: NodeState, peer: bytes, message: JoinAnswer) -> list[Effect]:
+    def on_answer(self, state: NodeState, peer: bytes, message: m.JoinAnswer) -> list[Effect]:
         """Handle a refusal: ask again, ask the member that it names, or give up."""
-        if message.reason == JoinReason.MISMATCH:
+        if message.reason == m.JoinReason.MISMATCH:
             self.refusing.add(peer)
             self.said[peer] = message.detail
-            return [Send(peer, Identify(ASKS_INTRODUCTION))]
+            return [Send(peer, m.Identify(ASKS_INTRODUCTION))]
         self._heard(peer, message.detail)
         self._answered_at[peer] = state.clock.monotonic()
-        if message.reason == JoinReason.REGIONS:
+        if message.reason == m.JoinReason.REGIONS:
             self._with_region = True
             self._told_of_ring(state, peer)
             return self.ask(state, peer)
         if message.reason not in _KEEP_ASKING:
-            return [JoinFailed(message.reason, message.detail)]
-        if message.reason == JoinReason.WAITING:
+            return [e.JoinFailed(message.reason, message.detail)]
+        if message.reason == m.JoinReason.WAITING:
             self.hearsay_ends = state.clock.monotonic() + limits.HEARSAY_SECONDS
-        if message.reason in (JoinReason.BUSY, JoinReason.ASK):
+        if message.reason in (m.JoinReason.BUSY, m.JoinReason.ASK):
             self._told_of_ring(state, peer)
-        if message.reason == JoinReason.ASK:
+        if message.reason == m.JoinReason.ASK:
             self.decider = message.detail
             self._heard(peer, f"the leader is {message.detail}")
             return self.also_ask(state, [message.detail])
-        if message.reason == JoinReason.ELECTED:
+        if message.reason == m.JoinReason.ELECTED:
             self._heard(peer, f"{message.detail} was elected to found the ring")
             if message.detail in self.own:
                 self.election.winner = message.detail
@@ -267,7 +251,7 @@ class Seeker:
     def on_introduction(self, state: NodeState, peer: bytes, it: Introduction) -> list[Effect]:
         """A seed that has refused this process says who it is."""
         is_final = peer in self.refusing and meet(as_newcomer(state), it) is STOP
-        return [JoinFailed(JoinReason.MISMATCH, self.said[peer])] if is_final else []
+        return [e.JoinFailed(m.JoinReason.MISMATCH, self.said[peer])] if is_final else []
 
     def _told_of_ring(self, state: NodeState, peer: bytes) -> None:
         self.found_a_ring, self._told_at = True, state.clock.monotonic()
@@ -287,13 +271,13 @@ class Seeker:
         if meet(as_newcomer(state), ring._replace(ring=topology.cluster_id)) is IGNORE:
             return []
         if self.is_member:
-            return [JoinFailed(JoinReason.REFUSED, NOT_ITS_RING)]
+            return [e.JoinFailed(m.JoinReason.REFUSED, NOT_ITS_RING)]
         self._heard(peer, "a ring exists")
         self._told_of_ring(state, peer)
-        voters = [m.address for m in topology.members if m.node_id in topology.voters]
+        voters = [it.address for it in topology.members if it.node_id in topology.voters]
         return self.also_ask(state, [at for at in voters if not is_withheld(at)])
 
-    def on_identified(self, state: NodeState, peer: bytes, message: Identified) -> list[Effect]:
+    def on_identified(self, state: NodeState, peer: bytes, message: m.Identified) -> list[Effect]:
         """A seed turns out to be this process under another address, such as a host name. If that
         seed founds the ring, this process does."""
         if message.node_id != state.node_id or peer not in self.seeds:
@@ -303,20 +287,20 @@ class Seeker:
         self.own.add(peer.decode())
         self.changed_at = state.clock.monotonic()
         self.founder |= peer.decode() == seeds.founding_addresses(state)[0]
-        return [Disconnect(peer), *self.tick(state, state.clock.monotonic())]
+        return [e.Disconnect(peer), *self.tick(state, state.clock.monotonic())]
 
     def on_topology_request(self, state: NodeState, origin: Origin) -> list[Effect]:
         """Answer another process that looks for the ring: it may not found one if this process
         knows of one."""
         if self.found_a_ring:
-            return no(origin, JoinReason.WAITING, "is waiting to join the ring too")
+            return no(origin, m.JoinReason.WAITING, "is waiting to join the ring too")
         if self.founding:
-            return no(origin, JoinReason.WAITING, "is founding the ring")
+            return no(origin, m.JoinReason.WAITING, "is founding the ring")
         if self.election.winner and not self.founder:
-            return no(origin, JoinReason.ELECTED, self.election.winner)
+            return no(origin, m.JoinReason.ELECTED, self.election.winner)
         # Only a founder sends this request. So if this process founds as well, the other must learn
         # of its rival before it counts the answer.
-        no_ring = no(origin, JoinReason.NO_RING, "no ring here yet")
+        no_ring = no(origin, m.JoinReason.NO_RING, "no ring here yet")
         if not self.founder:
             return no_ring
         return [answer(origin, join_request(state, with_region=self._with_region)), *no_ring]
@@ -330,12 +314,12 @@ class Seeker:
         return []
 
     def on_join_request(
-        self, state: NodeState, origin: Origin, request: AnyJoinRequest
+        self, state: NodeState, origin: Origin, request: m.AnyJoinRequest
     ) -> list[Effect]:
         """Remember a process that asks the founder for a place. Other processes answer what they
         know of the ring."""
         if (request.node_id, request.address) == (state.node_id, state.settings.address):
-            return [answer(origin, Identified(origin.id, state.node_id, state.ring.epoch))]
+            return [answer(origin, m.Identified(origin.id, state.node_id, state.ring.epoch))]
         if origin.peer in self.seeds:
             return self._on_rival(state, request.address)
         if not self.founder or self.found_a_ring:
@@ -344,7 +328,7 @@ class Seeker:
             self._remember(state, member_of(request))
         # The reason is not ``BUSY``, which would say that the ring exists. The founder may still
         # lose its data before the record is durable.
-        return no(origin, JoinReason.NO_RING, "the ring is being founded")
+        return no(origin, m.JoinReason.NO_RING, "the ring is being founded")
 
     def _remember(self, state: NodeState, asker: RingMember) -> None:
         """Keep one candidate for each id and each address: a process that restarted without its
@@ -369,10 +353,12 @@ class Seeker:
         links = [address.encode() for address in addresses if address != state.settings.address]
         new = [link for link in links if link not in self.seeds]
         self.seeds.update(dict.fromkeys(new))
-        return [Connect(link, link.decode()) for link in new]
+        return [e.Connect(link, link.decode()) for link in new]
 
 
-def on_seed_resolved(state: NodeState, seeker: Seeker | None, event: SeedResolved) -> list[Effect]:
+def on_seed_resolved(
+    state: NodeState, seeker: Seeker | None, event: e.SeedResolved
+) -> list[Effect]:
     """The name server has other addresses for a seed. This process's own address stands for this
     process alone, however many IP addresses its host has."""
     if event.seed == state.settings.address:

@@ -16,17 +16,8 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
+from dynamokv.merkle import messages as merkle
 from dynamokv.merkle.exchange import Listing, answer
-from dynamokv.merkle.messages import (
-    Branches,
-    CompareKeys,
-    CompareLeaves,
-    CompareRoot,
-    CompareRoots,
-    Differing,
-    Question,
-    SameRoots,
-)
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT
 from dynamokv.protocol.base.effects import Effect, Send, refuse
 from dynamokv.protocol.node_state import NodeState
@@ -59,13 +50,13 @@ class ExchangeResponder:
         self.due = math.inf
         self._jobs: dict[tuple[bytes, int], _Job] = {}
 
-    def on_question(self, peer: bytes, question: Question) -> list[Effect]:
+    def on_question(self, peer: bytes, question: merkle.Question) -> list[Effect]:
         """Answer a question about hashes at once; queue a listing of keys."""
         state = self.state
         trees, partition = state.trees, question.partition
         tree, damaged = trees.tree(partition), partition in trees.unreadable
         known = damaged or tree is not None
-        if type(question) is CompareRoot and damaged:
+        if type(question) is merkle.CompareRoot and damaged:
             # Refuse a peer with a readable copy: this node fetches from it in its own exchange.
             known = question.root == UNREADABLE
         if not known or not state.ring.is_member(peer):
@@ -76,7 +67,7 @@ class ExchangeResponder:
                 "this member has not built the partition's Merkle tree yet",
             )
         try:
-            if not isinstance(question, CompareKeys):
+            if not isinstance(question, merkle.CompareKeys):
                 found = _all_differs(question) if tree is None else answer(tree, question)
                 return [Send(peer, found)]
             listing = Listing(question, trees.seed, records.digest)
@@ -89,7 +80,7 @@ class ExchangeResponder:
             self.due = min(self.due, state.clock.monotonic())
         return []
 
-    def on_roots(self, peer: bytes, question: CompareRoots) -> list[Effect]:
+    def on_roots(self, peer: bytes, question: merkle.CompareRoots) -> list[Effect]:
         """Answer a member which partitions are equal. Those in doubt prove nothing."""
         state, trees = self.state, self.state.trees
         if not self.state.ring.is_member(peer):
@@ -97,7 +88,7 @@ class ExchangeResponder:
         pairs = zip(question.partitions, question.roots, strict=False)
         equal = (p for p, root in pairs if trees.root(p) == root)
         same = [p for p in equal if not state.health.why_not(eligibility.COMPARE, (p,))]
-        return [Send(peer, SameRoots(question.id, same))]
+        return [Send(peer, merkle.SameRoots(question.id, same))]
 
     def forget(self, peer: bytes) -> None:
         """Drop the listings for a peer that no longer waits for them."""
@@ -125,12 +116,14 @@ class ExchangeResponder:
         return effects
 
 
-def _all_differs(question: CompareRoot | CompareLeaves) -> Branches | Differing:
+def _all_differs(
+    question: merkle.CompareRoot | merkle.CompareLeaves,
+) -> merkle.Branches | merkle.Differing:
     """The answer if neither side can read its whole partition: everything differs, so that both
     sides list the rows that they can read."""
-    if isinstance(question, CompareRoot):
-        return Branches(question.id, ALL_DIFFER)
+    if isinstance(question, merkle.CompareRoot):
+        return merkle.Branches(question.id, ALL_DIFFER)
     firsts = (branch * FAN_OUT for branch in question.branches)
-    return Differing(
+    return merkle.Differing(
         question.id, [leaf for first in firsts for leaf in range(first, first + FAN_OUT)]
     )

@@ -31,15 +31,8 @@ import math
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.protocol.base.effects import (
-    NO_ROWS,
-    CopiesStored,
-    Effect,
-    Received,
-    Requeue,
-    Send,
-    Write,
-)
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.range_transfer.backpressure import set_pace
 from dynamokv.protocol.repair.range_transfer.leftovers import Leftovers
@@ -197,7 +190,9 @@ class PartitionCopies:
                 self.due = min(self.due, self._report_at)
             return []
         self._report_at = now + REPORT_SECONDS
-        return [Write(NO_ROWS, CopiesStored(done), None, synced=True)] if news else self.report()
+        return (
+            [e.Write(e.NO_ROWS, e.CopiesStored(done), None, synced=True)] if news else self.report()
+        )
 
     def _ask_for_horizons(self) -> list[Effect]:
         """A copy counts only with the write watermarks of its owners, and a greeting may be
@@ -213,7 +208,7 @@ class PartitionCopies:
             for copy in self.moving.values():
                 copy.since = now
 
-    def on_stored(self, event: CopiesStored) -> list[Effect]:
+    def on_stored(self, event: e.CopiesStored) -> list[Effect]:
         for partition, mark in event.marks.items():
             copy = self.moving.get(partition)
             if copy is not None and copy.mark == mark:
@@ -227,7 +222,7 @@ class PartitionCopies:
             return []
         message = CopyReport(0, self.state.ring.version, [*self._stored], [*self._stored.values()])
         if leader == self.state.node_id:
-            return [Requeue(Received(leader, message))]
+            return [e.Requeue(e.Received(leader, message))]
         return [Send(leader, message)]
 
     def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:

@@ -29,15 +29,7 @@ from dynamokv.protocol.repair.range_transfer.copies import PartitionCopies
 from dynamokv.protocol.repair.range_transfer.offers import importer_of
 from dynamokv.protocol.repair.range_transfer.window import WINDOW_BLOCKS_MAX
 from dynamokv.protocol.replica import eligibility
-from dynamokv.wire.messages import RefusedReason
-from dynamokv.wire.messages.blocks import (
-    AskStreams,
-    BlockFetched,
-    ChangesFetched,
-    FetchBlock,
-    FetchChanges,
-    StreamsOffered,
-)
+from dynamokv.wire.messages import RefusedReason, blocks
 from dynamokv.wire.stored.keys import partition_range
 
 PAUSE_SECONDS: Final = 1.0
@@ -52,13 +44,13 @@ class StreamSource(Mechanism):
         self._copies = copies
         self._reading: Counter[bytes] = Counter()
         self.gated = {
-            AskStreams: self.offer,
-            FetchBlock: self.on_fetch,
-            FetchChanges: self.on_fetch_changes,
+            blocks.AskStreams: self.offer,
+            blocks.FetchBlock: self.on_fetch,
+            blocks.FetchChanges: self.on_fetch_changes,
         }
         self.events = {BlockRead: self.on_read}
 
-    def offer(self, state: NodeState, peer: bytes, message: AskStreams) -> list[Effect]:
+    def offer(self, state: NodeState, peer: bytes, message: blocks.AskStreams) -> list[Effect]:
         """Name the partitions that are large enough, or whose size is not known yet."""
         trees = state.trees
         least = 1 if is_far(state.ring, state.round_trips, peer) else state.settings.stream_rows_min
@@ -72,16 +64,16 @@ class StreamSource(Mechanism):
                 or self._imports(partition)
             )
         ]
-        return [Send(peer, StreamsOffered(message.id, offered))]
+        return [Send(peer, blocks.StreamsOffered(message.id, offered))]
 
-    def on_fetch(self, state: NodeState, peer: bytes, message: FetchBlock) -> list[Effect]:
+    def on_fetch(self, state: NodeState, peer: bytes, message: blocks.FetchBlock) -> list[Effect]:
         first, end = partition_range(message.partition)
         is_valid = self._serves(peer, message.partition) and first <= message.start < end
         if not is_valid or self._reading[peer] >= WINDOW_BLOCKS_MAX:
             text = "this member cannot send that block now"
             return refuse(peer, message.id, RefusedReason.NOT_READY, text)
         if self._imports(message.partition) and not self._copies.moving[message.partition].equal:
-            return [Send(peer, BlockFetched(message.id, message.start, b""))]
+            return [Send(peer, blocks.BlockFetched(message.id, message.start, b""))]
         self._reading[peer] += 1
         self._copies.sends_until = state.clock.monotonic() + PAUSE_SECONDS
         tree = state.trees.tree(message.partition)
@@ -96,20 +88,22 @@ class StreamSource(Mechanism):
         self._reading -= Counter([peer])
         if block is None:
             return refuse(peer, id, RefusedReason.STORAGE, error)
-        return [Send(peer, BlockFetched(id, block.following, block.data))]
+        return [Send(peer, blocks.BlockFetched(id, block.following, block.data))]
 
-    def on_fetch_changes(self, state: NodeState, peer: bytes, ask: FetchChanges) -> list[Effect]:
+    def on_fetch_changes(
+        self, state: NodeState, peer: bytes, ask: blocks.FetchChanges
+    ) -> list[Effect]:
         """Send the first of the rows that were noted, as far as they can be read."""
         keys, found, size_bytes = list[bytes](), list[bytes](), 0
         for key in self._written(peer, ask):
             if len(keys) >= state.settings.scan_page_items or size_bytes > limits.SCAN_PAGE_BYTES:
-                return [Send(peer, ChangesFetched(ask.id, key, keys, found))]
+                return [Send(peer, blocks.ChangesFetched(ask.id, key, keys, found))]
             with suppress(StorageError):  # the exchange meets the damage again, and has it repaired
                 if record := state.reader.visible(key):
                     keys.append(key)
                     found.append(record)
                     size_bytes += len(record)
-        return [Send(peer, ChangesFetched(ask.id, b"", keys, found))]
+        return [Send(peer, blocks.ChangesFetched(ask.id, b"", keys, found))]
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Stop noting the keys of partitions whose moves have ended."""
@@ -118,7 +112,7 @@ class StreamSource(Mechanism):
             if tree is not None and not self.state.ring.is_moving(partition):
                 tree.written = None
 
-    def _written(self, peer: bytes, ask: FetchChanges) -> Iterator[bytes]:
+    def _written(self, peer: bytes, ask: blocks.FetchChanges) -> Iterator[bytes]:
         for partition in sorted(set(ask.partitions)):
             tree = self.state.trees.tree(partition)
             if tree is not None and tree.written is not None and self._serves(peer, partition):

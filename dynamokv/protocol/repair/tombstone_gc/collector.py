@@ -18,15 +18,8 @@ from collections.abc import Callable
 
 from dynamokv import limits
 from dynamokv.causality.hlc import time_at
-from dynamokv.protocol.base.effects import (
-    NO_ROWS,
-    Effect,
-    HorizonsGone,
-    Send,
-    SweepRefused,
-    Write,
-    WriteBarrier,
-)
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
@@ -70,9 +63,9 @@ class TombstoneCollector(Mechanism):
         self.handlers = {Agreed: self.on_agreed, Horizons: self.gossip.on_horizons}
         self.gated = dict.fromkeys((Round, BusyRound), lambda _, *it: self.serve_round(*it))
         self.events = {
-            HorizonsGone: state.horizons.on_gone,
-            SweepRefused: self.sweeper.on_refused,
-            WriteBarrier: self.on_write_barrier,
+            e.HorizonsGone: state.horizons.on_gone,
+            e.SweepRefused: self.sweeper.on_refused,
+            e.WriteBarrier: self.on_write_barrier,
         }
 
     @property
@@ -223,7 +216,7 @@ class TombstoneCollector(Mechanism):
             case RoundStep.CONFIRM:
                 for partition in mine:
                     state.horizons.fence(partition, message.time, peer)
-                return [Write(NO_ROWS, WriteBarrier(peer, message, state.horizons.drawn))]
+                return [e.Write(e.NO_ROWS, e.WriteBarrier(peer, message, state.horizons.drawn))]
             case RoundStep.HOLD:
                 held = [p for p in mine if state.horizons.adopted.get(p, 0) >= message.time]
                 return [Send(peer, Agreed(message.id, held))]
@@ -243,15 +236,15 @@ class TombstoneCollector(Mechanism):
         if not state.hybrid.observe(message.time, state.clock.wall_ms()):
             # The clocks of this member and of the driver differ too much.
             state.counters["rounds_refused"] += 1
-            return [Write(NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
+            return [e.Write(e.NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
         is_busy, asked = type(message) is BusyRound, message.partitions
         same = asked if is_busy else self._same(peer, message, asked)
         free = [p for p in same if not self.state.hints.holds(p)]
         rows = state.horizons.promise(message.time)
         done = agreed(state, peer, Agreed(message.id, free))
         if is_busy:
-            done = WriteBarrier(peer, message._replace(partitions=free))
-        return [Write(state.reader.stage(rows), done, synced=True)]
+            done = e.WriteBarrier(peer, message._replace(partitions=free))
+        return [e.Write(state.reader.stage(rows), done, synced=True)]
 
     def _adopt(
         self, peer: bytes, message: Round | BusyRound, partitions: list[int]
@@ -263,7 +256,7 @@ class TombstoneCollector(Mechanism):
             if horizons.is_fenced(p, time, peer) or horizons.adopted.get(p) == time
         ]
         staged = self.state.reader.stage(rows)
-        return [Write(staged, WriteBarrier(peer, message), synced=bool(rows))]
+        return [e.Write(staged, e.WriteBarrier(peer, message), synced=bool(rows))]
 
     def _adopted(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
         """The horizons are durable. Answer when the earlier reads have ended."""
@@ -284,7 +277,7 @@ class TombstoneCollector(Mechanism):
             effects += self.on_agreed(peer, answer) if here else [Send(peer, answer)]
         return effects
 
-    def on_write_barrier(self, passed: WriteBarrier) -> list[Effect]:
+    def on_write_barrier(self, passed: e.WriteBarrier) -> list[Effect]:
         """Write barrier: every write queued before ``message`` arrived has been applied."""
         peer, message, drawn = passed
         if type(message) is Agreed:

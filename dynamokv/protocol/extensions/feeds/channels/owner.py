@@ -21,13 +21,7 @@ from dynamokv.protocol.extensions.feeds.channels.queues import QueuedSessions
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.extensions.feeds.watch.agreement import is_majority
 from dynamokv.wire.messages import Failed, FailedCode
-from dynamokv.wire.messages.channels import (
-    ELSEWHERE,
-    SUBSCRIBED,
-    Publish,
-    Published,
-    encode_message,
-)
+from dynamokv.wire.messages import channels as wire
 from dynamokv.wire.stored.keys import partition_of
 
 NO_MAJORITY: Final = "no majority of the channel's owners can be reached"
@@ -48,7 +42,7 @@ class OwnedChannels(QueuedSessions[bytes]):
         # are the times at which the messages came.
         self._taken: OrderedDict[tuple[int, int], float] = OrderedDict()
 
-    def fan_out(self, publish: Publish) -> Published | Failed:
+    def fan_out(self, publish: wire.Publish) -> wire.Published | Failed:
         """Queue a message for all subscribers of its channel."""
         ring, name = self._ring, publish.names[0]
         if not is_majority(self._peers.up, ring.groups(partition_of(ring.locate(name)[0]))):
@@ -56,19 +50,19 @@ class OwnedChannels(QueuedSessions[bytes]):
         self._counters["messages_published"] += 1
         taken, now = self._taken, self._clock.monotonic()
         if publish.previous and taken.pop((publish.publisher, publish.previous), None) is None:
-            publish = publish._replace(previous=publish.previous | ELSEWHERE)
+            publish = publish._replace(previous=publish.previous | wire.ELSEWHERE)
         taken[publish.publisher, publish.number] = now
         since = now - limits.SILENT_PEER_SECONDS
         while len(taken) > REMEMBERED_MAX or next(iter(taken.values()), now) < since:
             taken.popitem(last=False)
-        record = encode_message(publish)
+        record = wire.encode_message(publish)
         for session, handle in self._subscribers.get(name, ()):
             self.put(session, handle, record)
-        return Published(0)
+        return wire.Published(0)
 
     def subscribe(self, session: FeedSession[bytes], handle: int, name: bytes) -> bytes:
         self._subscribers.setdefault(name, {})[session, handle] = None
-        self.put(session, handle, SUBSCRIBED)
+        self.put(session, handle, wire.SUBSCRIBED)
         return name
 
     def unsubscribe(self, session: FeedSession[bytes], handle: int, subject: bytes) -> None:

@@ -26,17 +26,8 @@ from functools import partial
 from math import inf
 from typing import Any, Final
 
-from dynamokv.protocol.base.effects import (
-    LOCAL,
-    NO_RECORDS,
-    AcknowledgedRecords,
-    Coordinated,
-    Effect,
-    Origin,
-    Send,
-    answer,
-    refuse,
-)
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Send, answer
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.state.copies import LeasedCopies
 from dynamokv.protocol.extensions.leases.state.grants import ASSUMED, GrantedLease, Grants
@@ -68,16 +59,16 @@ TIME_IS_OVER: Final = (
 CONFIRMING: Final = frozenset({m.Replicated, m.Siblings, m.DigestMatch})
 
 
-class _Confirmation(Coordinated):
+class _Confirmation(e.Coordinated):
     """A coordinator's request to this member as a replica."""
 
 
 class _Held(NamedTuple):
     """An answer, and the leases that it waits for. ``asked``: holders that got ``DropCopies``."""
 
-    operation: Coordinated
+    operation: e.Coordinated
     message: m.Message
-    shown: AcknowledgedRecords
+    shown: e.AcknowledgedRecords
     leases: dict[NodeId, GrantedLease]
     since: float
     asked: list[NodeId]
@@ -100,7 +91,7 @@ class HeldAnswers:
         self._late = state.settings.read_lease * LATE_SHARE or inf
 
     def answer(
-        self, operation: Coordinated, message: m.Message, shown: AcknowledgedRecords
+        self, operation: e.Coordinated, message: m.Message, shown: e.AcknowledgedRecords
     ) -> list[Effect]:
         """Answer a request that has its quorum, now or when the holders have confirmed it."""
         state = self._state
@@ -108,7 +99,7 @@ class HeldAnswers:
         if shown.keys and is_barrier_row(shown.keys[0]):
             # It stands for a write of other keys, which no coordinator has answered.
             self._copies.clear()
-            shown = NO_RECORDS
+            shown = e.NO_RECORDS
         leases = self._grants.unconfirmed(owners, shown.confirmed, now)
         effects: list[Effect] = []
         if self._loans.recalls and (recalls := self._loans.awaited(shown.keys)):
@@ -135,10 +126,10 @@ class HeldAnswers:
                 records.decode(record)
         except (IndexError, ValueError) as error:
             self._state.counters["poison_records"] += 1
-            return refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
+            return e.refuse(peer, request.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
         now, origin = self._state.clock.monotonic(), Origin(peer, request.id)
-        operation = Coordinated(id, origin, request, now)
-        shown = AcknowledgedRecords(request.keys, request.records, (), ())
+        operation = e.Coordinated(id, origin, request, now)
+        shown = e.AcknowledgedRecords(request.keys, request.records, (), ())
         return self.answer(operation, m.Replicated(request.id), shown)
 
     def confirm(self, request: Any, peer: bytes, message: m.Message) -> list[Effect]:
@@ -146,7 +137,7 @@ class HeldAnswers:
         state, origin = self._state, Origin(peer, request.id)
         operation = _Confirmation(state.new_id(), origin, request, state.clock.monotonic())
         known = [holder for holder, it in self._grants.leases.items() if peer not in it.without]
-        shown = AcknowledgedRecords(request.keys, getattr(request, "records", ()), known, ())
+        shown = e.AcknowledgedRecords(request.keys, getattr(request, "records", ()), known, ())
         return self.answer(operation, message, shown)
 
     def _on_recalled(self, id: int) -> list[Effect]:
@@ -214,7 +205,7 @@ class HeldAnswers:
         return self._release(operation, message, shown)
 
     def _release(
-        self, operation: Coordinated, message: m.Message, shown: AcknowledgedRecords
+        self, operation: e.Coordinated, message: m.Message, shown: e.AcknowledgedRecords
     ) -> list[Effect]:
         copies, origin = self._copies, operation.origin
         if shown.is_read and copies.partitions:

@@ -25,15 +25,7 @@ from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.leases.state.pauses import Pauses, StallBudget
 from dynamokv.protocol.extensions.leases.state.term import MARGIN, LeaseTerm
 from dynamokv.types import NodeId
-from dynamokv.wire.messages.read_leases import (
-    LeaseGranted,
-    LeaseRefused,
-    LeaseRequest,
-    LeaseReturned,
-    PartialLeaseRequest,
-    RefusalReason,
-    WritesSettled,
-)
+from dynamokv.wire.messages import read_leases as wire
 from dynamokv.wire.stored.keys import partition_of
 
 SLOW_SHARE: Final = 1 / 50
@@ -130,7 +122,7 @@ class Grants:
         return min([self.leases[holder].until for holder in self.outdated], default=inf)
 
     def on_request(
-        self, holder: NodeId, request: LeaseRequest | PartialLeaseRequest, now: float
+        self, holder: NodeId, request: wire.LeaseRequest | wire.PartialLeaseRequest, now: float
     ) -> list[Effect]:
         """Grant or refuse a lease. The request is of the stored topology, and of the run of the
         holder's lease, if it has one."""
@@ -151,7 +143,7 @@ class Grants:
         self.make_notices()
         self.outdated.discard(holder)
         run = self._state.load.queue_delay.life
-        granted = LeaseGranted(request.run, request.number, term_ms, run, lease.generation)
+        granted = wire.LeaseGranted(request.run, request.number, term_ms, run, lease.generation)
         without = frozenset(getattr(request, "without", ()))
         if without != lease.without:
             if without - lease.without:
@@ -192,7 +184,7 @@ class Grants:
         effects: list[Effect] = []
         for peer in filter(self.untold.__contains__, peers):
             lease, settled = self.leases[peer], self.untold.pop(peer)
-            notice = WritesSettled(lease.run, 0, [*settled], [*settled.values()])
+            notice = wire.WritesSettled(lease.run, 0, [*settled], [*settled.values()])
             effects.append(Send(peer, notice))
         return effects
 
@@ -208,20 +200,20 @@ class Grants:
             lease.strikes, lease.stalled = 0, 0.0
             self.pause(holder, now)
 
-    def _refusal(self, holder: NodeId, now: float) -> LeaseRefused | None:
+    def _refusal(self, holder: NodeId, now: float) -> wire.LeaseRefused | None:
         settings, pause_ms = self._state.settings, limits.READ_LEASE_IDLE_SECONDS * 1000
         if not settings.read_lease:
-            return LeaseRefused(RefusalReason.SWITCHED_OFF, pause_ms)
+            return wire.LeaseRefused(wire.RefusalReason.SWITCHED_OFF, pause_ms)
         if settings.request_timeout < 2 * settings.read_lease:
-            return LeaseRefused(RefusalReason.SHORT_TIMEOUT, pause_ms)
+            return wire.LeaseRefused(wire.RefusalReason.SHORT_TIMEOUT, pause_ms)
         left_ms = self.pauses.left_ms(holder, now)
-        return LeaseRefused(RefusalReason.SLOW_HOLDER, left_ms) if left_ms else None
+        return wire.LeaseRefused(wire.RefusalReason.SLOW_HOLDER, left_ms) if left_ms else None
 
     def pause(self, holder: NodeId, now: float) -> None:
         """Refuse a holder that has delayed answers."""
         self._state.counters["lease_pauses"] += self.pauses.begin(holder, now)
 
-    def is_returned(self, holder: NodeId, message: LeaseReturned) -> bool:
+    def is_returned(self, holder: NodeId, message: wire.LeaseReturned) -> bool:
         """Whether the message is about the holder's present lease."""
         lease = self.leases.get(holder)
         return lease is not None and lease.run == message.run and lease.number <= message.number
