@@ -36,11 +36,9 @@ class Clock(Protocol):
     def wall_ms(self) -> int:
         """Milliseconds since 1970. May jump either way, so nothing may depend on it for
         correctness."""
-        ...
 
     def monotonic(self) -> float:
         """Seconds that never go back. Only differences have a meaning."""
-        ...
 
 
 class Rng(Protocol):
@@ -48,12 +46,10 @@ class Rng(Protocol):
 
     def random(self) -> float:
         """A float in [0, 1)."""
-        ...
 
     def randbytes(self, n: int, /) -> bytes:
         """``n`` random bytes. In production they have to be unpredictable, because identities are
         made from them."""
-        ...
 
 
 class Reader(Protocol):
@@ -70,16 +66,13 @@ class Reader(Protocol):
     @property
     def staged(self) -> Mapping[bytes, bytes | None]:
         """The rows whose write is queued or under way."""
-        ...
 
     @property
     def queued_bytes(self) -> int:
         """The size of the rows whose write is queued or under way."""
-        ...
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key with start <= key < end, of a store that can stream."""
-        ...
 
     def stage(self, rows: Iterable[Row]) -> Staged:
         """Put rows into the next batch, for a ``Write`` that this step returns. They are the
@@ -88,40 +81,31 @@ class Reader(Protocol):
         One step may continue several operations, and its effects are carried out only after it.
         Without staging, two of them would build on the same record, and one update would be lost.
         """
-        ...
 
     def visible(self, key: bytes) -> bytes | None:
         """The record that reads may return: durable at the level that this node promises."""
-        ...
 
     def newest(self, key: bytes) -> bytes | None:
         """The record that writes build on: the last one written, durable or not."""
-        ...
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """``newest`` rows with start <= key < end, in key order."""
-        ...
 
     def scan_visible(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """``visible`` rows with start <= key < end in key order, as of the call."""
-        ...
 
     def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Like ``scan_visible``, but without the ranges that the store has quarantined."""
-        ...
 
     def is_changing(self, start: bytes, end: bytes) -> bool:
         """Whether a write of a row with start <= key < end is queued or under way."""
-        ...
 
     def quarantined(self) -> Sequence[Range]:
         """The quarantined ranges (``Quarantines``)."""
-        ...
 
     def at_rest(self, action: Callable[[], None]) -> None:
         """Run the action while no batch is being written and all earlier ones are accounted for: at
         once, or before the next batch."""
-        ...
 
 
 class CopyReader(Protocol):
@@ -129,7 +113,6 @@ class CopyReader(Protocol):
 
     def get(self, name: bytes) -> bytes | None:
         """The copy of a key (``wire.read_leases``), if there is one, and the table is open."""
-        ...
 
 
 class CopyTable(CopyReader, Protocol):
@@ -139,36 +122,28 @@ class CopyTable(CopyReader, Protocol):
     @property
     def hits(self) -> int:
         """How many copies its readers have got, in all processes."""
-        ...
 
     def has(self, name: bytes) -> bool:
         """Whether ``get`` would find a copy. It counts as no hit and no use. Any thread may ask."""
-        ...
 
     def put(self, name: bytes, copy: bytes) -> None:
         """Add or replace a copy. This one or others may be left out, for lack of room."""
-        ...
 
     def drop(self, name: bytes) -> bool:
         """Remove a copy. Returns whether there was one."""
-        ...
 
     def clear(self) -> None:
         """Remove all copies."""
-        ...
 
     def open_until(self, monotonic: float, wall_ms: int) -> None:
         """Let copies be read while both clocks are before these times. They stay when it closes."""
-        ...
 
     def note_uses(self, slots: int) -> None:
         """Let readers note when they get each copy, in this many slots if they fit, or more."""
-        ...
 
     def last_use(self, name: bytes) -> int:
         """The stamp (``wire.uses``) of the last such read of a key; 0 for none. Its count of
         reads begins again."""
-        ...
 
 
 Range: TypeAlias = tuple[bytes, bytes]
@@ -190,15 +165,12 @@ class ChangeListener(Protocol):
         """The records that a batch of these rows is about to change. ``visible`` returns the
         present record, perhaps from the disk. Called for every batch, while no other is being
         written."""
-        ...
 
     def changed(self, changes: Changes) -> None:
         """The batch was applied, with these changes."""
-        ...
 
     def lost_track(self, key: bytes) -> None:
         """A batch has changed this row, whose earlier record could not be read."""
-        ...
 
 
 class StorageEngine(Protocol):
@@ -247,7 +219,6 @@ class StorageEngine(Protocol):
         """Whether an ``apply`` without ``sync`` may block now. If so, the member calls it on a
         thread, and otherwise on its event loop. It is read before each such write, so it must be
         fast. ``congested = True`` is always correct."""
-        ...
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key, or ``None`` if it has none.
@@ -256,7 +227,6 @@ class StorageEngine(Protocol):
             CorruptionError: the row is damaged.
             StorageError: it cannot be read.
         """
-        ...
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """An iterator over the rows with start <= key < end, in key order. ``start`` may be empty,
@@ -270,7 +240,6 @@ class StorageEngine(Protocol):
 
         Raises as ``get`` does, also from the iterator.
         """
-        ...
 
     def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
         """Write a batch of rows, atomically: after a crash or an error, the store has all of them
@@ -288,11 +257,9 @@ class StorageEngine(Protocol):
             StorageError: the batch may or may not be there after a restart. Unless you know that
                 the files are intact, as after a rollback, refuse all later writes. Reads continue.
         """
-        ...
 
     def flush(self) -> None:
         """Sync all earlier batches, as ``sync`` does. Raises as ``apply`` does."""
-        ...
 
     def stats(self) -> Mapping[str, Stat]:
         """Figures for ``metrics()["storage"]``: numbers, or lists of strings. It is called on the
@@ -302,12 +269,10 @@ class StorageEngine(Protocol):
         The metric ``cache_hit_rate`` needs a figure of that name, or the counters ``reads`` and
         ``disk_reads``; otherwise it is 0.
         """
-        ...
 
     def close(self) -> None:
         """Flush, close all files, and unlock the directory, even if scans are unfinished. A second
         call does nothing."""
-        ...
 
 
 class DropsRanges(Protocol):
@@ -318,7 +283,6 @@ class DropsRanges(Protocol):
         """Delete all rows with start <= key < end, durably. It need not be atomic: after a crash or
         an error, the member deletes what is left. Earlier scans still return the rows. Raises as
         ``apply`` does."""
-        ...
 
 
 class Checkpoints(Protocol):
@@ -331,7 +295,6 @@ class Checkpoints(Protocol):
         Raises:
             StorageError: ``directory`` exists already, or cannot be written.
         """
-        ...
 
 
 @runtime_checkable
@@ -347,7 +310,6 @@ class Quarantines(Protocol):
     def quarantined(self) -> Sequence[Range]:
         """Ranges start <= key < end, in any order; they may overlap. Called by any thread at any
         moment. ``stats`` reports the same for operators, as ``quarantined``."""
-        ...
 
     def heal(self, ranges: Sequence[Range]) -> None:
         """Lift the quarantine of these ranges, which lie within ranges that ``quarantined``
@@ -360,7 +322,6 @@ class Quarantines(Protocol):
         ``apply``. Raises ``CorruptionError`` if more damage is found; the quarantine then stays,
         wholly or in part.
         """
-        ...
 
 
 @runtime_checkable
@@ -373,7 +334,6 @@ class ReportsLoss(Protocol):
         """Acknowledge the loss: the node has durably handled ``forgot``, so the engine need not
         report it at the next opening. A repeated report, for example after a crash, costs work but
         loses nothing. Threading and errors are as for ``apply``."""
-        ...
 
 
 class Bound(NamedTuple):
@@ -410,26 +370,21 @@ class Bounded(Protocol):
     def used_share(self) -> float:
         """The share of the room for data that is used: at 1 the store is full. It is cheap, and any
         thread may read it."""
-        ...
 
     @property
     def limit_bytes(self) -> float:
         """The room for data."""
-        ...
 
     @property
     def bound(self) -> Bound:
         """What limits the room."""
-        ...
 
     def measure(self) -> None:
         """Bring ``used_share`` up to date with all deletions. It may take milliseconds."""
-        ...
 
     def watch_bound(self, listener: Callable[[Bound | None], None]) -> None:
         """Call the listener now, and on any thread after each change: with the bound that the store
         has reached, or with ``None`` if it has room."""
-        ...
 
 
 class CacheBound(NamedTuple):
@@ -448,12 +403,10 @@ class SharesVolume(Protocol):
     @property
     def cache_bound(self) -> CacheBound:
         """At most ``limit_bytes``."""
-        ...
 
     @property
     def data_bytes(self) -> float:
         """The size of the data. Near that bound, it is without any garbage."""
-        ...
 
 
 class FileSystem(Protocol):
@@ -462,41 +415,32 @@ class FileSystem(Protocol):
     def make_dir(self, path: Path) -> None:
         """Create a directory and its parents, unless they exist. The entries are durable on
         return."""
-        ...
 
     def list_dir(self, path: Path) -> list[str]:
         """Names in a directory, sorted."""
-        ...
 
     def read(self, path: Path) -> bytes:
         """The whole file."""
-        ...
 
     def open_read(self, path: Path) -> ReadFile:
         """Open for reading at any offset. An open file stays readable when its name is removed."""
-        ...
 
     def open_append(self, path: Path) -> AppendFile:
         """Open for appending, and create the file if it is absent. ``sync_dir`` makes a new entry
         durable."""
-        ...
 
     def replace(self, source: Path, target: Path) -> None:
         """Atomic rename over the target."""
-        ...
 
     def remove(self, path: Path) -> None:
         """Delete a file."""
-        ...
 
     def sync_dir(self, path: Path) -> None:
         """Make the directory's entries durable. If the last call was for the same directory, this
         must need no new descriptor."""
-        ...
 
     def link(self, source: Path, target: Path) -> None:
         """A second name for the same file, which must not change any more."""
-        ...
 
 
 class ReadFile(Protocol):
@@ -504,15 +448,12 @@ class ReadFile(Protocol):
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """``size_bytes`` bytes from this offset, or fewer at the end of the file."""
-        ...
 
     def size(self) -> int:
         """Length in bytes."""
-        ...
 
     def close(self) -> None:
         """Close the file. A second call does nothing."""
-        ...
 
 
 class AppendFile(Protocol):
@@ -520,23 +461,18 @@ class AppendFile(Protocol):
 
     def append(self, data: bytes) -> None:
         """Write all the data, or raise ``OSError``. A failed write may leave part of the data."""
-        ...
 
     def truncate(self, size_bytes: int) -> None:
         """Truncate the file to this length. The next append continues there."""
-        ...
 
     def sync(self) -> None:
         """fdatasync. An error is final for this file."""
-        ...
 
     def size(self) -> int:
         """Length in bytes."""
-        ...
 
     def close(self) -> None:
         """Close without syncing."""
-        ...
 
 
 @runtime_checkable
@@ -546,7 +482,6 @@ class WritesThrough(Protocol):
     def append_synced(self, data: bytes) -> None:
         """``append`` and ``sync`` in one call, for a file whose earlier content is synced. After an
         error the file and the disk may contain the data, or part of it."""
-        ...
 
 
 ROUTE_BYTES: Final = 5
@@ -564,21 +499,17 @@ class Transport(Protocol):
     def connect(self, peer: bytes, address: str) -> None:
         """Keep a link to this address under this name, until ``disconnect``. An older link of that
         name to another address is dropped."""
-        ...
 
     def disconnect(self, peer: bytes) -> None:
         """Drop the link, if there is one."""
-        ...
 
     def send(self, peer: bytes, frame: bytes) -> bool:
         """Queue a frame without blocking. Returns False if the peer cannot be reached now; then
         nothing was queued."""
-        ...
 
     def remember(self, peer: bytes, route: bytes) -> None:
         """Frames of this peer arrive by this route, so answers take it while there is no link to
         the peer."""
-        ...
 
 
 class Serializer(Protocol):
@@ -588,8 +519,6 @@ class Serializer(Protocol):
 
     def dumps(self, value: object, /) -> bytes:
         """Encode a value as bytes."""
-        ...
 
     def loads(self, data: bytes, /) -> object:
         """Decode bytes that ``dumps`` returned, and return the value."""
-        ...

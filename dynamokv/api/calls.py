@@ -69,19 +69,15 @@ class CallingProcess(Protocol):
     def read_here(self, name: bytes) -> bytes | None:
         """The record in this process's own replica, ``b""`` for none. ``None`` if this process does
         not own the key."""
-        ...
 
     def copy_of(self, name: bytes) -> bytes | None:
         """The copy of a key under read leases, if this process has one."""
-        ...
 
     def has_one_region(self) -> bool:
         """Whether ``LOCAL_QUORUM`` and ``EACH_QUORUM`` are known to mean ``QUORUM``."""
-        ...
 
     def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
         """The positions of the names, grouped by owners."""
-        ...
 
 
 class Copies(Protocol):
@@ -89,7 +85,6 @@ class Copies(Protocol):
 
     def note_writes(self, names: list[bytes]) -> None:
         """This process has written these keys, or may have. Any thread may call."""
-        ...
 
 
 _PROCESS_COPIES: Final[dict[ref[Copies], None]] = {}

@@ -92,11 +92,9 @@ class Future(Protocol):
 
     def done(self) -> bool:
         """Whether it has a result already, or was cancelled."""
-        ...
 
     def set_result(self, result: Any, /) -> None:
         """Wake the caller."""
-        ...
 
 
 def settle(future: Future, result: object) -> None:

@@ -41,24 +41,19 @@ class Target(Protocol):
     def names(self) -> dict[str, int]:
         """The size in bytes of each file in the folders of backups, by name. There may be more.
         A folder that this user may not list appears as ``BACKUP/``."""
-        ...
 
     def read(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
         """Read ``size`` bytes from ``offset``; by default all. Raises ``BackupError``, or its
         subclass ``AccessDenied``."""
-        ...
 
     def write(self, name: str, data: bytes) -> None:
         """Create a file. It is durable on return. Raises ``BackupError``."""
-        ...
 
     def delete(self, name: str) -> None:
         """Delete a file, unless it is gone. It does not come back."""
-        ...
 
     def close(self) -> None:
         """Release the target's lock, if there is one."""
-        ...
 
 
 def open_target(location: str | os.PathLike[str], *, writes: bool = False) -> Target:

@@ -64,15 +64,12 @@ class Sums(Protocol):
 
     def root(self) -> bytes:
         """The root hash, ``SUM_BYTES`` long."""
-        ...
 
     def branches(self) -> bytes:
         """The hashes of all branches, concatenated."""
-        ...
 
     def leaves(self, branch: int) -> bytes:
         """The hashes of all leaves of a branch, concatenated."""
-        ...
 
 
 class Tree:

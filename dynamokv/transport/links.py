@@ -71,15 +71,12 @@ class TransportListener(Protocol):
     def on_frame(self, source: bytes, frame: bytes, *, is_client: bool = False) -> None:
         """A frame arrived, by the link or the route ``source``. ``is_client``: its sender has the
         key of a client, and may not speak as a member."""
-        ...
 
     def on_drained(self) -> None:
         """A socket has no more frames for now."""
-        ...
 
     def on_link(self, peer: bytes, up: bool) -> None:
         """The link to a peer works, or broke."""
-        ...
 
 
 class Owner(Protocol):

@@ -34,7 +34,6 @@ class Run(Protocol):
 
     def __call__(self, call: Call[T], /) -> T:
         """The result."""
-        ...
 
 
 class AsyncRun(Protocol):
@@ -42,7 +41,6 @@ class AsyncRun(Protocol):
 
     def __call__(self, call: Call[T], /) -> Awaitable[T]:
         """The result, to be awaited."""
-        ...
 
 
 class AtomicEntry(Generic[V]):

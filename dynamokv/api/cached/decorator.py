@@ -85,22 +85,18 @@ class CachedFunction(Protocol[P, R_co, D_co]):
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
         """Return the cached result for these arguments, or compute it."""
-        ...
 
     def invalidate(self, *args: P.args, **kwargs: P.kwargs) -> D_co:
         """Discard the result for these arguments, also one that is being computed. Await this call
         if the function is a coroutine function. Raises the errors of an atomic ``delete``."""
-        ...
 
     def invalidate_all(self) -> D_co:
         """Discard the results for all arguments and instances, also those that are being computed,
         and those of functions with the same name in other buckets. Await this call if the function
         is a coroutine function. It lists the keys of the cache; after an error, call it again."""
-        ...
 
     def uncached(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
         """Call the original function, without reading or writing the cache."""
-        ...
 
     def __wrapped__(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
 

@@ -27,15 +27,12 @@ class Listener(Protocol):
     def on_state(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """The record of the key, ``b""`` for none; it may equal the last one. From now on,
         ``subscription.confirmed`` says how recent it is."""
-        ...
 
     def on_silence(self, seconds: float, why: str) -> None:
         """No majority of the key's owners has confirmed its state for this long."""
-        ...
 
     def on_error(self, error: DynamoKVError) -> None:
         """The listener was removed: the ring refused it, or the handle was closed."""
-        ...
 
 
 class SharedName:

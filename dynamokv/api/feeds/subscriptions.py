@@ -52,19 +52,15 @@ class Subscriber(Protocol):
 
     def on_record(self, subscription: FeedSubscription, record: bytes, seal: bytes) -> None:
         """News has arrived."""
-        ...
 
     def on_restart(self, subscription: FeedSubscription) -> None:
         """A new session begins. News since the last record may have been lost."""
-        ...
 
     def on_silence(self, subscription: FeedSubscription) -> None:
         """``subscription.silence`` has grown."""
-        ...
 
     def on_error(self, subscription: FeedSubscription, error: DynamoKVError) -> None:
         """The subscription has ended: it was refused, or the handle was closed."""
-        ...
 
 
 class FeedSubscription:

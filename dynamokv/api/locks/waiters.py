@@ -57,11 +57,9 @@ class Waiter(Protocol):
     @property
     def stands_aside(self) -> bool:
         """Whether it could not take the lock even if that were free. Later ones go first."""
-        ...
 
     def wake(self) -> None:
         """Its turn has come, or the time of its next attempt has changed."""
-        ...
 
 
 class Waiters:

@@ -47,7 +47,6 @@ class Timer(Protocol):
 
     def cancel(self) -> None:
         """Do not run the action."""
-        ...
 
 
 class ForeignFuture(asyncio.Future[Any]):

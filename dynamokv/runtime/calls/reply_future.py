@@ -13,10 +13,8 @@ class ReplyFuture(Protocol):
 
     def done(self) -> bool:
         """Whether it has a result already, or was cancelled."""
-        ...
 
     def set_result(self, result: Message, /) -> None: ...
 
     def set_exception(self, exception: Exception, /) -> None:
         """Fail the call."""
-        ...

@@ -49,7 +49,6 @@ class Starting(Core, Protocol):
 
     def why_not_ready(self) -> str:
         """What it waits for, as a text for an operator."""
-        ...
 
 
 class Startup:

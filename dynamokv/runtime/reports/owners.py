@@ -15,17 +15,14 @@ class RunningProcess(Protocol):
     @property
     def state(self) -> ProcessState:
         """What it knows of its ring."""
-        ...
 
     @property
     def core(self) -> object:
         """Its protocol core: that of a member, a worker or a client."""
-        ...
 
     @property
     def latencies(self) -> Latencies:
         """Of its reads and writes."""
-        ...
 
 
 def ring(process: RunningProcess) -> dict[str, Any]:

@@ -66,7 +66,6 @@ class MayBlock(Protocol):
 
     def stand_in(self, job: object) -> None:
         """If the loop's thread is in this job, run the loop on the calling thread until it ends."""
-        ...
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:

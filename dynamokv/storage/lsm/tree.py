@@ -35,7 +35,6 @@ class OrderedRows(Protocol):
 
     def between(self, start: bytes, end: bytes) -> Sequence[Row]:
         """Rows with start <= key < end, in order."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,11 +56,9 @@ class EndpointListener(Protocol):
 
     def on_frame(self, source: bytes, frame: bytes) -> None:
         """A frame arrived, by the link or the route ``source``."""
-        ...
 
     def on_link(self, peer: bytes, up: bool) -> None:
         """The link to a peer works, or broke."""
-        ...
 
 
 class SimulatedLink:

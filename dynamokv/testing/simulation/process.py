@@ -61,15 +61,12 @@ class Surroundings(Protocol):
 
     def saw(self, process: Process, event: Event | None, effects: list[Effect]) -> None:
         """The core has returned these effects. None of them is carried out yet."""
-        ...
 
     def gave_up(self, process: Process) -> None:
         """The ring refused the process."""
-        ...
 
     def crashed(self, process: Process) -> None:
         """The process has crashed at a disk call."""
-        ...
 
 
 class Lines(EndpointListener, Protocol):
@@ -77,11 +74,9 @@ class Lines(EndpointListener, Protocol):
 
     def call(self, ticket: int, request: Message) -> bool:
         """Send a request past the core. False if it has to go through the core."""
-        ...
 
     def forget(self, ticket: int) -> bool:
         """Interrupt a call. False if the core has it."""
-        ...
 
 
 class Process:

@@ -31,11 +31,9 @@ class PollListener(Protocol):
     def on_news(self, owner: NodeId, news: News, confirmed: float) -> None:
         """An owner has answered, with what it had at the time ``confirmed`` or later. A
         ``ValueError`` ends its session."""
-        ...
 
     def on_session_lost(self, owner: NodeId) -> None:
         """The session at an owner has ended after it had been answered."""
-        ...
 
 
 @dataclass(slots=True)

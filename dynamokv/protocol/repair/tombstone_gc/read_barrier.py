@@ -25,7 +25,6 @@ class PendingReads(Protocol):
     def partitions_read(self, partitions: Collection[int], before: int) -> set[int]:
         """The partitions, among these, that unanswered reads with ids below ``before`` need. No
         such read repairs a key in the other partitions afterwards."""
-        ...
 
 
 class _HeldAnswer(NamedTuple):

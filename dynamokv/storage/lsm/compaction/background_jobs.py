@@ -347,11 +347,9 @@ class Steps(Protocol):
 
     def flush_step(self) -> bool:
         """Run one flush. False if none is due, or if it failed."""
-        ...
 
     def merge_step(self) -> bool:
         """Run one compaction, salvage or scrub. False if none is due, or if it failed."""
-        ...
 
 
 class JobThreads:
