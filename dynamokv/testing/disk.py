@@ -23,7 +23,6 @@ Rules:
 from __future__ import annotations
 
 import errno
-import random
 import threading
 import weakref
 from collections.abc import Callable, Iterator
@@ -375,18 +374,6 @@ class SimulatedAppendFile(_File):
         """Close without syncing. A second call is an error: it might close another file."""
         self._check()
         self._close()
-
-
-def flip_any(disk: SimulatedDisk, rng: random.Random) -> tuple[Path, int]:
-    """Flip a random bit of the disk. Returns its file and position."""
-    sizes = [(path, 8 * len(content)) for path, content in disk.contents().items()]
-    bit = rng.randrange(sum(size for _, size in sizes))
-    for path, size in sizes:
-        if bit < size:
-            disk.flip(path, bit)
-            return path, bit
-        bit -= size
-    raise AssertionError("the chosen bit lies beyond the last file of the disk")
 
 
 def ignore(call: Call) -> None:

@@ -120,27 +120,6 @@ class Fault:
         return True
 
 
-def bad_sector(name: str, offset: int) -> Fault:
-    """The sector with this byte of a file is unreadable."""
-    sector = offset // SECTOR_BYTES
-
-    def hit(call: Call) -> bool:
-        last = (call.offset + call.size_bytes - 1) // SECTOR_BYTES
-        return call.size_bytes > 0 and call.offset // SECTOR_BYTES <= sector <= last
-
-    return Fault(operations=READS, name=name, where=hit)
-
-
-def read_only(directory: Path, error: int = errno.EROFS) -> Fault:
-    """The directory and everything below it become read-only. ``EROFS`` is the state of a file
-    system after an error, ``EACCES`` a wrong permission."""
-    return Fault(
-        operations=WRITES,
-        error=error,
-        where=lambda call: call.path == directory or directory in call.path.parents,
-    )
-
-
 def os_error(number: int, path: Path) -> OSError:
     """The error of the operating system. Python chooses the subclass."""
     return OSError(number, os.strerror(number), str(path))

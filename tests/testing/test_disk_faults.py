@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from dynamokv.testing.disk import SimulatedDisk, flip_any
-from dynamokv.testing.disk_faults import Call, Crash, Fault, Operation, bad_sector, read_only
+from dynamokv.testing.disk import SimulatedDisk
+from dynamokv.testing.disk_faults import READS, SECTOR_BYTES, WRITES, Call, Crash, Fault, Operation
 from dynamokv.testing.disk_loss import Kill, Scatter
+from tests.simulation.campaign.faults_disk import flip_any
 from tests.testing.disks import (
     ALL,
     FILE,
@@ -151,6 +152,27 @@ def test_a_failed_sync_may_have_written_some() -> None:
     with pytest.raises(OSError, match="Input/output"):
         file.sync()
     assert left(disk, NOTHING) == {"file": b"abcd"}
+
+
+def bad_sector(name: str, offset: int) -> Fault:
+    """The sector with this byte of a file is unreadable."""
+    sector = offset // SECTOR_BYTES
+
+    def hit(call: Call) -> bool:
+        last = (call.offset + call.size_bytes - 1) // SECTOR_BYTES
+        return call.size_bytes > 0 and call.offset // SECTOR_BYTES <= sector <= last
+
+    return Fault(operations=READS, name=name, where=hit)
+
+
+def read_only(directory: Path, error: int = errno.EROFS) -> Fault:
+    """The directory and everything below it become read-only. ``EROFS`` is the state of a file
+    system after an error, ``EACCES`` a wrong permission."""
+    return Fault(
+        operations=WRITES,
+        error=error,
+        where=lambda call: call.path == directory or directory in call.path.parents,
+    )
 
 
 def test_a_bad_sector_fails_whoever_reads_it() -> None:

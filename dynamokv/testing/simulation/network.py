@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from itertools import product
+from itertools import permutations, product
 from random import Random
 from typing import Final, NamedTuple, Protocol
 
@@ -281,19 +281,15 @@ class Network:
 
     def partition(self, *sides: list[str]) -> None:
         """Cut the network between the addresses of different sides."""
-        for number, side in enumerate(sides):
-            for other in sides[number + 1 :]:
-                for a, b in product(side, other):
-                    self.cuts[a, b] = self.cuts[b, a] = None
+        for side, other in permutations(sides, 2):
+            self.cuts.update(dict.fromkeys(product(side, other)))
         self.review()
 
     def reunite(self, *sides: list[str]) -> None:
         """End a partition."""
-        for number, side in enumerate(sides):
-            for other in sides[number + 1 :]:
-                for a, b in product(side, other):
-                    self.cuts.pop((a, b), None)
-                    self.cuts.pop((b, a), None)
+        for side, other in permutations(sides, 2):
+            for pair in product(side, other):
+                self.cuts.pop(pair, None)
         self.review()
 
     def break_links(self, one: str, other: str) -> None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import errno
+from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Final
 
-from dynamokv.testing.disk import SimulatedDisk, flip_any
+from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Fault, Operation
 from dynamokv.testing.disk_loss import USUAL_LOSSES, Kill, Loss, Scatter
 from dynamokv.testing.simulation.machine import Machine
@@ -258,3 +259,15 @@ class BitRot(Family):
         for _ in range(self.random.choice((1, 1, 5))):
             flip_any(disk, self.random)
         return True
+
+
+def flip_any(disk: SimulatedDisk, rng: Random) -> tuple[Path, int]:
+    """Flip a random bit of the disk. Returns its file and position."""
+    sizes = [(path, 8 * len(content)) for path, content in disk.contents().items()]
+    bit = rng.randrange(sum(size for _, size in sizes))
+    for path, size in sizes:
+        if bit < size:
+            disk.flip(path, bit)
+            return path, bit
+        bit -= size
+    raise AssertionError("the chosen bit lies beyond the last file of the disk")
