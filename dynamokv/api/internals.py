@@ -64,9 +64,7 @@ class Internals:
 
     def topology(self) -> RingRecord:
         """The ring's id, name and members. Opens the handle, or raises why that fails."""
-        topology = self._session.running().state.ring.topology
-        assert topology is not None, "a handle is open once it knows the topology"
-        return topology
+        return self._session.running().state.ring.record
 
     def run(self, call: Call[T]) -> T:
         """Send the requests of a call, and return its result."""

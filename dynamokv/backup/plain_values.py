@@ -136,9 +136,7 @@ def _pairs(content: Any) -> list[list[Any]]:
 
 def _hashable(value: Any) -> Any:
     """A value as a part of a set, or as a key: both are read back without lists."""
-    if type(value) is list:
-        return tuple([_hashable(item) for item in value])
-    if type(value) is tuple:
+    if type(value) in (list, tuple):
         return tuple([_hashable(item) for item in value])
     return frozenset(value) if type(value) is set else value
 

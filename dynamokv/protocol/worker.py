@@ -115,6 +115,7 @@ class WorkerNode:
     Attributes:
         member: the id of the member, once it is known.
         linked: a member is connected, and has sent its feature level and its topology.
+        why_not_ready: what this worker waits for, for error texts.
     """
 
     def __init__(
@@ -125,7 +126,7 @@ class WorkerNode:
         why_absent: Callable[[], str],
     ) -> None:
         self.state = state
-        self._why_absent = why_absent
+        self.why_not_ready = why_absent
         self._on_lost = on_member_lost
         self.member = self._topology_from = NodeId(b"")
         self.ready = False
@@ -184,10 +185,6 @@ class WorkerNode:
             return self._feeds.forget(event.ticket)
         return self._expire() + self._feeds.flush() if kind is e.Tick else []
 
-    def why_not_ready(self) -> str:
-        """What this worker waits for, for error texts."""
-        return self._why_absent()
-
     def next_deadline(self) -> float:
         """When the next ``Tick`` is due, in the clock's monotonic seconds."""
         return min(self._next_deadline, self._feeds.due)
@@ -198,7 +195,7 @@ class WorkerNode:
         if not is_expected and type(message) not in _ALWAYS_WAIT:
             # The member has been away for longer than a restart takes, so fail at once and do not
             # block the application. The numbers say that 1 answer was needed, and 0 came.
-            failed = m.Failed(ticket, m.FailedCode.UNAVAILABLE, 1, 0, [], self._why_absent())
+            failed = m.Failed(ticket, m.FailedCode.UNAVAILABLE, 1, 0, [], self.why_not_ready())
             return [e.Reply(ticket, failed)]
         if type(message) in FEED_REQUESTS:
             return self._feeds.begin(ticket, message)
@@ -383,7 +380,7 @@ class WorkerNode:
                 elif not call.lost:
                     # No member has seen it, so it was certainly not applied.
                     code = m.FailedCode.UNAVAILABLE
-                text = _LATE if self.linked else self._why_absent()
+                text = _LATE if self.linked else self.why_not_ready()
                 text = text if call.lookup is None else _UNKNOWN
                 # The fields: id (set by ``_reply``), code, answers needed and got, failed, detail.
                 effects += self._reply(id, call, m.Failed(0, code, 1, 0, [], text))

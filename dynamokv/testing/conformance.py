@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -26,6 +26,7 @@ from dynamokv.ports import Quarantines, Row, StorageEngine
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.startup.opening import create_engine
 from dynamokv.testing.crash_images import crash_image, crash_images_during, files_limited_to
+from dynamokv.testing.simulation.memory import apply_to_dict
 from dynamokv.types import NODE_ID_BYTES
 from dynamokv.wire.stored.keys import HINTS, ROW_KEY_BYTES_MAX
 
@@ -498,15 +499,6 @@ def all_rows(store: StorageEngine) -> dict[bytes, bytes]:
     keys = [key for key, _ in rows]
     assert keys == sorted(set(keys)), "a scan must have each key once, in order"
     return dict(rows)
-
-
-def apply_to_dict(rows: dict[bytes, bytes], batch: Iterable[Row]) -> None:
-    """Do to a dict what ``apply`` does to a store."""
-    for key, value in batch:
-        if value is None:
-            rows.pop(key, None)
-        else:
-            rows[key] = value
 
 
 def _random_batch(rng: random.Random) -> list[Row]:

@@ -52,7 +52,6 @@ from dynamokv.testing.simulation.network import NOTICE_NS
 from dynamokv.testing.simulation.process import Process, SimulatedTimer
 from dynamokv.testing.simulation.schedule import SECOND, nanoseconds
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import is_write
 
 REMEMBERED: Final = 40
@@ -154,7 +153,7 @@ class SimulatedScheduler(Scheduler):
         self._process.later(due_ns - self._run.cluster.now_ns, timer.fire)
         return timer
 
-    def submit(self, request: Message, task: Task) -> None:
+    def submit(self, request: m.Message, task: Task) -> None:
         """Send a request, whose reply resumes the task."""
         if reply := self._process.read_table(request):
             self._process.later(0, lambda: task.set_result(reply))

@@ -103,6 +103,5 @@ def fingerprints_of(state: NodeState, scan: Scan, rows: Scanned) -> list[bytes]:
 
 
 def _fingerprint(state: NodeState, root: bytes) -> bytes:
-    assert state.ring.topology is not None
     # A ``clear()`` in progress deletes keys without changing a root.
-    return UNKNOWN if state.ring.clears else fingerprint_of(root, state.ring.topology.context_key)
+    return UNKNOWN if state.ring.clears else fingerprint_of(root, state.ring.record.context_key)

@@ -33,7 +33,6 @@ from dynamokv.protocol.overload.admission import BEHIND, Refusal
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages import Message
 from dynamokv.wire.schema import HEAVY_ANSWERS
 from dynamokv.wire.stored.keys import partition_of
 
@@ -164,7 +163,7 @@ class PendingRequests(Generic[State]):
 
     # --- Answers and failures ---------------------------------------------------------------------
 
-    def reply(self, id: int, peer: bytes, message: Message) -> list[Effect]:
+    def reply(self, id: int, peer: bytes, message: m.Message) -> list[Effect]:
         """Pass the answer of a peer to its request."""
         load, now = self.state.load, self.state.clock.monotonic()
         if self.state.ring.abroad and type(message) is not m.Failed:

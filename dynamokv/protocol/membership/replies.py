@@ -60,9 +60,8 @@ def taken(address: str, holder: bytes) -> str:
 
 def member_of(request: m.AnyJoinRequest, state: MemberState = MemberState.UP) -> RingMember:
     """The sender of a join request, as an entry of the record."""
-    node_id = NodeId(request.node_id)
     return RingMember(
-        node_id,
+        NodeId(request.node_id),
         request.address,
         request.zone,
         request.weight,

@@ -31,7 +31,6 @@ from dynamokv.util.classes import NamedTuple
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages import Management, Message
 from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember
 
 T = TypeVar("T")
@@ -54,11 +53,11 @@ coordinates are finished."""
 
 
 _DEPARTURES: Final = (
-    Management.LEAVE,
-    Management.HAND_OVER,
-    Management.HAND_OVER_ON_GUESS,
-    Management.REMOVE,
-    Management.DROP_REGION,
+    m.Management.LEAVE,
+    m.Management.HAND_OVER,
+    m.Management.HAND_OVER_ON_GUESS,
+    m.Management.REMOVE,
+    m.Management.DROP_REGION,
 )
 
 
@@ -107,7 +106,7 @@ class TicketWait(NamedTuple):
     ticket: int | None = None
 
 
-Steps: TypeAlias = Generator[TicketWait, Message | None, T]
+Steps: TypeAlias = Generator[TicketWait, m.Message | None, T]
 
 
 class Caller(Protocol):
@@ -118,7 +117,7 @@ class Caller(Protocol):
     def time(self) -> float:
         """Monotonic time, in seconds."""
 
-    def send(self, request: Message) -> int:
+    def send(self, request: m.Message) -> int:
         """Start a request, and return its ticket."""
 
     def forget(self, ticket: int) -> None:
@@ -133,7 +132,7 @@ class Caller(Protocol):
 
 def change(
     caller: Caller,
-    action: Management,
+    action: m.Management,
     names: Sequence[str],
     timeout: float | None,
     *,
@@ -153,13 +152,13 @@ def change(
     seconds = limits.DURATION_MS_MAX / 1000 if timeout is None else timeout
     until = caller.time() + seconds
     wanted, are_known = _members_meant(caller.state.ring.topology, action, names)
-    is_change = action in (*_DEPARTURES, Management.RECOVER)
+    is_change = action in (*_DEPARTURES, m.Management.RECOVER)
     departs = is_change and are_known and bool(wanted)
     may_have_begun = False
-    sent = list(names) if action is Management.DROP_REGION else wanted
-    if action is Management.PLAN and caller.state.ring.regional:
+    sent = list(names) if action is m.Management.DROP_REGION else wanted
+    if action is m.Management.PLAN and caller.state.ring.regional:
         # A member of any region may answer a client.
-        action, sent = Management.PLAN_IN_REGION, [*wanted, caller.state.ring.region]
+        action, sent = m.Management.PLAN_IN_REGION, [*wanted, caller.state.ring.region]
     while (left := until - caller.time()) > 0:
         budget_ms = max(1, round(left * 1000))
         request = m.ManageRequest(0, 0, budget_ms, action, sent, newcomers, accept_loss)
@@ -197,13 +196,13 @@ def change(
 
 
 def _members_meant(
-    topology: RingRecord | None, action: Management, names: Sequence[str]
+    topology: RingRecord | None, action: m.Management, names: Sequence[str]
 ) -> tuple[list[str], bool]:
     """The ids of the members that a call is about, and whether this process knows all its names. An
     unknown member keeps its name."""
     if topology is None:
         return list(names), False
-    if action is Management.DROP_REGION:
+    if action is m.Management.DROP_REGION:
         ids = [member.node_id.hex() for member in topology.members if member.region in names]
         return ids, bool(ids)
     found = [named(topology, name) for name in names]
@@ -211,7 +210,7 @@ def _members_meant(
     return [name if it is None else it.node_id.hex() for name, it in pairs], None not in found
 
 
-def _outlook(action: Management, view: RingView, wanted: Sequence[str]) -> str:
+def _outlook(action: m.Management, view: RingView, wanted: Sequence[str]) -> str:
     """What becomes of a change that no caller waits for."""
     if not view.members or action not in _DEPARTURES:
         return "has to be repeated unless status() shows it"
@@ -222,7 +221,7 @@ def _outlook(action: Management, view: RingView, wanted: Sequence[str]) -> str:
 
 def _reply(
     caller: Caller, request: m.ManageRequest, wanted: Sequence[str], until: float
-) -> Steps[Message | None]:
+) -> Steps[m.Message | None]:
     ticket = caller.send(request)
     try:
         while (left := until - caller.time()) > 0:
@@ -259,7 +258,7 @@ def _finish_requests(caller: Caller) -> Steps[None]:
 
 async def manage(
     runtime: Runtime,
-    action: Management,
+    action: m.Management,
     names: Sequence[str],
     timeout: float | None,
     **options: Any,
@@ -280,12 +279,12 @@ class _LoopCaller:
     def __init__(self, runtime: Runtime) -> None:
         self.state = runtime.state
         self._runtime = runtime
-        self._replies: dict[int, asyncio.Future[Message]] = {}
+        self._replies: dict[int, asyncio.Future[m.Message]] = {}
 
     def time(self) -> float:
         return self._runtime.loop.time()
 
-    def send(self, request: Message) -> int:
+    def send(self, request: m.Message) -> int:
         calls, reply = self._runtime.calls, self._runtime.loop.create_future()
         if type(request) is m.ManageRequest:
             ticket = calls.manage(request, reply)
@@ -316,7 +315,7 @@ class _LoopCaller:
                 result: T = done.value
                 return result
 
-    async def _wait(self, wait: TicketWait) -> Message | None:
+    async def _wait(self, wait: TicketWait) -> m.Message | None:
         if wait.ticket is None:
             await asyncio.sleep(wait.seconds)
             return None

@@ -9,7 +9,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from dynamokv.errors import DiskFull
 from dynamokv.ports import Row
@@ -52,7 +52,7 @@ class MemoryDisk(MemoryEngine):
         """Make all applied rows durable."""
         if self.failing:
             raise DiskFull(self.failing)
-        _put(self._durable, self._unsynced)
+        apply_to_dict(self._durable, self._unsynced)
         self._unsynced = []
 
     def survivor(self, loss: Loss) -> MemoryDisk:
@@ -64,11 +64,12 @@ class MemoryDisk(MemoryEngine):
             return left
         share = loss.contents if isinstance(loss, PowerCut) else 0.0
         rows = dict(self._durable)
-        _put(rows, self._unsynced[: int(len(self._unsynced) * share)])
+        apply_to_dict(rows, self._unsynced[: int(len(self._unsynced) * share)])
         return MemoryDisk(rows)
 
 
-def _put(rows: dict[bytes, bytes], batch: Sequence[Row]) -> None:
+def apply_to_dict(rows: dict[bytes, bytes], batch: Iterable[Row]) -> None:
+    """Do to a dict what ``apply`` does to a store."""
     for key, value in batch:
         if value is None:
             rows.pop(key, None)

@@ -114,8 +114,7 @@ class JoinServer:
             if known.address != self.state.settings.address:
                 return []
             return no(origin, m.JoinReason.DUPLICATE, alive(known.address, known.node_id))
-        elsewhere = self._not_leading(origin, topology)
-        if elsewhere:
+        if elsewhere := self._not_leading(origin, topology):
             return elsewhere
         if request.node_id in self.changes.wanted:
             return no(origin, m.JoinReason.BUSY, self._choosing(topology))
@@ -146,8 +145,7 @@ class JoinServer:
             # It is closing. If it has decided about changes, the next voter does so now.
             self.state.peers.up.discard(NodeId(request.node_id))
             self.changes.departures.on_goodbye(NodeId(request.node_id))
-        elsewhere = self._not_leading(origin, topology)
-        if elsewhere:
+        if elsewhere := self._not_leading(origin, topology):
             return elsewhere
         if_spare = request.state == m.LEAVING_IF_SPARE
         if not if_spare and request.state not in [state.value for state in MemberState]:

@@ -57,8 +57,7 @@ class RegionDrops:
         self._rechecks: dict[Origin, float] = {}
 
     def begin(self, origin: Origin, request: ManageRequest) -> list[Effect]:
-        state, record, (name, *_) = self._state, self._state.ring.topology, [*request.members, ""]
-        assert record is not None
+        state, record, (name, *_) = self._state, self._state.ring.record, [*request.members, ""]
         members = [it for it in record.members if it.region == name]
         if not (members and record.regions):
             names = ", ".join(map(repr, dict.fromkeys(record.region_of.values())))

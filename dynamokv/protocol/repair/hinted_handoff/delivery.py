@@ -34,7 +34,6 @@ from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
-from dynamokv.wire.messages import Hint
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 
@@ -170,7 +169,7 @@ class HintDelivery(Mechanism):
         self.calls = RpcCaller(state.calls, self._on_outcome, ignores=())
         self.due = 0.0
         self._look_again_at = math.inf
-        self.gated = {Hint: serve_hint}
+        self.gated = {m.Hint: serve_hint}
         self.events = {HintsRefused: self.on_refused}
 
     def tick(self, now: float) -> list[Effect]:
@@ -231,10 +230,10 @@ class HintDelivery(Mechanism):
         progress.page = page
         # The id, the topology's version, and a time budget that is set below, from the size.
         head = state.new_id(), state.ring.version, 0
-        message: m.Replicate | Hint = m.Replicate(*head, page.keys, page.records)
+        message: m.Replicate | m.Hint = m.Replicate(*head, page.keys, page.records)
         if target in state.ring.abroad:
             # A ``Hint`` that names its receiver as the target is merged there by ``_take_page``.
-            message = Hint(*head, target, page.keys, page.records)
+            message = m.Hint(*head, target, page.keys, page.records)
         size = message_bytes(message)
         seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
         message = message._replace(budget_ms=round(seconds * 1000))
