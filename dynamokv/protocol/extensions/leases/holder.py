@@ -26,12 +26,7 @@ from typing import Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Send
-from dynamokv.protocol.extensions.leases.balance import (
-    COPIES_AT_ONCE,
-    COPIES_PER_SECOND,
-    Balance,
-    stakes_of,
-)
+from dynamokv.protocol.extensions.leases import balance
 from dynamokv.protocol.extensions.leases.comparison import Comparisons
 from dynamokv.protocol.extensions.leases.state.gate import TableGate
 from dynamokv.protocol.node_state import NodeState
@@ -95,8 +90,8 @@ class LeaseHolder:
         self._gate, self._table = gate, gate.table
         self._run = run
         self._lease_seconds = state.settings.read_lease
-        self._balance = Balance(state.settings.lease_reads_min)
-        self._copies_per_renewal = ceil(COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
+        self._balance = balance.Balance(state.settings.lease_reads_min)
+        self._copies_per_renewal = ceil(balance.COPIES_PER_SECOND * self._lease_seconds / RENEWALS)
         self._grantors: dict[NodeId, _Grantor] = {}
         self._runs: dict[NodeId, int] = {}
         self._refusals: dict[NodeId, tuple[float, str]] = {}
@@ -177,7 +172,7 @@ class LeaseHolder:
         if misses or hits or others:
             self._last_read = now
         if (distances := self._state.round_trips.distances) is not self._weighed:
-            self._stakes, self._weighed = stakes_of(self._state, self._shares), distances
+            self._stakes, self._weighed = balance.stakes_of(self._state, self._shares), distances
         self._balance.stakes = self._stakes
         if copies.partitions:
             self._balance.count(hits + others, writes, len(self._grantors), now)
@@ -185,7 +180,7 @@ class LeaseHolder:
         else:
             self._balance.estimate(misses + others, writes, now)
             earned = 0
-        copies.allowance = min(earned + self._copies_per_renewal, COPIES_AT_ONCE)
+        copies.allowance = min(earned + self._copies_per_renewal, balance.COPIES_AT_ONCE)
 
     def _why_none(self) -> str:
         state = self._state
@@ -354,7 +349,7 @@ class LeaseHolder:
     def _rest(self) -> list[Effect]:
         effects = self._ask((), self._state.clock.monotonic())
         self.due, self.why_not = inf, NOT_READ
-        self._balance = Balance(self._state.settings.lease_reads_min)
+        self._balance = balance.Balance(self._state.settings.lease_reads_min)
         self._state.leases.copies.follow_writes(follows=False)
         return effects
 

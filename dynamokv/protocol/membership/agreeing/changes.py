@@ -44,15 +44,9 @@ from dynamokv.protocol.base.effects import Effect, Origin, answer
 from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.membership.agreeing.ballots import Ballots
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
+from dynamokv.protocol.membership.leaving import lost_owners
 from dynamokv.protocol.membership.leaving.attendance import Attendance
 from dynamokv.protocol.membership.leaving.departures import Departures
-from dynamokv.protocol.membership.leaving.lost_owners import (
-    expendable,
-    lost_members,
-    removed,
-    with_what_is_left,
-    without_quorum,
-)
 from dynamokv.protocol.membership.leaving.removals import Removals
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord, Step, choose_voters
@@ -309,7 +303,7 @@ class Changes:
         lost = [member for member in down if member in ended]
         if silent and not lost:
             reached = [it for it in silent if not is_cut_off(after, after.region_of[it], up)]
-            lost = expendable(after, reached)
+            lost = lost_owners.expendable(after, reached)
         staying = [m for m in after.members if m.state is MemberState.UP and m.node_id not in lost]
         if lost and staying:
             yield voting_without(self.state.peers, after, lost)
@@ -320,7 +314,7 @@ class Changes:
         """A member that has been away for ``remove_after``, and can be spared."""
         if (node_id := self.removals.due(after, now)) is not None:
             yield voting_without(self.state.peers, after, [node_id])
-            yield lambda record: removed(record, node_id)
+            yield lambda record: lost_owners.removed(record, node_id)
 
     def _phases(self, after: RingRecord, topology: RingRecord, now: float) -> Iterable[Step]:
         """Moves that go on, go back or end. Ready partitions wait for each other for a while, so
@@ -351,7 +345,7 @@ class Changes:
         possible = self._possible_owners(after, topology, now)
         # Owners that stay are waited for as well, so that each write keeps its number of copies.
         staying = self.state.member_ids_up() - self.state.peers.full if in_time else set()
-        lost = lost_members(topology)
+        lost = lost_owners.lost_members(topology)
         found = {phase: list[int]() for phase in NextPhase}
         for partition, move in enumerate(topology.moves):
             version = topology.versions[partition]
@@ -486,10 +480,10 @@ def _is_hurried(record: RingRecord, presence: Presence) -> bool:
 
 def _bereft(after: RingRecord, _: RingRecord, __: float) -> Iterable[Step]:
     """Partitions with too few owners left to copy from, if the lost ones were in memory."""
-    lost = lost_members(after)
+    lost = lost_owners.lost_members(after)
     in_memory = {m.node_id for m in after.members if m.node_id in lost and not m.durable}
-    if in_memory and (partitions := without_quorum(after, in_memory)):
-        yield lambda record: with_what_is_left(record, partitions)
+    if in_memory and (partitions := lost_owners.without_quorum(after, in_memory)):
+        yield lambda record: lost_owners.with_what_is_left(record, partitions)
 
 
 def voting_without(peers: Peers, record: RingRecord, gone: Iterable[NodeId]) -> Step:

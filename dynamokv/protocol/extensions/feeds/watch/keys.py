@@ -30,18 +30,7 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.coordinator.read_repair import repair
 from dynamokv.protocol.extensions.feeds.owner_polls import OwnerPolls
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession, FeedSessions, is_full
-from dynamokv.protocol.extensions.feeds.watch.agreement import (
-    Groups,
-    TimedRecord,
-    agreed,
-    includes,
-    is_majority,
-    majority_time,
-    merged,
-    not_ahead,
-    sample_of,
-    stays,
-)
+from dynamokv.protocol.extensions.feeds.watch import agreement
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import NodeId
 from dynamokv.wire.messages.polls import Feed, News, Poll
@@ -76,13 +65,13 @@ class KeyWatch:
         self.handle = handle
         self.name = name
         self.key = key
-        self.groups: Groups = ()
+        self.groups: agreement.Groups = ()
         self.copies: dict[NodeId, bytes] = {}
         self.reported: dict[NodeId, float] = {}
         self.record: bytes | None = None
         self.confirmed = -inf
         self.witnesses: list[NodeId] = []
-        self.sample: TimedRecord | None = None
+        self.sample: agreement.TimedRecord | None = None
         self.sampled_after: bytes | None = None
         self.subscribers: dict[FeedSession[KeyWatch], set[int]] = {}
         self.newcomers: dict[tuple[FeedSession[KeyWatch], int], float] = {}
@@ -104,7 +93,7 @@ class KeySessions(FeedSessions[KeyWatch]):
         self._bytes = 0
         self._by_name: dict[bytes, KeyWatch] = {}
         self._by_handle: dict[int, KeyWatch] = {}
-        self._by_groups: dict[Groups, dict[KeyWatch, None]] = {}
+        self._by_groups: dict[agreement.Groups, dict[KeyWatch, None]] = {}
         # Up to when each owner has reported all changes of its keys.
         self._confirmed: dict[NodeId, float] = {}
         # When each owner was asked for the keys that it has not reported yet, oldest first.
@@ -173,7 +162,9 @@ class KeySessions(FeedSessions[KeyWatch]):
 
     def _confirmation(self, session: FeedSession[KeyWatch], now: float) -> tuple[float, list[int]]:
         """Up to when the keys of a session are confirmed, and the handles of those that are not."""
-        times = {groups: majority_time(self._confirmed, groups) for groups in self._by_groups}
+        times = {
+            groups: agreement.majority_time(self._confirmed, groups) for groups in self._by_groups
+        }
         oldest = now - 2 * session.hold
         confirmed = min((time for time in times.values() if time >= oldest), default=oldest)
         stalled = [self._by_groups[groups] for groups, time in times.items() if time < confirmed]
@@ -223,30 +214,34 @@ class KeySessions(FeedSessions[KeyWatch]):
 
     def _judge(self, watch: KeyWatch) -> None:
         """Find the state of a key after its copies have changed, and tell its subscribers."""
-        record = agreed(watch.copies, watch.groups)
+        record = agreement.agreed(watch.copies, watch.groups)
         if record is not None and record != watch.record:
-            times = self._times(watch, not_ahead(watch.copies, record))
-            self._show(watch, record, majority_time(times, watch.groups))
-        if watch.sample is not None and stays(watch.sample.record, watch.copies, watch.groups):
+            times = self._times(watch, agreement.not_ahead(watch.copies, record))
+            self._show(watch, record, agreement.majority_time(times, watch.groups))
+        if watch.sample is not None and agreement.stays(
+            watch.sample.record, watch.copies, watch.groups
+        ):
             self._use_sample(watch, watch.sample)
-        watch.witnesses = [] if watch.record is None else not_ahead(watch.copies, watch.record)
+        watch.witnesses = (
+            [] if watch.record is None else agreement.not_ahead(watch.copies, watch.record)
+        )
         is_complete = len(watch.witnesses) == len(watch.copies) and record in (None, watch.record)
-        if is_complete and is_majority(watch.copies, watch.groups):
+        if is_complete and agreement.is_majority(watch.copies, watch.groups):
             self._unsettled.pop(watch, None)
             watch.sample = None
         else:
             if watch.sample is None and watch in self._unsettled:
                 times = self._times(watch, watch.copies)
-                watch.sample = sample_of(watch.copies, times, watch.groups)
+                watch.sample = agreement.sample_of(watch.copies, times, watch.groups)
                 watch.sampled_after = watch.record
             self._unsettle(watch)
         if watch.newcomers:
             self._welcome(watch)
 
-    def _use_sample(self, watch: KeyWatch, sample: TimedRecord) -> None:
+    def _use_sample(self, watch: KeyWatch, sample: agreement.TimedRecord) -> None:
         """A majority has the sample. A state that was shown meanwhile may be a later one."""
         watch.sample = None
-        if watch.record is not None and includes(watch.record, sample.record):
+        if watch.record is not None and agreement.includes(watch.record, sample.record):
             watch.confirmed = max(watch.confirmed, sample.time)
         elif watch.record is watch.sampled_after:
             self._show(watch, *sample)
@@ -277,7 +272,7 @@ class KeySessions(FeedSessions[KeyWatch]):
     def _time_of(self, watch: KeyWatch) -> float:
         """Up to when a key is confirmed."""
         times = self._times(watch, watch.witnesses)
-        return max(watch.confirmed, majority_time(times, watch.groups))
+        return max(watch.confirmed, agreement.majority_time(times, watch.groups))
 
     def _times(self, watch: KeyWatch, owners: Iterable[NodeId]) -> dict[NodeId, float]:
         """When each of these owners had its last copy of a key."""
@@ -298,7 +293,9 @@ class KeySessions(FeedSessions[KeyWatch]):
                 watch.sample = None  # the owners may have collected it, or lost it
                 self._judge(watch)  # their times have advanced
                 answers = {owner: [copy] for owner, copy in watch.copies.items()}
-                effects += repair(self.state, [watch.key], [merged(watch.copies.values())], answers)
+                effects += repair(
+                    self.state, [watch.key], [agreement.merged(watch.copies.values())], answers
+                )
         soonest = min((due for due, _ in self._unsettled.values()), default=inf)
         self._repair_due = max(soonest, now + REPAIR_SECONDS[0])
         return effects
