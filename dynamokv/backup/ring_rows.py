@@ -34,8 +34,15 @@ from dynamokv.types import ACTOR_BYTES, Actor, ClusterId, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import ANY_VERSION, Action
 from dynamokv.wire.messages.pages import UNKNOWN, Content
-from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.keys import (
+    ROW_PREFIX_BYTES,
+    atomic_name,
+    is_atomic_name,
+    is_lock_row,
+    partition_of,
+    partition_range,
+)
 
 T = TypeVar("T")
 
@@ -43,7 +50,7 @@ READ_AT_ONCE: Final = 128
 """Keys of one read. A member answers it in a few milliseconds, so that no other call waits
 for long."""
 
-_ATOMIC: Final = row_keys.atomic_name(b"", b"")[0]
+_ATOMIC: Final = atomic_name(b"", b"")[0]
 
 NO_ACTOR: Final = Actor(bytes(ACTOR_BYTES))
 
@@ -101,18 +108,14 @@ class RingRows:
             self._last, self._brought, heads = page, {}, page.records
             if type(page) is m.Page and page.content == Content.RECORDS:
                 pairs = zip(page.keys, page.records, strict=True)
-                self._brought = {
-                    key: it for key, it in pairs if key[row_keys.ROW_PREFIX_BYTES] < _ATOMIC
-                }
+                self._brought = {key: it for key, it in pairs if key[ROW_PREFIX_BYTES] < _ATOMIC}
                 heads = list(map(records.without_values, page.records))
             for partition, fingerprint in _fingerprints_in(start, page):
                 if self.fingerprints.setdefault(partition, fingerprint) != fingerprint:
                     self.fingerprints[partition] = UNKNOWN
-            self.done = min(1.0, row_keys.partition_of(page.following) / self.partitions)
+            self.done = min(1.0, partition_of(page.following) / self.partitions)
             rows = zip(page.keys, heads, strict=True)
-            yield [
-                it for it in rows if is_shown(self.scope, it[1]) and not row_keys.is_lock_row(it[0])
-            ]
+            yield [it for it in rows if is_shown(self.scope, it[1]) and not is_lock_row(it[0])]
 
     def records(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         """The records of some listed rows, by row key and in their order. Those that were deleted
@@ -126,7 +129,7 @@ class RingRows:
     def _spans(self, without: Container[int]) -> list[Span]:
         runs = groupby(range(self.partitions), without.__contains__)
         wanted = [list(run) for is_left_out, run in runs if not is_left_out]
-        return [(row_keys.partition_range(run[0])[0], run[-1] + 1) for run in wanted]
+        return [(partition_range(run[0])[0], run[-1] + 1) for run in wanted]
 
     def _request_rows(self, start: bytes, until: int) -> m.ReadPage:
         return self._request(Content.RECORDS if self.with_values else Content.HEADS, start, until)
@@ -139,11 +142,11 @@ class RingRows:
         return self._pace.run(call, rests=type(self._last) is not m.Page or self._last.busy)
 
     def _read(self, rows: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
-        names = {key[row_keys.ROW_PREFIX_BYTES :]: key for key, _ in rows}
-        atomic = [name for name in names if row_keys.is_atomic_name(name)]
+        names = {key[ROW_PREFIX_BYTES:]: key for key, _ in rows}
+        atomic = [name for name in names if is_atomic_name(name)]
         found = {}
         if len(atomic) < len(names):
-            listed = {key[row_keys.ROW_PREFIX_BYTES :]: record for key, record in rows}
+            listed = {key[ROW_PREFIX_BYTES:]: record for key, record in rows}
             found = self._plain({name: listed[name] for name in names if name not in set(atomic)})
         if atomic:
             found |= self._run(lambda: read_atomic(self.scope, atomic))
@@ -170,8 +173,8 @@ class RingRows:
 
 def _fingerprints_in(start: bytes, page: m.Scanned | m.Page) -> list[tuple[int, bytes]]:
     """Each partition that a page covers, wholly or in part, with its fingerprint."""
-    first, last = row_keys.partition_of(start), row_keys.partition_of(page.following)
-    covered = range(first, last + (page.following > row_keys.partition_range(last)[0]))
+    first, last = partition_of(start), partition_of(page.following)
+    covered = range(first, last + (page.following > partition_range(last)[0]))
     told = dict(enumerate(page.fingerprints, first)) if type(page) is m.Page else {}
     return [(partition, told.get(partition, UNKNOWN)) for partition in covered]
 
