@@ -153,11 +153,9 @@ class Resync:
                 # A peer that has lost data meanwhile has dropped its horizon. Then a version that
                 # it lacks need not have been deleted.
                 time, partitions = self._horizon, [self._partition]
-                step = RoundStep.HOLD
+                step = RoundStep.HOLD  # compares no Merkle roots, so their list is empty
                 epoch = self.state.ring.epoch
-                return self._ask(
-                    Round(self.state.new_id(), epoch, step, time, partitions, roots=[])
-                )
+                return self._ask(Round(self.state.new_id(), epoch, step, time, partitions, []))
             case Agreed(partitions=[_]):  # the peer still has the horizon
                 self.due = now
                 return self._rebuild()
