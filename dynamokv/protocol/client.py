@@ -216,10 +216,10 @@ class ClientNode:
     def _special_request(self, ticket: int, message: Any) -> list[Effect]:
         if type(message) in FEED_REQUESTS:
             return self.feeds.begin(ticket, message)
-        if type(message) is Inspect:
-            return inspect(self.pending, Origin(e.LOCAL, ticket), message)
-        now = self.state.clock.monotonic()
         origin = Origin(e.LOCAL, ticket)
+        if type(message) is Inspect:
+            return inspect(self.pending, origin, message)
+        now = self.state.clock.monotonic()
         kind = ClearForward if type(message) is ClearRequest else PageForward
         return self.pending.start(kind(self.state.new_id(), origin, message, now), now)
 

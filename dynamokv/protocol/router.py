@@ -55,7 +55,6 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages import blocks
 from dynamokv.wire.messages.atomic import READ
 from dynamokv.wire.messages.clears import ClearRequest
-from dynamokv.wire.messages.inspection import Inspect
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import write_of
 from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
@@ -124,7 +123,7 @@ class RequestRouter:
             m.Poll: node.feeds.on_poll,
             m.Publish: node.feeds.on_publish,
             ClearRequest: node.clearing.calls.begin,
-            Inspect: partial(inspect, node.pending),
+            m.Inspect: partial(inspect, node.pending),
         }
         # The gate lets a request pass only if its sender and this member agree on the owners.
         gated = node.gate.serve

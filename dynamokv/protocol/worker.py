@@ -199,7 +199,7 @@ class WorkerNode:
             return [e.Reply(ticket, failed)]
         if type(message) in FEED_REQUESTS:
             return self._feeds.begin(ticket, message)
-        is_lost, now = type(message) is LostRequest, self._now()
+        is_lost, now = type(message) is LostRequest, self.state.clock.monotonic()
         request, began, at_ms = message if is_lost else (message, now, self.state.clock.wall_ms())
         deadline = now + request.budget_ms / 1000
         self.state.requests.last_id = id = self.state.requests.last_id + 1
@@ -236,7 +236,7 @@ class WorkerNode:
 
     def _send(self, id: int, call: _Call) -> list[Effect]:
         """Send a request, or find out first whether it was applied."""
-        left_ms = max(1, round((call.deadline - self._now()) * 1000))
+        left_ms = max(1, round((call.deadline - self.state.clock.monotonic()) * 1000))
         request: Any = _unwritten_part(call) if call.written else call.request
         call.sent = True
         if call.lost and type(request) is m.AtomicBatch:
@@ -317,7 +317,7 @@ class WorkerNode:
     def _pause(self, call: _Call) -> list[Effect]:
         """Send a request again at the next tick."""
         call.sent = False
-        self._next_deadline = min(self._next_deadline, self._now() + PAUSE_SECONDS)
+        self._next_deadline = min(self._next_deadline, self.state.clock.monotonic() + PAUSE_SECONDS)
         return []
 
     def _on_topology(self, message: m.TopologyReply) -> list[Effect]:
@@ -348,7 +348,7 @@ class WorkerNode:
 
     def _unlink(self) -> None:
         if self.linked:
-            self.linked, self._unlinked_at = False, self._now()
+            self.linked, self._unlinked_at = False, self.state.clock.monotonic()
 
     def _on_member_lost(self) -> list[Effect]:
         self.state.features.on_peer_down(MEMBER)
@@ -370,7 +370,7 @@ class WorkerNode:
 
     def _expire(self) -> list[Effect]:
         """Fail the requests whose time is over, and send those that wait."""
-        now = self._now()
+        now = self.state.clock.monotonic()
         effects: list[Effect] = []
         for id, call in [*self._calls.items()]:
             if call.deadline <= now:
@@ -387,9 +387,6 @@ class WorkerNode:
         deadlines = [call.deadline for call in self._calls.values()]
         self._next_deadline = min(deadlines, default=inf)
         return effects + self._send_waiting()
-
-    def _now(self) -> float:
-        return self.state.clock.monotonic()
 
     def _reply(self, id: int, call: _Call, message: Any) -> list[Effect]:
         del self._calls[id]

@@ -15,6 +15,7 @@ Rules:
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -257,9 +258,7 @@ class Manager:
             for partition, next_owners in moves.items():
                 owners[partition] = next_owners
             after = replace(after, owners=tuple(owners), moves=(None,) * topology.partitions)
-        copies: dict[str, int] = {}
-        for before, now in zip(topology.owners, owners, strict=True):
-            for owner in set(now) - set(before):
-                copies[names[owner]] = copies.get(names[owner], 0) + 1
+        pairs = zip(topology.owners, owners, strict=True)
+        copies = Counter(names[it] for before, now in pairs for it in set(now) - set(before))
         total = sum(map(len, topology.owners))
-        return {"copies": copies, "moving": sum(copies.values()), "of": total}
+        return {"copies": dict(copies), "moving": copies.total(), "of": total}

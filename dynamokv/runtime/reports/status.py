@@ -71,6 +71,8 @@ def _member(
     verdict, why, since = reach.member_status(node_id)
     if node_id in state.peers.displaced:
         verdict, why = MemberVerdict.DOWN, "another process has answered at its address"
+    in_doubt = bool(state.health.doubt.partitions) if is_self else node_id in state.peers.in_doubt
+    is_full = state.health.memory_full is not None if is_self else vitals.full.get(node_id, False)
     return {
         "address": member.address,
         "zone": member.zone,
@@ -84,18 +86,14 @@ def _member(
         "membership": member.state.name.lower(),
         "durable": member.durable,
         "disk_full": node_id in state.peers.full,
-        "in_doubt": bool(state.health.doubt.partitions)
-        if is_self
-        else node_id in state.peers.in_doubt,
+        "in_doubt": in_doubt,
         "voter": state.ring.topology is not None and node_id in state.ring.topology.voters,
         "filling": node_id in moving,
         "joining": node_id in joining,
         "feature_level": state.named_level if is_self else state.features.levels.get(node_id),
         "refused": state.features.refused.get(node_id, ""),
         "clock_ahead": (vitals.own_lead_ms if is_self else vitals.ahead_ms.get(node_id, 0)) / 1000,
-        "full": state.health.memory_full is not None
-        if is_self
-        else vitals.full.get(node_id, False),
+        "full": is_full,
     }
 
 

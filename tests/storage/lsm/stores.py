@@ -23,9 +23,9 @@ from dynamokv.storage.lsm.framing import (
     scan,
 )
 from dynamokv.storage.lsm.options import Compaction, LSMOptions
-from dynamokv.testing.conformance import apply_to_dict
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_loss import Kill
+from dynamokv.testing.simulation.memory import apply_to_dict
 from tests.storage.lsm.workload import STORE, Rows, salts_of
 
 WAL: Final = "wal-00000001"

@@ -12,9 +12,9 @@ from dynamokv.storage.lsm.file_names import CURRENT, RESERVE, SYNCED
 from dynamokv.storage.lsm.manifest.codec import decode_edit
 from dynamokv.storage.lsm.manifest.recovery import recover_manifest
 from dynamokv.storage.lsm.tree import LevelTree, TreeEdit
-from dynamokv.testing.conformance import apply_to_dict
 from dynamokv.testing.disk import SimulatedDisk
 from dynamokv.testing.disk_faults import Call, Operation
+from dynamokv.testing.simulation.memory import apply_to_dict
 from tests.storage.lsm.stores import TINY, copy_of, listing, names_of, open_store, records, rows_of
 from tests.storage.lsm.workload import STORE, Rows
 

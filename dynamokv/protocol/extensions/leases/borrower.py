@@ -158,9 +158,7 @@ class Borrower:
         if any(self._may_ask(peer, now) for peer in others):
             for name, seconds in self.demand.frequent(now):
                 self._want(name, seconds, now)
-        effects: list[Effect] = []
-        for lender in [*self.loans]:
-            effects += self._renew(lender, now)
+        effects = [it for lender in [*self.loans] for it in self._renew(lender, now)]
         self.due = self._not_before if self.loans else inf
         return effects
 
