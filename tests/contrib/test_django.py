@@ -16,7 +16,7 @@ import pytest
 
 import dynamokv
 from dynamokv.contrib.django import DynamoCache
-from dynamokv.protocol.extensions.paxos import operation
+from dynamokv.protocol.extensions.paxos import updater
 from dynamokv.wire.messages import atomic
 from tests import waiting
 from tests.chaos.ring import Ring
@@ -280,14 +280,14 @@ def test_an_integer_is_incremented_by_the_ring(opened, monkeypatch):
 def test_an_increment_creates_no_key(opened, monkeypatch, delta, earlier_coordinator):
     if earlier_coordinator:
         # It ignores the condition of an increment.
-        decide = operation.decide
+        decide = updater.decide
 
         def unconditional(found, request, *rest):
             if request.action == atomic.Action.INCREMENT:
                 request = request._replace(expected=atomic.ANY_VERSION)
             return decide(found, request, *rest)
 
-        monkeypatch.setattr(operation, "decide", unconditional)
+        monkeypatch.setattr(updater, "decide", unconditional)
     cache = opened()
     with pytest.raises(ValueError, match="Key 'key' not found"):
         cache.incr("key", delta)

@@ -139,7 +139,7 @@ def an_atomic_write_beside_a_lost_holder(fault):
     return write_after(FAULTS[fault], is_atomic=True)
 
 
-@within("local-reads: A member that closes returns its leases, and delays [nothing]")
+@within("local-reads: A member or client that closes delays [nothing]")
 def a_write_beside_a_closed_holder():
     return write_after(Cluster.stop)
 

@@ -11,6 +11,7 @@ import pytest
 
 import dynamokv
 from dynamokv.protocol.base.effects import SeedResolved
+from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.runtime.process import seeds
 from dynamokv.runtime.process.seeds import SeedLookUps, processes
@@ -47,7 +48,7 @@ class Process:
         self.asked: dict[str, int] = defaultdict(int)
         self.told: list[SeedResolved] = []
         self.node_id = b"me"
-        self.up = {b"me"}
+        self.peers = Peers(b"me")
         self.clock = time
         self.settings = Settings(seeds=names, finds_address=finds_address)
         self.seeds = dict.fromkeys(names)
@@ -95,7 +96,7 @@ async def test_the_core_hears_of_each_change_once() -> None:
 @pytest.mark.asyncio
 async def test_the_only_seed_of_equal_hosts_is_followed_closely() -> None:
     process = Process("service.test:1", finds_address=True)
-    process.up.add(b"member")
+    process.peers.up.add(b"member")
     for number in ("10.0.0.1", "10.0.0.2"):
         process.names["service.test"] = [number]
         await process.asked_again("service.test")
@@ -109,7 +110,7 @@ async def test_look_ups_continue_while_a_member_is_reachable(
 ) -> None:
     monkeypatch.setattr(seeds, "SETTLED_SECONDS", 0.05)
     process = Process("service.test:1")
-    process.up.add(b"member")
+    process.peers.up.add(b"member")
     await process.asked_again("service.test")
     process.names["service.test"] = ["10.0.0.1", "10.0.0.2"]
     await until_async(lambda: process.told, "the addresses")
