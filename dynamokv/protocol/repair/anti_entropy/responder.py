@@ -1,12 +1,11 @@
-"""Merkle tree exchange, answering side: sends hashes from the local trees at once, and lists keys
-in bounded pieces.
+"""Anti-entropy, answering side: serves a member that compares its Merkle tree with this one's.
 
-Rules:
-    - No state is kept between questions. If an answer is lost, the peer repeats the question.
-    - A partition without a tree is refused. This node starts the exchange itself once the tree is
-      built. But if neither side can read its whole partition, both list the rows that they can
-      read.
-    - Only members of the topology are answered.
+The peer descends from the root (``CompareRoot``) to the leaves (``CompareLeaves``), which are
+answered at once from the tree in memory. It then asks about the keys under the leaves that differ
+(``CompareKeys``). That takes a *listing*, a scan of the store, which the scheduler advances in
+bounded pieces by calling ``step``.
+
+No state is kept between questions. If one is dropped or its answer is lost, the peer repeats it.
 """
 
 from __future__ import annotations
@@ -57,8 +56,11 @@ class ExchangeResponder:
         tree, damaged = trees.tree(partition), partition in trees.unreadable
         known = damaged or tree is not None
         if type(question) is merkle.CompareRoot and damaged:
-            # Refuse a peer with a readable copy: this node fetches from it in its own exchange.
+            # A damaged partition has no tree. Answer only a peer whose copy is damaged too, which
+            # it shows by this special root. From any other, this node fetches in its own exchange.
             known = question.root == UNREADABLE
+        # After a refusal for lack of a tree, this node starts the comparison itself once it has
+        # one.
         if not known or not state.ring.is_member(peer):
             return refuse(
                 peer,
@@ -81,7 +83,8 @@ class ExchangeResponder:
         return []
 
     def on_roots(self, peer: bytes, question: merkle.CompareRoots) -> list[Effect]:
-        """Answer a member which partitions are equal. Those in doubt prove nothing."""
+        """Tell a member which of many partitions have equal roots. Those in which this node may
+        have lost acknowledged writes are left out: to equal such a copy proves nothing."""
         state, trees = self.state, self.state.trees
         if not self.state.ring.is_member(peer):
             return []

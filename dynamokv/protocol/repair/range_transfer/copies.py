@@ -1,28 +1,17 @@
-"""Partition copies: what a next owner has proved of the partitions that move to it.
+"""Decides when this member's copy of a partition that moves to it is done, and reports that to the
+ring's leader, which then advances the move.
 
-Streams and anti-entropy fill the copy, beginning with nothing. This module decides when the copy
-has caught up, and when it is complete, and reports both to the member that proposes changes.
+Bulk streams and anti-entropy fill the copy, once ``Leftovers`` has deleted any old rows. The
+anti-entropy scheduler reports its comparisons (*exchanges*) to ``on_step`` and ``on_equal``. A move
+has two phases:
 
-Rules:
-    - While the move is copying, a copy has caught up once it equalled that of one owner, or its
-      stream has ended. Writes that arrive since are few. They would make each further comparison
-      read both copies.
-    - In a joint move it is *complete* once it was compared, under that version, with N - W + 1 of
-      the N owners of each region, itself included if it is one. One of them has each write that W
-      owners had acknowledged. A source that answers under this version acknowledges no write of an
-      earlier one.
-    - A new owner then compares with all owners that are up, unless one makes no progress for a
-      while. So also what one owner alone acknowledged is copied. In a move without a new owner, the
-      owners that stay do that.
-    - Time in which a copy waits for its turn does not count against an owner. So each step of a
-      first exchange is progress for all copies. Repeated exchanges are not, because they may fail
-      forever.
-    - A copy that is in doubt is not done. It may lack what this node has acknowledged as an owner.
-    - A damaged copy is no source for itself while another owner may repair it. That owner would
-      drop the last readable rows.
-    - A copy is reported as complete when it is on the disk, whatever the durability.
-    - Reports are repeated until the topology changes, because they may be lost. They name the
-      version that they are about.
+    - *Copying*: only the old owners take writes. The copy has *caught up* once it has equalled that
+      of one owner, or its stream has ended. Few writes arrive after that, but they would make each
+      further comparison read both copies.
+    - *Joint*: a request needs quorums of both the old and the next owners. The copy is *complete*
+      once it was compared, in this phase, with N - W + 1 of the N old owners of each region, itself
+      included if it is one. One of them has each write that W owners had acknowledged, and an owner
+      that has answered in this phase acknowledges no more writes of an earlier topology.
 """
 
 from __future__ import annotations
@@ -52,7 +41,8 @@ class PartitionCopy:
 
     Attributes:
         began: the epoch at which the move began.
-        mark: what a report names: ``began``, or the version of a joint move.
+        mark: tells the leader which phase a report is about. It is ``began`` while copying, and
+            the partition's version in the topology while joint.
         equal: owners whose copy this one has equalled.
         tried: owners with which an exchange has ended.
         since: the last progress, in the clock's monotonic seconds.
@@ -78,7 +68,7 @@ class PartitionCopies:
         moving: by partition, the copies of the present moves.
         due: when ``tick`` has something to do, in the clock's monotonic seconds.
         sends_until: until then, this node counts as the source of a stream.
-        began: when they began, in the same seconds.
+        began: when the present copies began, in the same seconds.
         rows_before, bytes_before: what had been fetched by then.
         steps: grows while comparisons with owners advance, also if they bring no rows.
     """
@@ -91,6 +81,7 @@ class PartitionCopies:
         self.sends_until = 0.0
         self.began = state.clock.monotonic()
         self.rows_before = self.bytes_before = 0
+        # The copies that are done and on the disk, with their marks.
         self._stored: dict[int, int] = {}
         self.steps = self._progress = 0
         self._report_at = 0.0
@@ -148,6 +139,7 @@ class PartitionCopies:
     def on_step(self, peer: NodeId, partition: int, is_stalled: bool, is_over: bool) -> None:
         """An exchange has gone on, waits for the background rate, or has ended."""
         copy = self.moving.get(partition)
+        # Only the first exchange with an owner is progress, because retries may fail forever.
         if copy is not None and peer not in copy.tried:
             self.steps += not is_stalled
             if is_over:
@@ -191,18 +183,21 @@ class PartitionCopies:
             return []
         self._report_at = now + REPORT_SECONDS
         return (
+            # The empty write syncs all earlier ones, whatever the durability setting.
             [e.Write(e.NO_ROWS, e.CopiesStored(done), None, synced=True)] if news else self.report()
         )
 
     def _ask_for_horizons(self) -> list[Effect]:
-        """A copy counts only with the write watermarks of its owners, and a greeting may be
-        lost."""
+        """Ask owners to repeat a lost greeting, which has their *write watermark*: the time below
+        which members have promised to create no write. This member has to keep that promise too, so
+        a comparison counts only with owners in ``horizons.heard``."""
         equal = {peer for copy in self.moving.values() for peer in copy.equal}
         unheard = sorted(equal - self.state.horizons.heard)
         return [Send(peer, KnownEpoch(self.state.ring.epoch, greet=True)) for peer in unheard]
 
     def _note_progress(self, now: float) -> None:
-        """As long as rows arrive or exchanges go on, no owner is skipped."""
+        """Restart the timeouts of all copies if any has advanced. So no owner is skipped as silent
+        only because a copy waits for its turn."""
         if self.progress != self._progress:
             self._progress = self.progress
             for copy in self.moving.values():
@@ -216,7 +211,8 @@ class PartitionCopies:
         return self.report()
 
     def report(self) -> list[Effect]:
-        """Tell the member that proposes changes."""
+        """Tell the leader which copies are done. A report may be lost, so it is repeated until the
+        topology changes."""
         leader = self.state.leader()
         if leader is None or not self._stored:
             return []
@@ -230,6 +226,7 @@ class PartitionCopies:
         state, topology = self.state, self.state.ring.record
         if not (copy.equal or copy.joint) or not state.ring.holds(partition):
             return False
+        # A copy is not done while it may lack writes that this node has acknowledged as an owner.
         if state.health.why_not(eligibility.COMPARE, (partition,)):
             return False
         owners = topology.owners[partition]
@@ -245,8 +242,9 @@ class PartitionCopies:
         return copy.done
 
     def _needs_all(self, partition: int, copy: PartitionCopy) -> bool:
-        """Whether this copy is compared with all owners that are up. An owner that stays leaves
-        that to a new one, if there is one."""
+        """Whether this copy is compared with all owners that are up and respond, so that it also
+        gets the writes that only one has acknowledged. New owners do that; in a move without any,
+        the owners that stay."""
         owners = self.state.ring.owners[partition]
         is_shrinking = len(self.state.ring.replicas(partition)) == len(owners)
         return copy.joint and (is_shrinking or self.state.node_id not in owners)
@@ -257,8 +255,11 @@ class PartitionCopies:
         sources = copy.equal & state.horizons.heard
         if not copy.joint:
             return bool(sources)
+        # A damaged copy does not count itself while another owner may repair it. After the move,
+        # that owner would drop the last readable rows.
         damage = state.health.why_not(eligibility.SOURCE, (partition,))
         is_whole = not (damage and ring.other_owners(partition))
+        # Nor does it count while read leases of an earlier topology may still be in use.
         if not state.leases.has_outdated_copies and is_whole:
             sources.add(state.node_id)
         return have_all_writes(ring.record, ring.owners[partition], sources)

@@ -1,15 +1,15 @@
-"""Streams, sending side: an owner offers its large partitions, and reads their blocks on request.
+"""Range streaming, sending side: an owner serves the members that copy its partitions in bulk.
 
-Rules:
-    - Each block is read from the store as it is then, so any owner can continue a stream that
-      another one has begun.
-    - From the first block to the end of the move, the keys that are written are noted for
-      ``catch_up``.
-    - Blocks hold only visible rows. A peer must not learn of a write that this store may lose.
-    - Only members are answered, and at most a window of blocks is read for each at a time.
-    - A distant member is offered small partitions too. An exchange takes five round trips, and a
-      stream one.
-    - An importer (``offers``) answers with an empty block until its own copy has arrived.
+    - ``offer`` lists the partitions that are worth streaming. Anti-entropy copies the others.
+    - ``on_fetch`` has the store read one *block* of rows, and ``on_read`` sends it.
+    - ``on_fetch_changes`` sends the rows that were written since the first block. Their keys are
+      noted in the partition's Merkle tree (``tree.written``) until the partition has moved.
+
+Each block is read from the store as it is then, so any owner can continue a stream that another has
+begun. Only durable (*visible*) rows are sent: a peer must not learn of a write that may get lost.
+
+An *importer* sends blocks too, although it is no owner yet. It fetches a partition from another
+region for all new owners in its own.
 """
 
 from __future__ import annotations
@@ -53,6 +53,8 @@ class StreamSource(Mechanism):
     def offer(self, state: NodeState, peer: bytes, message: blocks.AskStreams) -> list[Effect]:
         """Name the partitions that are large enough, or whose size is not known yet."""
         trees = state.trees
+        # A distant member is offered small partitions too: anti-entropy takes five round trips, and
+        # a stream one.
         least = 1 if is_far(state.ring, state.round_trips, peer) else state.settings.stream_rows_min
         offered = [
             partition
@@ -73,12 +75,15 @@ class StreamSource(Mechanism):
             text = "this member cannot send that block now"
             return refuse(peer, message.id, RefusedReason.NOT_READY, text)
         if self._imports(message.partition) and not self._copies.moving[message.partition].equal:
+            # This importer's own copy has not arrived. An empty block makes the peer ask again.
             return [Send(peer, blocks.BlockFetched(message.id, message.start, b""))]
         self._reading[peer] += 1
         self._copies.sends_until = state.clock.monotonic() + PAUSE_SECONDS
         tree = state.trees.tree(message.partition)
         if tree is not None and tree.written is None:
-            tree.root()  # Earlier writes leave its queue unnoted, because the blocks have them.
+            # The tree notes a key when it hashes its queued writes. Hash the earlier ones first:
+            # the blocks have them, so they need no note.
+            tree.root()
             tree.written = set()
         size_bytes = min(message.size_bytes, limits.ANSWER_BYTES_MAX)
         return [ReadBlock(peer, message.id, message.start, end, size_bytes)]
@@ -93,12 +98,13 @@ class StreamSource(Mechanism):
     def on_fetch_changes(
         self, state: NodeState, peer: bytes, ask: blocks.FetchChanges
     ) -> list[Effect]:
-        """Send the first of the rows that were noted, as far as they can be read."""
+        """Send a page of the noted rows, with the key at which the next page begins, or ``b""``
+        after the last one."""
         keys, found, size_bytes = list[bytes](), list[bytes](), 0
         for key in self._written(peer, ask):
             if len(keys) >= state.settings.scan_page_items or size_bytes > limits.SCAN_PAGE_BYTES:
                 return [Send(peer, blocks.ChangesFetched(ask.id, key, keys, found))]
-            with suppress(StorageError):  # the exchange meets the damage again, and has it repaired
+            with suppress(StorageError):  # anti-entropy meets the damage again, and has it repaired
                 if record := state.reader.visible(key):
                     keys.append(key)
                     found.append(record)
@@ -113,6 +119,7 @@ class StreamSource(Mechanism):
                 tree.written = None
 
     def _written(self, peer: bytes, ask: blocks.FetchChanges) -> Iterator[bytes]:
+        """The noted keys in order, with those still in the tree's queue (``tree.after``)."""
         for partition in sorted(set(ask.partitions)):
             tree = self.state.trees.tree(partition)
             if tree is not None and tree.written is not None and self._serves(peer, partition):

@@ -10,6 +10,9 @@ first owner drives, the members agree on a time below which that holds:
     - ``COLLECT``: each owner deletes what is dead below it.
 
 A horizon also shortens long version vectors (*contexts*): one *floor* replaces their old entries.
+
+``RoundDriver`` sends the steps of a *plain* round. ``BusyRoundDriver`` is for partitions that are
+written all the time: the owners note which keys change, and compare only their older versions.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.rounds import Agreed, BusyRound, Horizons, Round, RoundStep
 
 SHOW_GRACES = 10
-"""Horizons are sent at most once in this many grace periods."""
+"""Horizons are sent at most once in this many times the setting ``tombstone_grace``."""
 
 
 class TombstoneCollector(Mechanism):
@@ -53,7 +56,7 @@ class TombstoneCollector(Mechanism):
         self.resync = Resync(state)
         self.gossip = HorizonGossip(state, self.sweeper, self.resync)
         self._notes = ChangeNotes(state)
-        # The partitions that have left a plain round, with their roots at its end.
+        # The partitions for which a plain round has failed, with their roots at its end.
         self._dropped: dict[int, bytes | None] = {}
         self._barrier = ReadBarrier(reads, state.new_id)
         self._calls = RpcCaller(state.calls, self._on_outcome)
@@ -145,7 +148,7 @@ class TombstoneCollector(Mechanism):
         return self._after(self._driver.start())
 
     def _is_busy(self, partitions: list[int]) -> bool:
-        """Whether one of these has left a plain round, and has been written since.
+        """Whether a plain round has failed for one of these, and it has been written since.
 
         Then the next is a busy round, which tolerates writes. The two kinds take turns, because a
         plain round may succeed between two bursts that are too large for a busy one.
@@ -178,6 +181,7 @@ class TombstoneCollector(Mechanism):
         return [p for p in wanted if ring.owners[p][0] == state.node_id and not ring.is_moving(p)]
 
     def _after(self, effects: list[Effect]) -> list[Effect]:
+        """Forget the driver if its last step has ended the round. Returns the effects unchanged."""
         if self._driver is not None and self._driver.done:
             if type(self._driver) is RoundDriver:
                 self._dropped |= {p: self.state.trees.root(p) for p in self._driver.dropped}
@@ -216,8 +220,10 @@ class TombstoneCollector(Mechanism):
             case RoundStep.CONFIRM:
                 for partition in mine:
                     state.horizons.fence(partition, message.time, peer)
+                # An empty write waits for all queued ones. Then ``_confirm`` compares the roots.
                 return [e.Write(e.NO_ROWS, e.WriteBarrier(peer, message, state.horizons.drawn))]
             case RoundStep.HOLD:
+                # No step of a round: a peer's ``Resync`` asks whether these horizons still stand.
                 held = [p for p in mine if state.horizons.adopted.get(p, 0) >= message.time]
                 return [Send(peer, Agreed(message.id, held))]
             case RoundStep.ABANDON:
@@ -232,6 +238,8 @@ class TombstoneCollector(Mechanism):
         return []
 
     def _settle(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
+        """Promise durably to create no write below the round's time. Agree to the partitions
+        without undelivered hints; in a plain round, only if they also equal the driver's."""
         state = self.state
         if not state.hybrid.observe(message.time, state.clock.wall_ms()):
             # The clocks of this member and of the driver differ too much.
@@ -249,6 +257,7 @@ class TombstoneCollector(Mechanism):
     def _adopt(
         self, peer: bytes, message: Round | BusyRound, partitions: list[int]
     ) -> list[Effect]:
+        """Store the horizons where this round's fence still stands. ``_adopted`` continues."""
         horizons, time = self.state.horizons, message.time
         rows = [
             horizons.adopt(p, time)
@@ -271,6 +280,7 @@ class TombstoneCollector(Mechanism):
         return self._release(now)
 
     def _release(self, now: float) -> list[Effect]:
+        """Send the answers to ``ADOPT`` that have finished waiting for earlier reads."""
         effects: list[Effect] = []
         for peer, answer in self._barrier.release(now):
             here = peer == self.state.node_id
@@ -278,16 +288,16 @@ class TombstoneCollector(Mechanism):
         return effects
 
     def on_write_barrier(self, passed: e.WriteBarrier) -> list[Effect]:
-        """Write barrier: every write queued before ``message`` arrived has been applied."""
+        """Continue with a message that has waited until all earlier writes were applied."""
         peer, message, drawn = passed
-        if type(message) is Agreed:
+        if type(message) is Agreed:  # the driver's answer to itself
             return self.on_agreed(peer, message)
         if type(message) is Horizons:
             return self.gossip.on_write_barrier(peer, message, drawn)
         assert isinstance(message, Round | BusyRound)
         if not all(self.state.ring.agrees(p, message.epoch) for p in message.partitions):
             return []
-        if message.step == RoundStep.SETTLE:
+        if message.step == RoundStep.SETTLE:  # of a busy round
             self._notes.begin(message.partitions)
             return [Send(peer, Agreed(message.id, message.partitions))]
         if message.step == RoundStep.ADOPT:
@@ -295,6 +305,8 @@ class TombstoneCollector(Mechanism):
         return self._confirm(peer, message, drawn)
 
     def _confirm(self, peer: bytes, message: Round | BusyRound, drawn: int) -> list[Effect]:
+        """Agree to the partitions that equal the driver's, and whose fences have stood throughout.
+        Fences are numbered, and ``drawn`` was the last number when ``CONFIRM`` arrived."""
         horizons, time = self.state.horizons, message.time
         fenced = [p for p in message.partitions if horizons.is_fenced(p, time, peer, drawn)]
         if peer == self.state.node_id:
