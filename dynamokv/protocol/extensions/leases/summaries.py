@@ -23,17 +23,11 @@ from dynamokv.protocol.extensions.leases.state.settled import ALL_BRANCHES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import NodeId
-from dynamokv.wire.messages.read_leases import (
-    AskSummary,
-    PromiseBallots,
-    Promised,
-    StoreSummary,
-    TakeBallots,
-)
+from dynamokv.wire.messages import read_leases as wire
 
 
-def summary_of(state: NodeState, id: int, partitions: list[int]) -> StoreSummary:
-    settled, summary = state.leases.copies.settled, StoreSummary(id, [], [], [], [], [])
+def summary_of(state: NodeState, id: int, partitions: list[int]) -> wire.StoreSummary:
+    settled, summary = state.leases.copies.settled, wire.StoreSummary(id, [], [], [], [], [])
     settled.seed = state.trees.seed
     is_unsure = state.health.in_grace or state.leases.loans.total()
     recalled = [] if is_unsure else [it.keys or () for it in state.leases.loans.recalls.values()]
@@ -57,21 +51,25 @@ def _promise(state: NodeState, partition: int) -> tuple[bytes, int]:
     anyway."""
     ballot = state.acceptor.promised(partition)
     if ballot[:8] < state.ring.record.versions[partition].to_bytes(8):
-        return b"", Promised.IN_USE
+        return b"", wire.Promised.IN_USE
     if ballot != state.acceptor.durable.get(partition):
-        return ballot, Promised.IN_MEMORY
+        return ballot, wire.Promised.IN_MEMORY
     is_in_use = state.proposer.is_using(partition, ballot)
-    return ballot, Promised.IN_USE if is_in_use else Promised.DURABLE
+    return ballot, wire.Promised.IN_USE if is_in_use else wire.Promised.DURABLE
 
 
-def is_fenced(summaries: list[StoreSummary], at: int) -> bool:
+def is_fenced(summaries: list[wire.StoreSummary], at: int) -> bool:
     """Whether the summaries of all owners rule out a proposal that none of them has."""
     ballots, promised = {it.ballots[at] for it in summaries}, {it.promised[at] for it in summaries}
-    return len(ballots) == 1 and Promised.IN_USE in promised and Promised.IN_MEMORY not in promised
+    return (
+        len(ballots) == 1
+        and wire.Promised.IN_USE in promised
+        and wire.Promised.IN_MEMORY not in promised
+    )
 
 
 def _may_serve(
-    state: NodeState, peer: bytes, message: AskSummary | TakeBallots | PromiseBallots
+    state: NodeState, peer: bytes, message: wire.AskSummary | wire.TakeBallots | wire.PromiseBallots
 ) -> bool:
     is_current = (
         message.epoch == state.ring.epoch == state.ring.stored_epoch
@@ -81,13 +79,13 @@ def _may_serve(
     return is_current and all(both.issubset(state.ring.owners_of(it)) for it in message.partitions)
 
 
-def serve_summary(state: NodeState, peer: bytes, message: AskSummary) -> list[Effect]:
+def serve_summary(state: NodeState, peer: bytes, message: wire.AskSummary) -> list[Effect]:
     if not _may_serve(state, peer, message):
         return []
     return [Send(peer, summary_of(state, message.id, message.partitions))]
 
 
-def take_ballots(state: NodeState, peer: bytes, message: TakeBallots) -> list[Effect]:
+def take_ballots(state: NodeState, peer: bytes, message: wire.TakeBallots) -> list[Effect]:
     """Have all owners promise an own ballot that is not below the given one."""
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
@@ -98,13 +96,13 @@ def take_ballots(state: NodeState, peer: bytes, message: TakeBallots) -> list[Ef
         for owner in state.ring.other_owners(partition):
             shared.setdefault(owner, {})[partition] = own[partition]
     asked = [
-        Send(it, PromiseBallots(state.ring.epoch, [*of], [*of.values()]))
+        Send(it, wire.PromiseBallots(state.ring.epoch, [*of], [*of.values()]))
         for it, of in shared.items()
     ]
     return [*state.acceptor.promise_all(own.items()), *asked]
 
 
-def promise_ballots(state: NodeState, peer: bytes, message: PromiseBallots) -> list[Effect]:
+def promise_ballots(state: NodeState, peer: bytes, message: wire.PromiseBallots) -> list[Effect]:
     if not (_may_serve(state, peer, message) and state.health.writable):
         return []
     return state.acceptor.promise_all(zip(message.partitions, message.ballots, strict=True))

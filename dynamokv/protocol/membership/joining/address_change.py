@@ -21,16 +21,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dynamokv.protocol.base.effects import Effect, JoinFailed, Report, Send
+from dynamokv.protocol.membership.joining import region_names
 from dynamokv.protocol.membership.joining.founding import this_member
 from dynamokv.protocol.membership.joining.join_server import JoinServer
 from dynamokv.protocol.membership.joining.meetings import Meetings
-from dynamokv.protocol.membership.joining.region_names import (
-    members_of_region,
-    renames,
-    why_not_moved,
-    why_not_renamed,
-    why_not_yet,
-)
 from dynamokv.protocol.membership.replies import join_request
 from dynamokv.ring.record import RingMember, RingRecord
 from dynamokv.ring.service import GroupService
@@ -56,7 +50,9 @@ class AddressChange:
         if record is None or mine is None:
             return None
         entry = replace(this_member(self.state), state=mine.state)
-        may_wait = renames(record, mine) and not why_not_moved(record, mine, entry.region)
+        may_wait = region_names.renames(record, mine) and not region_names.why_not_moved(
+            record, mine, entry.region
+        )
         if self._is_named or may_wait:
             entry = replace(entry, region=mine.region)
         return None if entry == mine else entry
@@ -71,14 +67,16 @@ class AddressChange:
         self._is_named |= named == mine.region
         effects: list[Effect] = []
         if not self._is_named:
-            if text := why_not_moved(record, mine, named):
+            if text := region_names.why_not_moved(record, mine, named):
                 # A second region may appear while it serves under the old name. It then keeps that.
                 self._is_named = self._has_warned
                 return [JoinFailed(m.JoinReason.MISMATCH, text)]
-            if renames(record, mine) and not (self._has_warned or self._meetings.is_waiting):
+            if region_names.renames(record, mine) and not (
+                self._has_warned or self._meetings.is_waiting
+            ):
                 self._has_warned = True
-                effects.append(Report("ring", "WARNING", why_not_renamed(mine, named)))
-            if not why_not_yet(state.ring, state.features):
+                effects.append(Report("ring", "WARNING", region_names.why_not_renamed(mine, named)))
+            if not region_names.why_not_yet(state.ring, state.features):
                 entry = replace(entry or mine, region=named)
         if not entry or state.node_id in self._server.changes.wanted or self._meetings.is_waiting:
             return effects
@@ -94,7 +92,7 @@ class AddressChange:
     def _region_has_connected(self, record: RingRecord, region: str) -> bool:
         state = self.state
         reached = state.member_ids_up() - {state.node_id}
-        others = members_of_region(record, region) - {state.node_id}
+        others = region_names.members_of_region(record, region) - {state.node_id}
         return reached <= state.peers.greeted_by and 2 * len(others & reached) > len(others)
 
     def tell_client(self, peer: bytes) -> list[Effect]:
