@@ -48,6 +48,7 @@ def route(
         if not owners:
             return [], 0
     if kind not in _TO_FIRST_OWNER:
+        # A read, or another request that any owner serves equally well.
         order = state.read_order(owners, id, now)
         late = limits.FORWARD_LATE_SECONDS if kind in HEDGED else 0
         # A get that asks a lagging owner is hedged early.
@@ -58,10 +59,11 @@ def route(
             is_local = kind is m.GetRequest and request.level in LOCAL_LEVELS
             late = state.patience(late, order[:1]) if is_local else state.round_trips.forward_late
             if kind is m.StatusRequest:
-                # Its sender reaches all members by asking again and again.
+                # Ignore distances: the sender repeats this request to reach each member in turn.
                 order = [*owners[id % len(owners) :], *owners[: id % len(owners)]]
         return order, late
     if state.round_trips.distances and kind in ATOMIC:
+        # A request for a Paxos key may save a round trip by going through a near owner.
         return atomic_route(state, request.names[0]), 0
     # A write without a context replaces what its coordinator holds. If the writes of a key rotated
     # over the owners, a later write could reach an owner that lacks the earlier one.
@@ -86,6 +88,6 @@ def route(
         # further round trips, and could not replace writes that it has missed.
         order.sort(key=lambda owner: owner not in owners.next_owners)
     if state.round_trips.distances and kind is m.PutRequest:
-        # The first among the nearest, so that senders in one place agree.
+        # Near owners go first, and keep their order, so that senders in one place agree.
         order = state.nearest_first(order, lags)
     return order, 0

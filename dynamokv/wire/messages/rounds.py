@@ -1,5 +1,5 @@
-"""Messages of tombstone garbage collection, see ``protocol.tombstone_gc.round`` and
-``protocol.tombstone_gc.horizon_gossip``.
+"""Messages of tombstone garbage collection, see ``repair.tombstone_gc.round`` and
+``repair.tombstone_gc.horizon_gossip``.
 
 Rules: those of ``messages``.
 """
@@ -56,7 +56,7 @@ class Round(NamedTuple):
 @message(93)
 class BusyRound(NamedTuple):
     """A ``Round`` for partitions that are written all the time, see
-    ``protocol.tombstone_gc.busy_round``.
+    ``repair.tombstone_gc.busy_round``.
 
     ``SETTLE`` compares nothing: the owners begin to note which keys change. In ``CONFIRM``,
     ``roots`` are the driver's roots below the time, and ``keys`` the busy keys.
