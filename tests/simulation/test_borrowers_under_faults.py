@@ -33,7 +33,7 @@ class Site:
             self.ring.advance(0.025)
 
     def lose_recalls(self):
-        self.process(self.client).core.borrower.handlers[Recall] = lambda *_: []
+        self.process(self.client).core._messages[Recall] = lambda *_: []
 
 
 @pytest.fixture
