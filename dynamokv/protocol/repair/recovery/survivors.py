@@ -1,10 +1,10 @@
 """Starts replica recovery when the ring gives up most owners of a partition as permanently gone.
 
 Normally a partition changes owners by a *move*, in which the next owners prove that they have every
-acknowledged write. Giving up owners proves nothing. For example, A, B and C of five owners have
-acknowledged a write, and A and B are given up. Of the three survivors, D and E are a quorum without
-that write. So each survivor puts the partition *in doubt*: its copy counts in no quorum until it
-has fetched those of all other survivors.
+acknowledged write. Giving up owners proves nothing. For example, two regions have three owners
+each. All of the first and one of the second have acknowledged a write, and the first is given up.
+The two other survivors are a quorum without that write. So each survivor puts the partition *in
+doubt*: its copy counts in no quorum until it has fetched those of all other survivors.
 
 Only the old and the new topology decide this. So the rule is the same for ``dynamokv recover``, a
 dropped region and an automatic removal.
