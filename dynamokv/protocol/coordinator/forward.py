@@ -80,7 +80,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         short: owners that were passed over, because they have too many unanswered requests of this
             process: their flow-control *credit* is used up.
         version: the version of the ring under which it chose the owners. It is sent along, so that
-            a member that has lost the keys since then refuses the request.
+            a member that has ceased to own the keys refuses the request.
         starts: how often it has chosen owners: once, and again after each change of them.
         refusal: the latest refusal, which is the reply if no owner serves the request. A member
             that forwards a write because it is full passes in its own.
@@ -212,7 +212,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         return [answer(self.origin, _new(kind, (self.origin.id, *message[1:])))]
 
     def _may_try_another(self, state: ProcessState, refusal: Failed) -> bool:
-        # An owner that is full says nothing about the load of the others.
+        # If one owner's memory or disk is full (``no_room``), the others may still have room.
         if refusal.code != FailedCode.OVERLOADED or refusal.no_room:
             return refusal.code != FailedCode.RATE_LIMITED
         # Another Paxos proposer of an atomic key would preempt the busy one. Other retries have a
@@ -256,6 +256,7 @@ class ForwardOp(PendingOperation[ProcessState]):
             self.has_lost_attempt = True
             return self._next(state, now)
         self.failures += [(owner, "no answer in time") for owner in self.asked]
+        # A read has simply failed. For a write, the code says that it may have been applied.
         return self._end(code_without_answer(self.request), "")
 
     def waits_for(self, peer: bytes) -> bool:

@@ -8,6 +8,9 @@ it replaces (section 4.4 of the Dynamo paper, with dotted version vectors).
 
 A put with a context replaces the versions that the context covers, and keeps all others as
 siblings. A put without one replaces all versions that this node holds.
+
+The time of a new dot comes from ``hybrid.tick(wall_ms, above)``, where ``above`` is the actor's
+latest known time. ``dots.mint`` is the same call, but looks ``above`` up in decoded contexts.
 """
 
 from __future__ import annotations
@@ -84,7 +87,9 @@ def make(
     except ValueError:
         state.counters["contexts_refused"] += 1
         return PutError.CONTEXT
-    own = own_dot(token)  # A token that a put has returned also holds that put's dot.
+    # A token that a put has returned also holds that put's dot, apart from the context. As an entry
+    # of the context, (a, 7) would also cover a sibling (a, 5) that the writer has never seen.
+    own = own_dot(token)
     key_state = records.decode(held) if held else EMPTY
     claimed = join_contexts(seen, {own.actor: own.time}) if own else seen
     _check_amnesia(state, key, claimed, key_state.context)
@@ -190,6 +195,8 @@ def make_again(state: NodeState, key: bytes, made: NewVersion, shown: Context) -
     # Replace only the first version and what was shown, so that the concurrent write stays.
     seen = join_contexts(records.context_of(made.record), shown)
     after = records.encode(update(records.decode(held), seen, version))
+    # The writer gets ``seen`` and the new dot, so its next put also keeps the concurrent write. The
+    # zeros are a placeholder for the checksum, which ``token_after`` computes.
     token = token_of(records.encode(KeyState((), seen)), bytes(SEAL_BYTES))
     return NewVersion(after, token_after(token, version.dot, key, _context_key(state)))
 
@@ -204,6 +211,8 @@ def _check_amnesia(state: NodeState, key: bytes, claimed: Context, known: Contex
     """Take a new actor id if other replicas know writes of this one that the local store lacks.
     The store has lost them, and a new dot of the same actor would erase them everywhere."""
     actor = state.dots.actor
+    # ``forgets`` is true if the claimed time is later than the known one, and not below the
+    # horizon. Below it, the write may be missing only because its tombstone was collected.
     if state.horizons.forgets(key, claimed.get(actor, 0), known_until(known, actor)):
         state.dots.take_new_actor()
 

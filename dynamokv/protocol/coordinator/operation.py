@@ -3,8 +3,12 @@
 An operation does no I/O. It is told of each event (an answer, a lost peer, a timer), and returns
 effects: messages to send, rows to write, and at last the reply to its client.
 
-A ``PendingOperation`` handles every event. A ``FastOperation`` handles only the answers of a
+A ``PendingOperation`` handles every event. A ``FastOperation`` expects only the answers of a
 healthy ring, and is converted into the former before any other event reaches it.
+
+Their base class, ``Coordinated``, only holds data: ``id``, ``origin``, ``turn`` and ``sent``, which
+are described below, the ``request`` message, when it ``began``, and its ``deadline``. All times are
+monotonic seconds.
 """
 
 from __future__ import annotations
@@ -67,7 +71,10 @@ class PendingOperation(Coordinated, Generic[State]):
 
 class FastOperation(Coordinated):
     """A read or write on the fast path. It ends with the answers of this node and one other.
-    Further attributes mean what those of a ``PendingOperation`` do.
+
+    It has no event handlers here: ``FastQuorums`` (``fast_path/quorum_of_two.py``) counts its
+    answers. The table sets ``id`` and ``asked`` when it registers the operation, and the code that
+    starts it sets ``yes``. Further attributes mean what those of a ``PendingOperation`` do.
 
     Attributes:
         size, reads: the request's size in bytes, and whether it is a read; for admission control.

@@ -5,6 +5,9 @@ another coordinator. It decides for itself, and returns effects. The table admit
 its request id, restarts it when the ring has changed, and drops it when it is done. Members and
 clients use the same table.
 
+A ``ForwardOp`` tries the key's owners in turn as coordinators. Its ``asked`` lists those that have
+the request and have not answered: at most one for a put.
+
 A ``FastOperation`` is a cheaper form for a healthy ring, whose expected answers do not come here.
 Before any other event reaches it, the table converts it into the general, *full* operation.
 
@@ -52,7 +55,7 @@ class PendingRequests(Generic[State]):
     """All pending requests of one node.
 
     Attributes:
-        operations: by request id, in the order in which they began.
+        operations: by request id, in ascending order.
         by_ticket: the request ids of the application's own requests.
         timers: a heap of times and request ids, with ``_NEVER`` as a sentinel. The entry of a
             request that has ended is removed when it reaches the top.
@@ -73,7 +76,8 @@ class PendingRequests(Generic[State]):
         self._swept_until = -inf
         self._members: frozenset[NodeId] = frozenset()
         # Ids start at a random number, so that late replies to an earlier run of this process match
-        # no request.
+        # no request. The number also serves as ``life``, the id of this run, by which peers notice
+        # a restart.
         first_id = int.from_bytes(state.rng.randbytes(6)) + 1
         state.requests.last_id = state.load.queue_delay.life = first_id
         # Reads rotate over the owners from there too, so that members do not rotate in step.
@@ -120,6 +124,7 @@ class PendingRequests(Generic[State]):
             return [answer(origin, m.Failed.because(origin.id, *state.overloaded(refusal)))]
         effects = operation.start(state)
         if operation.done:
+            # ``intercept`` withholds a failure from the application if the call will be retried.
             return self.retries.intercept(operation, effects) if operation.has_failed else effects
         self.track(operation, now, size)
         return self._account(operation.id, operation, effects, now)
@@ -200,7 +205,8 @@ class PendingRequests(Generic[State]):
         if operation is None:
             return []
         if isinstance(operation, ForwardOp) and operation.asked == [peer]:
-            # It goes to the next owner. A restart beside that could apply a write twice.
+            # ``on_failure`` may send it to the next owner. Cancel any restart that is planned,
+            # which would send it a second time, and so could apply a write twice.
             self.outdated.pop(id, None)
         operation.no_room |= no_room
         turn = operation.turn
@@ -260,6 +266,7 @@ class PendingRequests(Generic[State]):
             if operation is not None and operation.epoch != state.ring.epoch:
                 effects += self._restart(operation)
                 if isinstance(operation, ForwardOp) and operation.stage is HOLD:
+                    # It could not be sent yet, as for lack of a link. Its timer starts it again.
                     self._set_timer(operation.turn, id)
         return effects
 
@@ -305,7 +312,8 @@ class PendingRequests(Generic[State]):
         found: set[int] = set()
         for operation in self._all():
             if operation.id >= before:
-                # Ids and the table are in the order in which requests began.
+                # The table is sorted by id. An operation that takes a new id gets the highest so
+                # far, and ``_account`` moves it to the end.
                 break
             if type(operation.request) is not m.GetRequest:
                 continue
@@ -375,6 +383,7 @@ class PendingRequests(Generic[State]):
             effects = charge(self.state, operation, effects, now)
             operation.sent = [*operation.sent, *effects] if operation.id == id else effects
             if self.state.ring.abroad:
+                # A write crosses to each region once, and one owner there passes it on.
                 effects = through_relays(self.state, effects, now)
         if operation.id != id:
             # The operation has taken a new id for a new round. Answers to the old id count as late.
@@ -412,7 +421,7 @@ class PendingRequests(Generic[State]):
         self.end(next(iter(self.state.load.admission.trailing)), now)
 
     def _all(self) -> list[PendingOperation[State]]:
-        """All requests as full operations, in the order in which they began."""
+        """All requests as full operations, in the order of their ids."""
         found = [self.full_operation(id) for id in list(self.operations)]
         return [operation for operation in found if operation is not None]
 

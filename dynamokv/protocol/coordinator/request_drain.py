@@ -61,6 +61,8 @@ class RequestDrain:
             handlers.update(dict.fromkeys(HANDED_OVER, self._decline))
         # A refusal with the request id 0 answers no request: it only announces the close.
         notice = m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
+        # ``senders`` are all processes that have lately sent this member a message, which includes
+        # its active clients.
         return returned + [Send(peer, notice) for peer in self._state.load.queue_delay.senders]
 
     def poll_done(self) -> bool:

@@ -51,11 +51,13 @@ def route(
         # A read, or another request that any owner serves equally well.
         order = state.read_order(owners, id, now)
         late = limits.FORWARD_LATE_SECONDS if kind in HEDGED else 0
-        # A get that asks a lagging owner is hedged early.
+        # A get that asks a lagging owner is hedged sooner, if enough of the hedging budget is left:
+        # after ``outlier`` seconds, a multiple of the time that gets usually take.
         if order[0] in answer_times.lags and kind is m.GetRequest:
             late = state.load.hedging.early(answer_times.gets.outlier, late)
         if late and state.round_trips.distances:
-            # Allow for the way to the coordinator, and for its own way to far owners.
+            # Wait longer. ``patience`` adds round trips to the coordinator. ``forward_late`` allows
+            # for the farthest member twice, because the coordinator has to ask far owners too.
             is_local = kind is m.GetRequest and request.level in LOCAL_LEVELS
             late = state.patience(late, order[:1]) if is_local else state.round_trips.forward_late
             if kind is m.StatusRequest:
@@ -84,8 +86,9 @@ def route(
         lags = answer_times.laggards(up, now, PUT_LAG_SECONDS)
         order.sort(key=lags.__contains__)
     if any_owner_will_do and type(owners) is JointOwners:
-        # The partition is moving. If a coordinator lost the key during the put, it would need
-        # further round trips, and could not replace writes that it has missed.
+        # The partition is moving, so prefer those that will own it afterwards. A coordinator that
+        # ceased to be an owner during the put would need further round trips, and could not replace
+        # writes that it has missed.
         order.sort(key=lambda owner: owner not in owners.next_owners)
     if state.round_trips.distances and kind is m.PutRequest:
         # Near owners go first, and keep their order, so that senders in one place agree.

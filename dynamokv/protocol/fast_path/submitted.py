@@ -78,6 +78,8 @@ def on_proposal(
     """Prepare to count the owners' answers. The router calls this when the ``SubmittedAccept`` for
     a write of this member arrives. ``accept`` is the same proposal as an ordinary Accept."""
     state, write = quorums.state, quorums.pending.operations.get(proposal.id)
+    # Stay on the fast path for the first proposal, if all owners are still healthy. Otherwise
+    # ``healthy_others`` is empty, and ``full_operation`` makes the write a ``SubmittedWrite``.
     if (
         type(write) is FastSubmission
         and not write.proposal
@@ -225,6 +227,7 @@ class SubmittedWrite(ForwardOp):
         done = answer_to(self.origin.id, self.request, proposal)
         keys = () if is_lock_row(proposal.keys[0]) else proposal.keys  # nobody caches a lock
         written = AcknowledgedRecords(keys, proposal.records, self.yes, awaited, is_new=True)
+        # ``acknowledge`` sends the reply once no holder of a read lease has an older value.
         return acknowledge(state, self, done, written)
 
     def _repeat(self, reason: str) -> list[Effect]:

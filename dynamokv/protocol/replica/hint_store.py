@@ -79,6 +79,8 @@ class StoredHint(NamedTuple):
 def partitions_of(hint_key: bytes) -> list[int]:
     """The partition of a hint's key, as a list; empty if the key is too short to name one."""
     row = row_keys.split_hint_row(hint_key)[1]
+    # A row key begins with two bytes for the partition, and one for the keyspace. A scan's cursor
+    # may end after the partition, hence the ``- 1``, or before it.
     return [row_keys.partition_of(row)] if len(row) >= row_keys.ROW_PREFIX_BYTES - 1 else []
 
 
@@ -222,7 +224,11 @@ class HintStore:
         self, target: NodeId, keys: Sequence[bytes], new: Sequence[bytes], *, bounded: bool = True
     ) -> list[Row] | None:
         """Rows with hints that contain these records; ``None`` if there is no room. The caller has
-        validated the records."""
+        validated the records.
+
+        ``bounded=False`` ignores the size limits. It is for stored hints that are reassigned to a
+        row's new owners, because refusing those could lose an acknowledged write.
+        """
         rows = self._add_hints(target, keys, new, HintKind.DATA, bounded=bounded)
         if rows is None:
             # Refused before the coordinator counts this member as a replica.
@@ -248,7 +254,8 @@ class HintStore:
             value = self._merged(hint_key, before, kind, record)
             changes.append((hint_key, before, value))
             grown += len(value) - len(before) if before else len(hint_key) + len(value)
-        # No stored hint makes room for a new one: it may be the last copy of a write.
+        # At the limit, refuse the new hints. Old ones are never evicted to make room, because each
+        # may be the last copy of an acknowledged write.
         if bounded and not self._has_room(target, grown):
             return None
         for hint_key, before, value in changes:

@@ -125,6 +125,7 @@ class PartitionTree:
         self._rows += summary.rows
         self._passing += summary.passing
         if summary.passing:
+            # The summary does not name these rows, so a sweep has to scan the whole partition.
             self._index.cover(UNKNOWN_ROWS)
 
     def _apply_pending(self) -> Tree:
@@ -334,6 +335,7 @@ class MerkleTrees:
         for partition in sorted(wanted):
             if partition not in self.by_partition:
                 self.unknown.setdefault(partition)
+        # The expiry indexes share a memory budget. ``room`` is the number of bytes for each.
         room = min(PARTITION_BYTES, MEMBER_BYTES // max(1, len(wanted)))
         if room != self._index_room:
             self._index_room = room
@@ -460,6 +462,7 @@ class MerkleTrees:
         if before is None:
             self.fresh.append(partition)
         elif before.written is not None:
+            # A stream is under way, so the new tree takes over the keys that were noted for it.
             tree.written = before.written.union(before.after)
         return before
 

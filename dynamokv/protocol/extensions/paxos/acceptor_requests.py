@@ -4,6 +4,10 @@
 ordinary record, which names the ballot that wrote it. The store has two views of a record:
 ``newest`` includes writes on their way to the disk, and ``visible`` only those that are durable.
 
+An accepted record is merged with the stored one by their version vectors. If neither descends from
+the other, both stay as siblings, and every reader (``latest``) takes the one of the highest ballot.
+So an Accept need not raise the promise: a later Accept of a lower ballot cannot displace its value.
+
 The functions return effects: a ``Send``, or a ``Write`` with the events for its success and its
 failure. ``PrepareAll`` and ``AcceptAll`` are for batches, and succeed or fail as a whole.
 """
@@ -90,7 +94,11 @@ def on_promise_stored(
 
 
 def serve_prepare_all(state: NodeState, peer: bytes, message: PrepareAll) -> list[Effect]:
-    """Confirm the sender's ballots and records. This makes no new promise, and writes nothing."""
+    """Confirm that the sender's ballots are still the promised ones, and its records are current.
+
+    Despite its name, this only checks promises that earlier Prepares have won, and writes nothing.
+    ``DigestMatch`` means yes for all keys.
+    """
     if agrees(state, message):
         return [Send(peer, DigestMatch(message.id))]
     return refuse(peer, message.id, RefusedReason.DIFFERS, DIFFERS)
@@ -102,6 +110,8 @@ def agrees(state: NodeState, message: PrepareAll) -> bool:
         return False
     for ballot, key, digest in zip(message.ballots, message.keys, message.digests, strict=True):
         partition = partition_of(key)
+        # The ballot must be the promise on the disk (``durable``), so that it survives a crash. It
+        # must also be the one in memory, which is higher while a rival's promise is being written.
         if (
             not ballot
             == state.acceptor.durable.get(partition)

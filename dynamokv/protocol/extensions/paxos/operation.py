@@ -110,6 +110,7 @@ class AtomicOp(PaxosRound):
             if reads_from_all(state, self.key, register, self.ballot):
                 return self._prepare(state, record, RoundStage.AWAITING_ALL)
         elif self._updater.partitions.is_prepared(self.key, self.ballot, record, register):
+            # This member wrote the value under this ballot, or has prepared the whole partition.
             return self._decide(state, record, has_promises=False)
         return self._prepare(state, record, RoundStage.PREPARING)
 
@@ -131,6 +132,7 @@ class AtomicOp(PaxosRound):
         self._enter(state, stage, state.ring.requested[self.partition])
         if self.quorum.result is LOST:
             return self._end(*self.quorum.why_not(state))
+        # ``_head`` is the request id, the ring's version and the time left.
         message = Prepare(*self._head(state), self.ballot, [self.key], [records.digest(record)])
         if stage is RoundStage.AWAITING_ALL:
             effects = self._send_prepare(state, message, ALL_OWNERS_SECONDS, to_all=True)
@@ -280,6 +282,7 @@ class AtomicOp(PaxosRound):
         return self._end(FailedCode.READ_FAILED if is_read else FailedCode.UNAVAILABLE, reason)
 
     def _end(self, code: FailedCode, detail: str) -> list[Effect]:
+        # For a write that was proposed, here or in an earlier attempt, the outcome is unknown.
         if is_repeated_write(self.request._replace(again=self.request.again or self.proposed)):
             code = code.if_uncertain  # the error must not say that the write did not happen
         return super()._end(code, detail[: limits.TEXT_BYTES_MAX])

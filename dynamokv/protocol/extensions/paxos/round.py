@@ -104,7 +104,7 @@ class PaxosRound(QuorumOperation):
 
     def _enter(self, state: NodeState, stage: RoundStage, owners: tuple[NodeId, ...]) -> None:
         """Begin a phase. An owner that is down or overloaded counts as failed at once."""
-        if self.quorum.owners:
+        if self.quorum.owners:  # Before the first phase, the quorum is empty.
             self.id = state.new_id()  # so that late answers to the last phase are ignored
         self.stage, self.spare, self.others = stage, [], []
         self.quorum = quorum_of(state, Consistency.QUORUM, owners)

@@ -59,6 +59,8 @@ class RegisterUpdater:
         state = self._state
         wall_ms, actor, is_lock = state.clock.wall_ms(), state.dots.actor, is_lock_row(key)
         if is_lock:
+            # Clocks differ, and a lock that expired early would have two holders. So a lock stores
+            # its ``ttl`` as its value, and each member counts that down on its own clock.
             call = lock_timers.with_ttl_as_value(call)
             held = held and self._with_local_expiry(key, held, ballot, wall_ms)
         inherited = None
@@ -72,7 +74,8 @@ class RegisterUpdater:
 
         # The timestamp of the write, above the last one of this member (``actor``) in the record.
         time = state.hybrid.tick(wall_ms, records.time_of(record, actor) if record else 0)
-        # Versions are the fencing tokens of locks, so they grow even if the clock is far behind.
+        # A lock's holder uses the version to fence off earlier holders, so versions have to grow
+        # even if the clock is far behind.
         version = time if held is None or time > held.version else held.version + 1
         outcome, change = decide(held, call, version, wall_ms)
         # A value of an earlier ballot is proposed again, even unchanged. It may be on a minority
@@ -150,14 +153,19 @@ class RegisterUpdater:
         # A ballot begins with the version of the partition, which changes with its owners.
         has_same_owners = lock.ballot[:8] == ballot[:8]
         is_sole_writer = has_same_owners and len(self._state.ring.owners[partition_of(key)]) == 1
+        # Without a timer for the lock, as after a restart, ``localize`` counts the whole ``ttl``
+        # again. Only a sole writer trusts the stored expiry, which came from its own clock.
         return self.lock_timers.localize(key, lock, now_ms, own=is_sole_writer)
 
     def _without_cleared_value(self, key: bytes, held: Register, call: AtomicRequest) -> Register:
         """A register of an earlier ballot, without its value if the application has since cleared
         the cache to which the key belongs."""
         state = self._state
+        # ``ring.clears`` records each clear. ``emptied`` removes the value if its ballot is from
+        # before one. It also drops the tokens (``applied``), unless this member wrote them and took
+        # part in the clear: another writer may have missed it, and taken requests afterwards.
         left = emptied(state.ring.clears, key, held, state.node_id, state.dots.actor)
-        # ``applied`` is the register's list of tokens, which clearing may have dropped as well.
+        # The call is a retry whose token has just been dropped.
         if held.outcome_of(call.token) and not left.applied:
             raise Uncertain  # the call's first attempt was cleared too, and may have been chosen
         return left

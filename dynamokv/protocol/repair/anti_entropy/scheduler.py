@@ -14,6 +14,9 @@ A comparison of Merkle trees, with the repair of what differs, is an *exchange*.
 
 A pair of peer and partition moves from ``_later`` (waits for its time) to ``_scheduled`` (waits for
 room) to ``sessions`` (in progress).
+
+A partition *moves* when it gets other owners. The move waits until each future owner has *proved*
+its copy, which means that exchanges have shown it to hold all that present owners do.
 """
 
 from __future__ import annotations
@@ -164,6 +167,8 @@ class AntiEntropyScheduler(Mechanism):
     def schedule(self, partition: int) -> None:
         """Compare this partition with all its other owners as soon as the limits allow it."""
         for peer in self.state.ring.other_owners(partition):
+            # True for all owners in this region. For one abroad, both sides must be delegates,
+            # unless this copy is damaged, in doubt, or being proved.
             if self._abroad.is_routine(peer, partition):
                 self._schedule(peer, partition)
 
@@ -172,6 +177,7 @@ class AntiEntropyScheduler(Mechanism):
         state = self.state
         for partition in sorted(state.health.doubt.partitions.keys() & state.trees.by_partition):
             for peer in state.ring.other_owners(partition):
+                # Each partition in doubt lists the owners with which an exchange has succeeded.
                 is_missing = peer not in state.health.doubt.partitions[partition]
                 if is_missing and (peer, partition) not in self.sessions:
                     self._schedule(peer, partition)
@@ -190,6 +196,7 @@ class AntiEntropyScheduler(Mechanism):
         """A member is up again. It may have missed writes, and so may this node: compare soon."""
         soon = self.state.clock.monotonic() + limits.EXCHANGE_AGAIN_SECONDS
         if peer in self.state.ring.abroad:
+            # At that time, ``_run_rounds`` schedules the comparisons that fall to this node.
             self._abroad.returned[peer] = soon
             return []
         trees = self.state.trees
@@ -371,6 +378,7 @@ class AntiEntropyScheduler(Mechanism):
         self._startable = False
         # One exchange for each partition at a time, so that no record is fetched twice.
         busy = {partition for _, partition in self.sessions}
+        # Fewer exchanges run with each peer while background work is throttled.
         window = background_rate.part_of(limits.EXCHANGES_PER_PEER)
         for peer, scheduled in self._scheduled.items():
             # An *unheard* peer has yet to confirm that this member did not start from a stale disk.
@@ -470,7 +478,7 @@ class AntiEntropyScheduler(Mechanism):
         """The records that a session fetched are durable, or the disk refused them."""
         session = self.sessions.get((NodeId(event.peer), event.partition))
         if session is None or session.salt != event.salt:
-            return []
+            return []  # The write's session has ended. Each session has its own ``salt``.
         now = self.state.clock.monotonic()
         return self._after(session, session.on_stored(stored=event.stored, now=now))
 
@@ -505,7 +513,8 @@ class AntiEntropyScheduler(Mechanism):
                 effects = [*effects, LiftQuarantine(mended.lost)]
             self._equal(peer, partition)
         elif not failed and session.skipped == session.unpushed:
-            # A peer with a full disk takes nothing, but it has given all that it holds.
+            # The only keys left unrepaired are those that the peer refused to store, as with a full
+            # disk. So this node has all that the peer holds.
             self.state.health.doubt.on_equal(peer, partition)
         self.state.counters["exchanges_given_up" if failed else "exchanges"] += 1
         self._follow_up(session)
@@ -516,9 +525,9 @@ class AntiEntropyScheduler(Mechanism):
         """Schedule the exchanges that are due because of how this one has ended."""
         peer, partition, failed = session.peer, session.partition, session.failed
         now = self.state.clock.monotonic()
-        # An owner without a tree starts an exchange when it has one. But in a move that proves
-        # nothing of this node's copy, and for a damaged partition this node would refuse it. So
-        # here it has to try again itself.
+        # A peer that has ``refused`` has no tree yet, and starts an exchange when it has one.
+        # Usually this node can wait for that. But in a move only its own exchange proves its copy,
+        # and with a damaged partition it would refuse the peer's. Then it has to ask again itself.
         moves = self.state.ring.is_moving(partition)
         must_ask_itself = session.damage or moves
         is_abroad = peer in self.state.ring.abroad

@@ -119,9 +119,11 @@ class Leftovers:
             if left <= 0 or state.reader.is_changing(*row_keys.partition_range(partition)):
                 break
             try:
+                # Before a drop, one key is enough to tell whether there is anything to delete.
                 page = self._page(partition, left if partition in self._dropped else 1)
             except StorageError:
-                # Try again after the others. Its quarantine is lifted (``own_rows.py``).
+                # Try again after the others. The store refuses reads of a damaged range, but
+                # ``own_rows.py`` ends that for partitions that this node does not hold.
                 state.counters["damaged_reads"] += 1
                 self.partitions[partition] = self.partitions.pop(partition)
                 left -= limits.TREE_BEGIN_ROWS
@@ -145,11 +147,12 @@ class Leftovers:
                 # its next write would claim to have seen them, and erase them on the other owners.
                 if partition in self._left:
                     state.dots.take_new_actor(regained=True)
+                # The copy begins: the partition takes writes, and has an empty Merkle tree.
                 state.ring.copying[partition] = began[partition]
                 state.health.on_prepared(partition)
                 state.trees.begin_empty(partition)
             elif partition not in self._left:
-                continue
+                continue  # This node has neither copied nor left it, so it needs no copy row.
             else:
                 state.ring.copying.pop(partition, None)
             self._left.add(partition)
@@ -166,8 +169,9 @@ class Leftovers:
             state.load.background_rate.spend(now, 0, len(page))
             return [Write(state.reader.stage((key, None) for key in page))]
         if partition in state.horizons.doubtful:
-            # A drop is in no batch, so it has to wait until the store has deleted the horizon. Any
-            # write, even an empty one, makes the node try that deletion again.
+            # The forgotten horizon is still on the disk. A drop is not ordered with writes, so a
+            # crash could leave the horizon without the rows. Wait until it is deleted: any write,
+            # even an empty one, makes the node try that deletion again.
             return [Write(NO_ROWS)]
         self._dropped.add(partition)
         state.load.background_rate.spend(now, 0, DROP_ROWS)

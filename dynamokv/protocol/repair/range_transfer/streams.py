@@ -253,6 +253,7 @@ class StreamReceiver(Mechanism):
             # Wait for an owner's offer, and then for that of the importer, which is preferred.
             if self._offers.awaits(importer if sources else owners, now):
                 break
+            # The owners with which this copy has already been found equal, if any.
             equal = self._copies.moving[partition].equal
             if equal or not sources or partition in state.trees.unreadable:
                 # The copy already equals that of an owner, or cannot be streamed.
@@ -286,6 +287,7 @@ class StreamReceiver(Mechanism):
 
     def _ask(self, stream: PartitionStream, source: NodeId, now: float) -> list[Effect]:
         state, rate = self.state, self.state.load.background_rate
+        # Background tasks share a rate limit that protects requests, and take turns under it.
         if not rate.turn(now, "streams"):
             self._fetch_at = now + rate.pause(now)
             return []
@@ -315,6 +317,7 @@ class StreamReceiver(Mechanism):
         if message is NoAnswer.TIMEOUT:
             self._window.adapt(source, now - call.began, now)
         self._window.leave(stream.partition)
+        # ``following`` is the key at which the next block starts. A valid block advances it.
         if type(message) is BlockFetched and asked.start < message.following <= stream.end:
             self.state.load.background_rate.spend(now, len(message.data))
             block = Block(asked.start, message.following, message.data)
@@ -438,5 +441,6 @@ class StreamReceiver(Mechanism):
 
 def _ranges(pieces: Sequence[_Piece]) -> list[Range]:
     """For each stream of these pieces, which are in key order, the rest of its partition."""
+    # In reverse order, so that the first block of each stream is the one that stays in the dict.
     starts = {piece.stream.end: piece.block.start for piece in reversed(pieces)}
     return sorted((start, end) for end, start in starts.items())

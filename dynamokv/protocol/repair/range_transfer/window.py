@@ -47,8 +47,9 @@ class StreamWindow:
 
     @property
     def is_open(self) -> bool:
-        """Whether some source may be asked."""
-        has_far = bool(self._state.round_trips.distances)
+        """Whether the one slot for near sources is free, or the window for far ones has room.
+        While neither is, the receiver asks nobody. ``has_room`` decides for a given source."""
+        has_far = bool(self._state.round_trips.distances)  # It lists only far members.
         return not self._near or (has_far and len(self._far) + 1 <= self.size)
 
     def has_room(self, source: NodeId, *, is_importer: bool = False) -> bool:
@@ -75,9 +76,11 @@ class StreamWindow:
         state = self._state
         if not self._is_far(source):
             return
-        # With a limit of two round trips, client requests on the link wait about one behind blocks.
-        # A source's only block may take longer, because an idle connection repeats slow start.
-        # Otherwise a window of one block that rotates over the sources would never grow.
+        # An answer takes one round trip, plus its time in the link's queue. Allowing two round
+        # trips keeps that queue, in which client requests wait too, about one round trip long. If
+        # no other block is under way from this source, allow more, because an idle connection
+        # repeats TCP's slow start. Otherwise a window of one block that rotates over the sources
+        # would never grow.
         round_trips = 2 if source in self._far.values() else SLOW_START_ROUND_TRIPS
         is_in_time = seconds < round_trips * state.round_trip(source)
         # Blocks count against the rate limit of background work only when they arrive. So the

@@ -13,6 +13,14 @@ A horizon also shortens long version vectors (*contexts*): one *floor* replaces 
 
 ``RoundDriver`` sends the steps of a *plain* round. ``BusyRoundDriver`` is for partitions that are
 written all the time: the owners note which keys change, and compare only their older versions.
+
+A member answers the first three steps only when its earlier writes have reached the store. To wait
+for that, it queues a ``Write``, which may be empty. The second argument says what follows it: the
+answer is sent, or a ``WriteBarrier`` event brings the message back to ``on_write_barrier``. The
+answer, ``Agreed``, lists the partitions for which the round may go on. The driver performs each
+step too, as its own ``peer``.
+
+An *epoch* is a version of the ring's topology. At ``ring.members_epoch``, the members last changed.
 """
 
 from __future__ import annotations
@@ -46,8 +54,8 @@ class TombstoneCollector(Mechanism):
 
     Attributes:
         sweeper: deletes dead rows.
-        gossip: exchanges horizons.
-        resync: brings partitions up to date whose horizon is behind.
+        gossip: exchanges ``Horizons`` with peers, so that an owner learns of a round it has missed.
+        resync: removes the deleted values that this member still holds after such a missed round.
     """
 
     def __init__(self, state: NodeState, reads: PendingReads) -> None:
@@ -62,8 +70,10 @@ class TombstoneCollector(Mechanism):
         self._calls = RpcCaller(state.calls, self._on_outcome)
         self._driver: RoundDriver | None = None
         self._moving: set[int] = set()
-        self._round_at = self._show_at = 0.0
+        self._round_at = self._gossip_at = 0.0
         self.handlers = {Agreed: self.on_agreed, Horizons: self.gossip.on_horizons}
+        # The node passes ``gated`` messages on only if their sender agrees with it on the owners.
+        # It calls their handler with (state, peer, message), and the state is not needed here.
         self.gated = dict.fromkeys((Round, BusyRound), lambda _, *it: self.serve_round(*it))
         self.events = {
             e.HorizonsGone: state.horizons.on_gone,
@@ -74,7 +84,7 @@ class TombstoneCollector(Mechanism):
     @property
     def due(self) -> float:
         """When ``tick`` has something to do, in the clock's monotonic seconds."""
-        due = min(self._round_at, self._show_at, self.sweeper.due, self.resync.due)
+        due = min(self._round_at, self._gossip_at, self.sweeper.due, self.resync.due)
         due = min(due, self._barrier.due)
         return due if self._driver is None else min(due, self._driver.due)
 
@@ -90,8 +100,8 @@ class TombstoneCollector(Mechanism):
             self._round_at = now + min(limits.COLLECT_SECONDS, grace)
             self._notes.expire(now)
             effects += self._begin(now)
-        if now >= self._show_at:
-            self._show_at = now + min(limits.COLLECT_SECONDS, SHOW_GRACES * grace)
+        if now >= self._gossip_at:
+            self._gossip_at = now + min(limits.COLLECT_SECONDS, SHOW_GRACES * grace)
             effects += self.gossip.show_to_random_member()
         effects += self._release(now)
         return effects + self.sweeper.step(now) + self.resync.step(now)
@@ -103,8 +113,9 @@ class TombstoneCollector(Mechanism):
         """End the round if one of its partitions has changed. Every member removes the fences of
         those on the same change, so no message is needed."""
         driver = self._driver
-        # A change of the members ends it too, because each member has to agree.
         ring = self.state.ring
+        # ``driver.left`` has the partitions that are still in the round. The round also ends if the
+        # members have changed since it began, because each member has to agree.
         if driver is not None and (driver.left & changed or driver.epoch < ring.members_epoch):
             self._driver = None
             self._calls.cancel_all()
@@ -131,7 +142,9 @@ class TombstoneCollector(Mechanism):
         if self._driver is not None or topology is None:
             return []
         grace_ms = round(state.settings.tombstone_grace * 1000)
-        # The id makes the time unique, even if the clock stands still.
+        # The proposed horizon is the grace period ago. ``time_at`` turns milliseconds into a hybrid
+        # logical time, whose low bits are a counter. A new id fills these bits, because a fence is
+        # known by its time and driver: two rounds must differ even if the clock stands still.
         time = time_at(max(0, state.clock.wall_ms() - grace_ms)) + state.new_id() % time_at(1)
         needed = {*self._collectable(time), *self._with_long_contexts(time)}
         partitions = sorted(needed)[: limits.ROUND_PARTITIONS_MAX]
@@ -177,6 +190,7 @@ class TombstoneCollector(Mechanism):
     def _with_long_contexts(self, time: int) -> list[int]:
         """Partitions that this member drives, in which this horizon would shorten a context."""
         state, ring = self.state, self.state.ring
+        # ``horizons.wanted`` has, by partition, the time that a horizon must pass to be of use.
         wanted = [p for p, above in state.horizons.wanted.items() if above < time]
         return [p for p in wanted if ring.owners[p][0] == state.node_id and not ring.is_moving(p)]
 
@@ -220,10 +234,14 @@ class TombstoneCollector(Mechanism):
             case RoundStep.CONFIRM:
                 for partition in mine:
                     state.horizons.fence(partition, message.time, peer)
-                # An empty write waits for all queued ones. Then ``_confirm`` compares the roots.
+                # Writes from before the fence may still be queued, and change the roots. So
+                # ``_confirm`` compares after them. It gets ``drawn``, the serial number of the
+                # latest fence, to detect a fence that has expired and was set again meanwhile.
                 return [e.Write(e.NO_ROWS, e.WriteBarrier(peer, message, state.horizons.drawn))]
             case RoundStep.HOLD:
-                # No step of a round: a peer's ``Resync`` asks whether these horizons still stand.
+                # This question belongs to no round. A peer that has missed a round is about to
+                # delete old versions that this member lacks. It asks whether this member still has
+                # the horizon, since a member drops that when it loses data.
                 held = [p for p in mine if state.horizons.adopted.get(p, 0) >= message.time]
                 return [Send(peer, Agreed(message.id, held))]
             case RoundStep.ABANDON:
@@ -233,6 +251,7 @@ class TombstoneCollector(Mechanism):
             case RoundStep.ADOPT:
                 return self._adopt(peer, message, mine)
             case RoundStep.COLLECT:
+                # Record that all owners have this horizon, and start the sweeper.
                 return self.gossip.collect(dict.fromkeys(mine, message.time))
         state.counters["unexpected_messages"] += 1
         return []
@@ -241,12 +260,15 @@ class TombstoneCollector(Mechanism):
         """Promise durably to create no write below the round's time. Agree to the partitions
         without undelivered hints; in a plain round, only if they also equal the driver's."""
         state = self.state
+        # ``observe`` advances the clock to that time, unless it is too far in the future.
         if not state.hybrid.observe(message.time, state.clock.wall_ms()):
-            # The clocks of this member and of the driver differ too much.
+            # Agree to no partition, which ends the round. ``agreed`` wraps the answer as a
+            # ``Send``, or as a ``WriteBarrier`` if this member is the driver itself.
             state.counters["rounds_refused"] += 1
             return [e.Write(e.NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
         is_busy, asked = type(message) is BusyRound, message.partitions
         same = asked if is_busy else self._same(peer, message, asked)
+        # A hint may hold an acknowledged write that no owner has, and a horizon would refuse.
         free = [p for p in same if not self.state.hints.holds(p)]
         rows = state.horizons.promise(message.time)
         done = agreed(state, peer, Agreed(message.id, free))
@@ -268,7 +290,11 @@ class TombstoneCollector(Mechanism):
         return [e.Write(staged, e.WriteBarrier(peer, message), synced=bool(rows))]
 
     def _adopted(self, peer: bytes, message: Round | BusyRound) -> list[Effect]:
-        """The horizons are durable. Answer when the earlier reads have ended."""
+        """Answer ``ADOPT``, whose horizons are durable, once this member's earlier reads end.
+
+        Such a read may have got a deleted value from one owner. If another dropped the tombstone
+        before it answered, the read would return that value. ``_barrier`` holds the answer back.
+        """
         state, now = self.state, self.state.clock.monotonic()
         adopted, time = state.horizons.adopted, message.time
         done = [
@@ -290,18 +316,22 @@ class TombstoneCollector(Mechanism):
     def on_write_barrier(self, passed: e.WriteBarrier) -> list[Effect]:
         """Continue with a message that has waited until all earlier writes were applied."""
         peer, message, drawn = passed
-        if type(message) is Agreed:  # the driver's answer to itself
+        if type(message) is Agreed:
+            # This member is the driver, and this is its own answer to ``SETTLE``.
             return self.on_agreed(peer, message)
         if type(message) is Horizons:
+            # Outside any round, a peer has shown newer horizons. Adopt them where roots are equal.
             return self.gossip.on_write_barrier(peer, message, drawn)
         assert isinstance(message, Round | BusyRound)
         if not all(self.state.ring.agrees(p, message.epoch) for p in message.partitions):
-            return []
-        if message.step == RoundStep.SETTLE:  # of a busy round
+            return []  # The owners have changed during the wait, which ends the round.
+        if message.step == RoundStep.SETTLE:
+            # A busy round's promise is durable. Note the keys that change from here on, and agree.
             self._notes.begin(message.partitions)
             return [Send(peer, Agreed(message.id, message.partitions))]
         if message.step == RoundStep.ADOPT:
             return self._adopted(peer, message)
+        # The step is ``CONFIRM``, and the roots include all writes from before the fence.
         return self._confirm(peer, message, drawn)
 
     def _confirm(self, peer: bytes, message: Round | BusyRound, drawn: int) -> list[Effect]:
@@ -310,6 +340,7 @@ class TombstoneCollector(Mechanism):
         horizons, time = self.state.horizons, message.time
         fenced = [p for p in message.partitions if horizons.is_fenced(p, time, peer, drawn)]
         if peer == self.state.node_id:
+            # The driver confirms first. ``on_fenced`` then sends its roots to the other owners.
             return self._after(self._driver.on_fenced(message, fenced)) if self._driver else []
         same = self._same(peer, message, fenced)
         for partition in set(fenced) - set(same):

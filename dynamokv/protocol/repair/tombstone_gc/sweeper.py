@@ -66,6 +66,7 @@ class TombstoneSweeper:
         if now < self.due:
             return []
         background_rate = self.state.load.background_rate
+        # Background tasks share a rate limit that protects requests, and take turns under it.
         if not background_rate.turn(now, "sweeping"):
             self.due = now + background_rate.pause(now)
             return []
@@ -86,7 +87,8 @@ class TombstoneSweeper:
         span again, due at once, so that a later sweep retries."""
         partition = partition_of(refused.first)
         if (index := self.state.trees.expiry_index(partition)) is not None:
-            index.cover(KeySpan(0, *refused))
+            # ``cover`` adds a span. The 0 is the horizon from which it may have dead rows: any.
+            index.cover(KeySpan(at=0, first=refused.first, end=refused.end))
         # Otherwise this sweep would scan the new span at once, again and again.
         self.forget(frozenset([partition]))
         return []
@@ -104,6 +106,7 @@ class TombstoneSweeper:
         keys = self._sweeps[partition]
         if keys is None and (span := index.to_scan(horizon)):
             page = list(islice(self.state.reader.scan_visible(*span.within(partition)), count))
+            # Tell the index where the scan continues; ``None`` if it has finished the span.
             index.scanned(page[-1][0] + b"\0" if len(page) == count else None)
             if dead := self._dead_in_page(index, page, horizon):
                 effects.append(self._delete(dead, SweepRefused(dead[0], dead[-1] + b"\0")))
