@@ -7,7 +7,6 @@ import pytest
 
 from dynamokv.causality import vector_clock
 from dynamokv.protocol.coordinator import new_versions
-from dynamokv.protocol.extensions.paxos import operation
 from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.plan import Plan
 from tests.simulation.campaign.run import replay
@@ -24,7 +23,7 @@ def test_no_checker_notices_floors(monkeypatch):
     monkeypatch.setattr(new_versions, "raise_floor", raise_floor)
     monkeypatch.setattr(new_versions, "min", lambda _, floored, key: floored, raising=False)
     monkeypatch.setattr(records, "SHORT_ENTRIES", 1)
-    for module in (new_versions, operation):
+    for module in (new_versions, records):
         monkeypatch.setattr(module, "SHORT", (1).to_bytes(2))
     families = (("clean restart", 0.5), ("broken links", 0.5), ("kill", 0.5))
     users = {"lock_users": 1, "watchers": 2, "set_users": 2, "workers": 1, "lease_readers": 1}

@@ -82,12 +82,19 @@ class Taps:
         if self._targets.get(method) is target:
             return
         if method in self._targets:
-            delattr(self._targets.pop(method), method)
+            self._release(method)
         if target is not None:
             setattr(target, method, partial(tap, getattr(target, method)))
             self._targets[method] = target
 
     def remove(self) -> None:
-        while self._targets:
-            method, target = self._targets.popitem()
+        for method in [*self._targets]:
+            self._release(method)
+
+    def _release(self, method: str) -> None:
+        target = self._targets.pop(method)
+        if hasattr(type(target), method):
             delattr(target, method)
+        else:
+            # The method was an attribute of the object itself, so the tap has replaced it.
+            setattr(target, method, getattr(target, method).args[0])
