@@ -90,6 +90,7 @@ class ForwardOp(PendingOperation[ProcessState]):
     request: m.CallRequest
     deadline: float
     stage, version, starts = ASK, 0, 0
+    # It is *light*: its steps give background jobs no work, so the node need not review them.
     is_light, has_lost_attempt = True, False
 
     def __init__(
@@ -145,6 +146,7 @@ class ForwardOp(PendingOperation[ProcessState]):
                 # The earlier puts are at several coordinators, or not sent yet. Wait for them.
                 requests.rerouted_until = max(requests.rerouted_until, self.deadline)
                 return self._hold(now + MILLISECOND)
+        # The epoch counts all changes of the topology. The version is its last change of owners.
         self.stage, self.epoch, self.version = ASK, state.ring.epoch, state.ring.version
         self.starts += 1
         state.load.retries.earn()  # Each request adds to the budget for retries.

@@ -103,8 +103,9 @@ class GetOp(QuorumOperation):
         if self.stage is REPAIR:
             self.done = True  # The client has its reply. Leave the repair to the next read.
             return []
-        if self.epoch:
+        if self.epoch:  # It has started before.
             self.id = state.new_id()  # Answers to the earlier attempt must not count.
+        # The epoch counts all changes of the topology. The version is its last change of owners.
         self.epoch, self.version = state.ring.epoch, state.ring.version
         keys, owners = state.ring.locate_all(self.request.names)
         owner_sets = state.ring.owner_sets(keys) if owners is None else (owners,)
@@ -136,6 +137,7 @@ class GetOp(QuorumOperation):
         # Near owners that have lately answered soonest come first. Equal ones take turns.
         self.spare = spare = state.read_order(peers, state.requests.read_turn, now)
         quorum.prefer(spare)
+        # How many of the spare owners have to be asked, given that no answer is awaited yet.
         missing, late = quorum.missing((), spare), now - load.hedging.delay
         if slow or missing > 1 or (missing and load.credit.is_behind(spare[0], late, now)):
             # Owners whose answers to other requests are overdue come last, after the slow ones.

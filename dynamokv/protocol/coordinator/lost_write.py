@@ -42,7 +42,8 @@ _NOT_YET: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedC
 
 def is_lost_put(request: Any, answer: m.Failed) -> bool:
     """Whether this failure says that the put's coordinator shut down cleanly before it answered.
-    Such a put is looked up too. After a crash it is not, since the coordinator may stay away."""
+    Such a put is looked up too. One whose coordinator has crashed is not: a look-up needs that
+    owner's answer, and it may stay away."""
     return answer.detail == STOPPED and type(request) is m.PutRequest
 
 
@@ -170,7 +171,8 @@ class LostPutLookup:
         own = [it for it in own if not covers(self._earlier, it.dot)]
         if own and len(versions) == 1:
             return token_of(record, seal)
-        # The context of the record would cover siblings which the caller has not seen.
+        # The context of the record would cover siblings which the caller has not seen. So
+        # return the put's own context. A put without one then counts as not found.
         return token if any(self._is_recent(it.dot.time) for it in own) else b""
 
     def _may_be_applied(self, at: int, record: bytes) -> bool:

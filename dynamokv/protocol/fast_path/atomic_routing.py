@@ -33,7 +33,8 @@ _ONE_ROUND_TRIP: Final = int(Feature.ONE_ROUND_TRIP)
 
 _OWN, _FORWARDED, _SUBMITTED = range(3)
 """The source of a request: this process's application, or a peer that has forwarded or submitted
-it. Only the first kind is sent on, so that no request travels in circles."""
+it. Only the first kind is sent on, so that no request travels in circles. The one exception is
+``submit_for``, by which a near owner takes a distant peer's write for its own."""
 
 
 class AtomicRouting:
@@ -101,6 +102,7 @@ class AtomicRouting:
         if not general.is_new((peer, request.id, request.version)):
             return []  # a duplicate
         source = _FORWARDED if request is message else _SUBMITTED
+        # ``general.start`` is ``general.begin`` without the checks that were just made.
         return self.start(origin, request, source) or general.start(origin, request)
 
     def submit_for(

@@ -123,7 +123,8 @@ class SubmittedWrite(ForwardOp):
     Until the proposal or an owner's answer to it arrives, it is a forwarded request like any other:
     ``asked`` has the owner whose reply is awaited, and ``untried`` those to try next. Afterwards, a
     failure goes back to the caller as ``REPEAT``, which makes it retry. That is safe, because a key
-    remembers the unique ids (*tokens*) of its recent writes, and applies none twice.
+    remembers the unique ids (*tokens*) of its recent writes, and applies none twice. If it may
+    have forgotten the token, the retry fails as uncertain.
 
     Attributes:
         yes, no: the owners that have stored the proposal, and those that will not.

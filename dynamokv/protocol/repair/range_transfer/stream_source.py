@@ -33,7 +33,7 @@ from dynamokv.wire.messages import RefusedReason, blocks
 from dynamokv.wire.stored.keys import partition_range
 
 PAUSE_SECONDS: Final = 1.0
-"""Time after a block in which more are expected."""
+"""For this long after a block, more are expected, so the deletion of old partitions waits."""
 
 
 class StreamSource(Mechanism):

@@ -46,7 +46,7 @@ from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.rounds import Agreed, BusyRound, Horizons, Round, RoundStep
 
 SHOW_GRACES = 10
-"""Horizons are sent at most once in this many times the setting ``tombstone_grace``."""
+"""The longest interval between two gossips of horizons, in multiples of ``tombstone_grace``."""
 
 
 class TombstoneCollector(Mechanism):
@@ -125,8 +125,8 @@ class TombstoneCollector(Mechanism):
             self.resync.on_topology_changed()
         state, moved = self.state, self._moving
         self._moving = set(filter(ring.is_moving, changed | moved)) if ring.owners else set()
-        # A partition with rows gets a round after each move. Its new owners need a horizon to raise
-        # floors, and a deploy may replace all owners before they can pass theirs on.
+        # A partition with rows gets a round after each move. Long vector clocks are pruned only
+        # below a horizon, and its new owners may have inherited none.
         for partition in filter(state.trees.rows, moved - self._moving):
             state.horizons.wanted.setdefault(partition, time_at(state.clock.wall_ms()))
 

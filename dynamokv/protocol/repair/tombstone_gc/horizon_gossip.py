@@ -9,8 +9,8 @@ catch up. A *statement*, the message ``Horizons``, has the sender's Merkle roots
 A member whose horizon is behind adopts the peer's if both hold the same records. Otherwise it may
 hold deleted values, which ``Resync`` removes first.
 
-A statement describes its sender at the time of sending. It remains valid if the sender has lost
-data since.
+A statement describes its sender at the time of sending. So it stays true even if the sender has
+lost data since.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class HorizonGossip:
         if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
-        horizons.heard.add(peer)
+        horizons.heard.add(peer)  # A move copies only from owners whose watermark is known.
         rows = self._watermark(message.watermark, max(message.horizons, default=0))
         effects: list[Effect] = []
         same = self._same(peer, message)
