@@ -1,7 +1,9 @@
 """The rows in which a directory remembers addresses open in every later release."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
+from dynamokv.errors import StorageError
 from dynamokv.protocol.membership.joining.remembered import words_in
 from dynamokv.wire.stored import keys
 from tests.documents import ROOT
@@ -17,3 +19,8 @@ def test_golden_rows():
         keys.LAST_ADDRESS_ROW: ["d:1"],
         keys.HANDED_OVER_ROW: ["1"],
     }
+
+
+def test_a_damaged_row_proves_no_hand_over():
+    state = Mock(**{"reader.newest.side_effect": StorageError("damaged")})
+    assert words_in(state, keys.HANDED_OVER_ROW) == []
