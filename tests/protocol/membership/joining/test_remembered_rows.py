@@ -22,5 +22,5 @@ def test_golden_rows():
 
 
 def test_a_damaged_row_proves_no_hand_over():
-    state = Mock(**{"reader.newest.side_effect": StorageError("damaged")})
-    assert words_in(state, keys.HANDED_OVER_ROW) == []
+    reader = Mock(newest=Mock(side_effect=StorageError("damaged")))
+    assert words_in(reader, keys.HANDED_OVER_ROW) == []
