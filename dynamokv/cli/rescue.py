@@ -79,6 +79,8 @@ def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeC
         # An atomic key can only be read in a later ballot than that of its last write.
         epoch = old.epoch + 1
         record = replace(record, epoch=epoch, versions=(epoch,) * old.partitions)
+        # A cleared cache may not have been swept yet.
+        record = replace(record, clears=old.clears)
         batch: list[Row] = [(row_keys.TOPOLOGY_ROW, codec.encode(encode(record)))]
         # The stored Merkle trees describe an empty store.
         batch += [(key, None) for key, _ in copy.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)]

@@ -10,6 +10,7 @@ from dynamokv import backup
 from dynamokv.api.large import clearing
 from dynamokv.cli import rescue
 from dynamokv.cli.commands import main
+from dynamokv.protocol.extensions.clearing.sweep import ClearSweep
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until
 
@@ -45,6 +46,7 @@ def test_the_writes_that_only_a_dropped_region_had_are_restored(tmp_path, monkey
 
 def test_all_kinds_of_keys_are_saved_except_deleted_and_cleared_ones(tmp_path, monkeypatch):
     monkeypatch.setattr(clearing, "SMALL_KEYS", 0)
+    monkeypatch.setattr(ClearSweep, "tick", lambda self, now: setattr(self, "due", now + 1) or [])
     command, misses = ["rescue", str(tmp_path / "old"), str(tmp_path / "saved")], count()
 
     def cache_in(kv):
