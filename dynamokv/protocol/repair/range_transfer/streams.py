@@ -158,6 +158,8 @@ class StreamReceiver(Mechanism):
         moving, streams = self._copies.moving, self.by_partition
         for partition in [p for p in streams if p in changed or p not in moving]:
             self._forget(streams.pop(partition))
+            # Its request may have filled the window, and no outcome will start the next stream.
+            self.due = self.state.clock.monotonic()
         new = [p for p in changed if p in moving and not moving[p].joint]
         if new and self.state.reader.can_stream:
             in_order = {p: streams.get(p) or PartitionStream(p) for p in sorted([*streams, *new])}

@@ -254,6 +254,21 @@ def test_an_aborted_move_leaves_no_row_and_no_file(at):
 
 
 @pytest.mark.slow
+def test_the_next_stream_begins_if_the_moves_that_fill_the_window_are_aborted():
+    ring = Streaming()
+    ring.on(FetchBlock, lost)
+    streams = ring.join().core.streams
+    ring.cluster.run_until(lambda: streams._calls.open and not streams._window.is_open)
+    asked = ring.seen["new", FetchBlock]
+    without = ring.new.state.ring.topology.aborted([it.partition for it in streams._calls.open])
+    ring.rules.append(lambda process, effect: [] if type(effect) is e.Send else None)
+    ring.new.feed(e.Received(ring.owners[0].state.node_id, m.Announce(encode(without))))
+    ring.cluster.run(0.2)
+    assert streams.by_partition
+    assert ring.seen["new", FetchBlock] > asked
+
+
+@pytest.mark.slow
 def test_a_move_that_is_aborted_and_begun_again_leaves_the_other_streams_running():
     ring = Streaming(stream_block_bytes=10**4)
     ring.join()
