@@ -167,9 +167,9 @@ class MemberObserver(CallObserver):
             if now < heard + 2 * GREETING_SECONDS:
                 send(wire.SampleReads(round(LOOK_SECONDS * 1000)))
 
-    def _on_submit(self, submit: Callable[..., Any], request: Any, waiter: Any) -> Any:
+    def _on_submit(self, submit: Callable[..., Any], request: Any, waiter: Any, **how: Any) -> Any:
         self._count(request)
-        return submit(request, waiter)
+        return submit(request, waiter, **how)
 
     def _on_receive(self, receive: Callable[..., Any], peer: bytes, message: Any) -> Any:
         if names_of(message) and not self._runtime.state.ring.is_member(peer):
