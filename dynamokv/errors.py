@@ -27,6 +27,13 @@ def one_line(text: str) -> str:
     return "".join(it if it.isprintable() else repr(it)[1:-1] for it in text)
 
 
+def key_phrase(key: str | bytes, bucket: str | bytes) -> str:
+    """How a message names a key: "the key 'ada' in the bucket 'carts'"."""
+    return (
+        "the key" + (f" {key!r}" if key else "") + (f" in the bucket {bucket!r}" if bucket else "")
+    )
+
+
 class DynamoKVError(Exception):
     """Base class of all exceptions that dynamokv raises."""
 
@@ -177,15 +184,24 @@ class SiblingsError(DynamoKVError):
     Attributes:
         values: all concurrent values, newest first.
         context: the token that makes ``put`` replace these values.
+        key: the key, as ``keys()`` lists it.
+        bucket: its bucket's name.
     """
 
-    def __init__(self, values: Sequence[Any], context: bytes) -> None:
+    def __init__(
+        self, values: Sequence[Any], context: bytes, key: str | bytes = "", bucket: str | bytes = ""
+    ) -> None:
         super().__init__(tuple(values), context)
+        self.key = key
+        self.bucket = bucket
         self.values = list(values)
         self.context = context
 
     def __str__(self) -> str:
-        return f"the key has {len(self.values)} siblings: merge .values, and put() with .context"
+        return (
+            f"{key_phrase(self.key, self.bucket)} has {len(self.values)} siblings: merge .values, "
+            "and put() with .context"
+        )
 
 
 class StorageError(DynamoKVError):

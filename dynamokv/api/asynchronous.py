@@ -95,9 +95,9 @@ class AsyncStore(BaseStore, Generic[V]):
             await self._open()
         record = calls.read_here(session, scope, key, consistency, timeout)
         if record is not None:
-            return calls.value_of(scope, record, default, calls.NO_SEAL)
+            return calls.value_of(scope, record, default, calls.NO_SEAL, key)
         request = calls.get_request(scope, key, consistency, timeout)
-        return calls.value_in(scope, await session.request(request), default)
+        return calls.value_in(scope, await session.request(request), default, key)
 
     async def read(
         self,
@@ -245,7 +245,7 @@ class AsyncStore(BaseStore, Generic[V]):
         finally:
             if scope.copies:
                 scope.note_writes(request.names)
-        return receipt_in(reply, scope.clock.monotonic() - started)
+        return receipt_in(reply, scope.clock.monotonic() - started, request)
 
     async def delete(
         self,
@@ -712,9 +712,9 @@ class AsyncCopiedBucket(AsyncBucket):
         else:
             state = copies.find(scope.name(key), self._max_stale)
         if state is not None:
-            return state.value(scope, default)
+            return state.value(scope, default, key)
         found = await super()._run(copies.after_miss(session, scope, key, self._max_stale, timeout))
-        return found.value(scope, default)
+        return found.value(scope, default, key)
 
     async def _run(self, call: Call[T]) -> T:
         return await super()._run(copied.noting_reads(self._session, self._scope, call))

@@ -103,7 +103,7 @@ def _collect_copies(
             missed.append(key)
             continue
         try:
-            result[key] = calls.value_of(scope, copy[SEAL_BYTES:], default, copy[:SEAL_BYTES])
+            result[key] = calls.value_of(scope, copy[SEAL_BYTES:], default, copy[:SEAL_BYTES], key)
         except Exception as error:  # a resolver of the application may raise anything
             raise_interrupt(error)
             result.errors[key] = error
@@ -134,7 +134,7 @@ def _collect(
     seals = reply.seals or [calls.NO_SEAL] * count
     for key, record, seal in zip(keys, reply.records, seals, strict=False):
         try:
-            result[key] = calls.value_of(scope, record, default, seal)
+            result[key] = calls.value_of(scope, record, default, seal, key)
         except Exception as error:  # a resolver of the application may raise anything
             raise_interrupt(error)
             result.errors[key] = error
@@ -230,7 +230,7 @@ def _batch_write(
                     assert type(reply) is m.Failed
                     result.errors[keys[at]] = error_of(reply)
                 elif reply.errors and reply.errors[position]:
-                    result.errors[keys[at]] = put_error(reply.errors[position])
+                    result.errors[keys[at]] = put_error(reply.errors[position], written[at])
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)
     fail_unsent(names, result)

@@ -99,7 +99,7 @@ class BlockingStore(BaseStore, Generic[V]):
         scope = self._scope
         record = calls.read_here(self._session, scope, key, consistency, timeout)
         if record is not None:
-            return calls.value_of(scope, record, default, calls.NO_SEAL)
+            return calls.value_of(scope, record, default, calls.NO_SEAL, key)
         return self._run(calls.get(scope, key, default, consistency, timeout))
 
     def read(
@@ -709,7 +709,7 @@ class CopiedBucket(Bucket):
             state = copies.find(scope.name(key), self._max_stale)
         if state is None:
             state = super()._run(copies.after_miss(session, scope, key, self._max_stale, timeout))
-        return state.value(scope, default)
+        return state.value(scope, default, key)
 
     def __contains__(self, key: Key) -> bool:
         scope = self._scope

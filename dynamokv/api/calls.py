@@ -11,22 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Mapping
 from datetime import timedelta
+from functools import partial
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
 from dynamokv import errors, limits
 from dynamokv.api.generics import V
 from dynamokv.api.receipts import Entry, Receipt
-from dynamokv.api.replies import error_of, hex_of, receipt_in
-from dynamokv.api.resolvers import (
-    Resolver,
-    ResolverName,
-    keep_all,
-    latest,
-    merge,
-    resolver_of,
-    union,
-)
+from dynamokv.api.replies import error_of, hex_of, key_and_bucket, receipt_in
+from dynamokv.api.resolvers import Resolver, ResolverName, keep_all, latest, resolve, resolver_of
 from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value, evictable_value
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.ports import Clock, Serializer
@@ -36,6 +29,7 @@ from dynamokv.types import Level as Level
 from dynamokv.util import forks
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
+from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
@@ -163,18 +157,18 @@ class Scope(NamedTuple):
             return self.budget_ms
         return milliseconds("timeout", timeout)
 
-    def show(self, values: list[Any], context: bytes) -> Any:
-        """The result of the bucket's resolver for these siblings."""
-        if len(values) > 1 and self.resolver is keep_all:
-            raise errors.SiblingsError(values, context)
+    def show(self, name: bytes, values: list[Any], context: bytes) -> Any:
+        """The result of the bucket's resolver for the siblings of the key with this name."""
         if len(values) == 1:
             return values[0]
-        typed = self.serializer
-        if type(typed) is TypedSerializer and self.resolver in (union, merge):
-            # These know no classes. In the plain form, they merge an object field by field.
-            plain = self.resolver([typed.value_type.to_plain(value) for value in values])
-            return typed.value_type.from_plain(plain)
-        return self.resolver(values)
+        if self.resolver is keep_all:
+            raise errors.SiblingsError(values, context, *key_and_bucket(name))
+        try:
+            return resolve(self.resolver, values, self.serializer)
+        except Exception as error:  # a resolver of the application may raise anything
+            raise_interrupt(error)
+            _note_key(error, name)
+            raise
 
     def note_writes(self, names: list[bytes]) -> None:
         """Tell the local copies that a write of these keys has ended, with whatever outcome."""
@@ -253,7 +247,7 @@ def get(
     scope: Scope, key: Key, default: Any, consistency: Level | None, timeout: Duration | None
 ) -> Call[Any]:
     """The value, siblings resolved, if ``read_here`` has not found it."""
-    return value_in(scope, (yield get_request(scope, key, consistency, timeout)), default)
+    return value_in(scope, (yield get_request(scope, key, consistency, timeout)), default, key)
 
 
 def get_request(
@@ -297,11 +291,13 @@ def means_quorum(session: CallingProcess, level: Level) -> bool:
     return level in REGIONAL and session.has_one_region()
 
 
-def value_in(scope: Scope, reply: m.GetDone | m.Failed, default: Any) -> Any:
+def value_in(scope: Scope, reply: m.GetDone | m.Failed, default: Any, key: Key) -> Any:
     if type(reply) is not m.GetDone:
         assert type(reply) is m.Failed
         raise error_of(reply)
-    return value_of(scope, reply.records[0], default, reply.seals[0] if reply.seals else NO_SEAL)
+    return value_of(
+        scope, reply.records[0], default, reply.seals[0] if reply.seals else NO_SEAL, key
+    )
 
 
 def read(
@@ -344,10 +340,10 @@ def entry_of(
     ends = [version.expires_ms for version in shown]
     expires_ms = max(ends) if ends and all(ends) else 0
     entry = Entry(
-        values=[decode_value(version.value, scope.serializer) for version in alive],
+        values=_decoded(scope, name, [version.value for version in alive]),
         ttl=(expires_ms - wall_ms) / 1000 if expires_ms else None,
         receipt=receipt,
-        resolve=scope.show,
+        resolve=partial(scope.show, name),
         default=default,
         hidden=not shown,
         _name=name,
@@ -355,7 +351,7 @@ def entry_of(
     return entry, expires_ms
 
 
-def value_of(scope: Scope, record: bytes, default: Any, seal: bytes) -> Any:
+def value_of(scope: Scope, record: bytes, default: Any, seal: bytes, key: Key = "") -> Any:
     """The value in a record as the bucket's resolver shows it, or the default."""
     if not record:
         return default
@@ -371,8 +367,28 @@ def value_of(scope: Scope, record: bytes, default: Any, seal: bytes) -> Any:
         return decode_value(values[0], scope.serializer)
     if not values:
         return default
-    decoded = [decode_value(value, scope.serializer) for value in values]
-    return scope.show(decoded, token_of(record, seal))
+    name = scope.name(key)
+    return scope.show(name, _decoded(scope, name, values), token_of(record, seal))
+
+
+def _decoded(scope: Scope, name: bytes, stored: list[bytes]) -> list[Any]:
+    try:
+        return [decode_value(value, scope.serializer) for value in stored]
+    except errors.SerializationError as error:
+        if len(stored) > 1:
+            _note_key(error, name)
+        raise
+
+
+def _note_key(error: Exception, name: bytes) -> None:
+    """Name the key in an error about its siblings: the caller of ``items()`` cannot know it. An
+    exception of the application keeps its arguments, and gets a note for its traceback."""
+    note = f"while resolving the siblings of {errors.key_phrase(*key_and_bucket(name))}"
+    if type(error) in (errors.UsageError, errors.SerializationError, errors.InvalidValue):
+        error.args = (f"{note}: {error}",)
+    else:
+        with ignoring(AttributeError):  # a frozen dataclass takes no note
+            error.add_note(note)
 
 
 def is_shown(scope: Scope, record: bytes) -> bool:
@@ -439,7 +455,7 @@ def put(options: Writing, key: Key, value: Any, context: bytes | None) -> Call[R
     finally:
         if scope.copies:
             scope.note_writes(request.names)
-    return receipt_in(reply, scope.clock.monotonic() - started)
+    return receipt_in(reply, scope.clock.monotonic() - started, request)
 
 
 def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -> m.PutRequest:
@@ -456,8 +472,9 @@ def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
     contexts = [] if context is None else [_checked_context(context)]
     scope = options.scope
     names, started = [scope.name(key)], scope.clock.monotonic()
-    reply = yield from write(scope, names, options.request(names, [b""], contexts))
-    return receipt_in(reply, scope.clock.monotonic() - started)
+    request = options.request(names, [b""], contexts)
+    reply = yield from write(scope, names, request)
+    return receipt_in(reply, scope.clock.monotonic() - started, request)
 
 
 def write(scope: Scope, names: list[bytes], request: Any) -> Call[Any]:

@@ -60,7 +60,7 @@ class Entry(Generic[V]):
     """Seconds until ``value`` expires; with a merging resolver, until all of ``values`` have
     expired. None if the key is missing or never expires."""
 
-    resolve: Callable[[list[Any], bytes], Any] = field(repr=False)
+    resolve: Callable[[list[Any], bytes], Any] = field(repr=False, compare=False)
     default: Any = None
 
     hidden: bool = field(default=False, repr=False)

@@ -9,6 +9,7 @@ from dynamokv import errors
 from dynamokv.api.receipts import Receipt
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import code_without_answer
+from dynamokv.wire.stored.keys import split_name
 
 _blank: Final = object.__new__
 
@@ -54,12 +55,27 @@ def error_without_answer(requests: Sequence[Any], detail: str) -> errors.DynamoK
     return error_of(m.Failed(0, code_without_answer(*requests), 1, 0, [], detail))
 
 
-def put_error(code: int) -> errors.UsageError:
+def key_and_bucket(name: bytes) -> tuple[str | bytes, str | bytes]:
+    """The two parts of a storage name, as listings show them."""
+    bucket, key = split_name(name)
+    return shown(key), shown(bucket)
+
+
+def shown(key: bytes) -> str | bytes:
+    """A key or bucket name as ``str``, or as ``bytes`` if it is not valid UTF-8."""
+    try:
+        return key.decode()
+    except UnicodeDecodeError:
+        return key
+
+
+def put_error(code: int, name: bytes = b"") -> errors.UsageError:
     """The exception for a refused name of a write."""
     if code == m.PutError.SIBLINGS:
         return errors.TooManySiblings(
-            "this key has too many concurrent values (siblings): read() the key, merge .values, "
-            "and put() the result with the new .context"
+            f"{errors.key_phrase(*key_and_bucket(name))} has too many concurrent values "
+            "(siblings), so nothing was written: read() the key, merge .values, and put() the "
+            "result with the new .context"
         )
     return errors.InvalidContext(
         "the context is damaged, or belongs to another key or ring: pass read(key).context "
@@ -67,13 +83,13 @@ def put_error(code: int) -> errors.UsageError:
     )
 
 
-def receipt_in(reply: m.PutDone | m.Failed, duration: float) -> Receipt:
+def receipt_in(reply: m.PutDone | m.Failed, duration: float, request: m.PutRequest) -> Receipt:
     """The receipt of a write of one name."""
     if type(reply) is not m.PutDone:
         assert type(reply) is m.Failed
         raise error_of(reply)
     if reply.errors:
-        raise put_error(reply.errors[0])
+        raise put_error(reply.errors[0], request.names[0])
     return receipt_of(reply, 0, duration)
 
 

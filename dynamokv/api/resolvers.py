@@ -11,7 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Literal, TypeAlias
 
+from dynamokv.api.values import TypedSerializer
 from dynamokv.errors import UsageError
+from dynamokv.ports import Serializer
 
 Resolver: TypeAlias = Callable[[list[Any]], Any]
 ResolverName: TypeAlias = Literal["latest", "keep_all", "union", "merge"]
@@ -59,6 +61,14 @@ def resolver_of(given: str | Resolver | None) -> Resolver:
     if callable(given):
         return given
     raise UsageError(f"resolver must be one of {', '.join(RESOLVERS)} or a function, not {given!r}")
+
+
+def resolve(resolver: Resolver, values: list[Any], serializer: Serializer) -> Any:
+    """The one value for several siblings of a bucket with this serializer."""
+    if type(serializer) is TypedSerializer and resolver in (union, merge):
+        plain = resolver([serializer.value_type.to_plain(value) for value in values])
+        return serializer.value_type.from_plain(plain)
+    return resolver(values)
 
 
 def _newest(values: list[Any]) -> Any:

@@ -32,7 +32,7 @@ def test_a_call_mixes_requests_sleeps_and_waits(ring, result_of):
 
     def call():
         replies = [(yield request), *(yield [request, request])]
-        assert [calls.value_in(scope, it, None) for it in replies] == ["value"] * 3
+        assert [calls.value_in(scope, it, None, "key") for it in replies] == ["value"] * 3
         began = now()
         yield 3.0
         assert now() - began == pytest.approx(3.0, abs=0.01)

@@ -66,9 +66,9 @@ def get(
     record = calls.read_here(session, scope, key, consistency, timeout)
     if record is None:
         reply = yield calls.get_request(scope, key, consistency, timeout)
-        return calls.value_in(scope, reply, default)
+        return calls.value_in(scope, reply, default, key)
     copies_of(session, scope).note_read(scope.name(key), record)
-    return calls.value_of(scope, record, default, calls.NO_SEAL)
+    return calls.value_of(scope, record, default, calls.NO_SEAL, key)
 
 
 def noting_reads(session: Access, scope: Scope, call: Call[T]) -> Call[T]:

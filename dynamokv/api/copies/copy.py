@@ -17,7 +17,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv.api import calls
-from dynamokv.api.calls import Scope
+from dynamokv.api.calls import Key, Scope
 from dynamokv.api.feeds.subscriptions import FeedSubscription
 from dynamokv.api.resolvers import latest
 from dynamokv.api.values import CBOR, decode_value
@@ -42,7 +42,7 @@ class CopyState:
         self._expires_ms = 0
         self._has_siblings = bool(record) and len(records.dots_of(record)) > 1
 
-    def value(self, scope: Scope, default: Any) -> Any:
+    def value(self, scope: Scope, default: Any, key: Key) -> Any:
         """What ``get`` returns for this record. Code of the application, a serializer or a
         resolver, runs at each call."""
         if scope.serializer is CBOR and (not self._has_siblings or scope.resolver is latest):
@@ -52,7 +52,7 @@ class CopyState:
             if value is _ABSENT or (self._expires_ms and scope.clock.wall_ms() >= self._expires_ms):
                 return default
             return value if self._copier is None else self._copier()
-        return calls.value_of(scope, self.record, default, self.seal)
+        return calls.value_of(scope, self.record, default, self.seal, key)
 
     def _prepare(self, scope: Scope) -> Any:
         """Decode the newest value, unless it is deleted or has expired."""

@@ -289,7 +289,7 @@ class Change:
             put.uncertain -= is_refused or (type(reply) is m.Failed and reply.code in _NOT_APPLIED)
             put.is_refused = is_refused and not put.uncertain
         if not is_refused:
-            receipt_in(reply, 0.0)  # raises for a failure
+            receipt_in(reply, 0.0, request)  # raises for a failure
             put.is_done = True
 
     @property
