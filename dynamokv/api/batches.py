@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar
 from dynamokv import errors, limits
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, CallingProcess, Items, Key, Level, Scope, Writing
+from dynamokv.api.failed_batches import watched
 from dynamokv.api.receipts import BatchResult, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
@@ -49,7 +50,7 @@ def batch_get(
     deadline = scope.clock.monotonic() + budget_ms / 1000
     missed = _collect_copies(session, scope, names, default, result, level)
     if not missed:
-        return result
+        return watched("batch_get", result)
     for wanted in _parts(missed):
         groups = session.group([names[key] for key in wanted], [0] * len(wanted), writes=False)
         at_once, is_large = len(groups), False
@@ -83,7 +84,7 @@ def batch_get(
                 deadline = scope.clock.monotonic() + budget_ms / 1000
     fail_unsent(names, result)
     put_in_order(names, result)
-    return result
+    return watched("batch_get", result)
 
 
 def _collect_copies(
@@ -234,7 +235,7 @@ def _batch_write(
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)
     fail_unsent(names, result)
-    return result
+    return watched("batch_delete" if options.delete else "batch_put", result)
 
 
 def _is_cut(group: list[int], reply: m.Message) -> bool:

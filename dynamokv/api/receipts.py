@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Generic
+from itertools import islice
+from typing import Any, Final, Generic
 
 from dynamokv.api.generics import V
+from dynamokv.util.interrupts import ignoring
+
+ERRORS_SHOWN: Final = 3
+"""The failed keys that a batch's ``repr`` and warning name. Thousands may fail for one reason."""
 
 
 # Not frozen, because that would add a tenth to the cost of a put.
@@ -89,7 +94,9 @@ class Entry(Generic[V]):
 
 
 class BatchResult(dict[str | bytes, V], Generic[V]):
-    """The result of a batch call: a dict with an entry for each key that succeeded.
+    """The result of a batch call: a dict with an entry for each key that succeeded. If a key has
+    failed, and the program uses none of ``errors``, ``ok`` and ``raise_for_errors``, the logger
+    ``dynamokv.batches`` warns.
 
     Attributes:
         errors: a dict from each key that failed to its exception.
@@ -108,3 +115,24 @@ class BatchResult(dict[str | bytes, V], Generic[V]):
         """Raise the exception of the first key that failed. Do nothing if all keys succeeded."""
         for error in self.errors.values():
             raise error
+
+    def __repr__(self) -> str:
+        values = super().__repr__()
+        if not self.errors:
+            return values
+        return (
+            f"<BatchResult {values}, {len(self.errors):,} failed: {describe_errors(self.errors)}>"
+        )
+
+
+def describe_errors(errors: dict[str | bytes, Exception]) -> str:
+    """The first failed keys of a batch with their errors, as text of a bounded length."""
+    parts = []
+    for key, error in islice(errors.items(), ERRORS_SHOWN):
+        text = type(error).__name__
+        with ignoring(Exception):  # an invalid key, or a resolver's error, may be any object
+            text = f"{key!r:.80} ({text}: {error!s:.200})"
+        parts.append(text)
+    if len(errors) > ERRORS_SHOWN:
+        parts.append(f"and {len(errors) - ERRORS_SHOWN:,} more")
+    return ", ".join(parts)

@@ -23,7 +23,7 @@ from opentelemetry import context, trace
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled, suppress_instrumentation
 
 from dynamokv.api.internals import Internals
-from dynamokv.api.receipts import BatchResult
+from dynamokv.api.failed_batches import FailedBatch, unwatched
 from dynamokv.contrib.opentelemetry_calls import CALLBACKS, MISSES, TracedClass
 from dynamokv.errors import DynamoKVError
 
@@ -67,8 +67,8 @@ class CallSpan:
 
     def checked(self, result: Any) -> Any:
         """Returns the result. A batch has failed if one of its keys has."""
-        if type(result) is BatchResult and result.errors:
-            self.note_error(next(iter(result.errors.values())))
+        if type(result) is FailedBatch and (errors := unwatched(result).errors):
+            self.note_error(next(iter(errors.values())))
         return result
 
     def call_back(self, function: Function, *args: Any) -> Any:

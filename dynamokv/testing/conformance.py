@@ -359,7 +359,7 @@ class EngineConformance:
 
     def test_a_member_keeps_its_data_in_it(self, tmp_path: Path) -> None:
         with join(config=self._config(tmp_path)) as kv:
-            kv.batch_put({"kept": 1, "deleted": 2})
+            kv.batch_put({"kept": 1, "deleted": 2}).raise_for_errors()
             kv.delete("deleted")
             assert list(kv.keys()) == ["kept"]
             assert kv.status()["healthy"]

@@ -21,6 +21,7 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
 from dynamokv.api.listing import Pages
+from dynamokv.api.failed_batches import watched
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
 from dynamokv.util.durations import Duration
@@ -56,7 +57,7 @@ def batch_get(
         yield from _read(scope, deque(missed), default, timeout, decode, result)
         batches.fail_unsent(missed, result)
         batches.put_in_order(names, result)
-    return result
+    return watched("batch_get", result)
 
 
 def _read(
@@ -108,7 +109,14 @@ def batch_put(
         options = (Action.WRITE, content, ANY_VERSION, ttl_ms)
         return (yield from atomic_calls.ask(scope, key, seconds, *options)).version
 
-    return _batch(scope, values, put, timeout, lambda key: atomic_calls.encode(scope, values[key]))
+    return _batch(
+        "batch_put",
+        scope,
+        values,
+        put,
+        timeout,
+        lambda key: atomic_calls.encode(scope, values[key]),
+    )
 
 
 def batch_delete(
@@ -119,7 +127,7 @@ def batch_delete(
     def delete(key: Key, _: bytes, seconds: float) -> Call[bool]:
         return atomic_calls.delete(scope, key, timeout=seconds)
 
-    return _batch(scope, keys, delete, timeout)
+    return _batch("batch_delete", scope, keys, delete, timeout)
 
 
 def page_of_items(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, Any]]]:
@@ -141,6 +149,7 @@ def clear(session: Access, scope: Scope) -> Call[int]:
 
 
 def _batch(
+    method: str,
     scope: Scope,
     keys: Iterable[Key],
     call_of: Callable[[Key, bytes, float], Call[T]],
@@ -163,7 +172,7 @@ def _batch(
         yield from together(calls)
     batches.fail_unsent(names, result)
     batches.put_in_order(names, result)
-    return result
+    return watched(method, result)
 
 
 def _parts(

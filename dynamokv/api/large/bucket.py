@@ -25,6 +25,7 @@ from dynamokv.api.large.calls import LargeEntries, log
 from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.large.heads import KINDS, NONE
 from dynamokv.api.listing import Pages
+from dynamokv.api.failed_batches import watched
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import CBOR, check_text, encode_value
@@ -129,7 +130,7 @@ class LargeBucket(AtomicBucket[Any]):
             except DynamoKVError as error:
                 del found[key]
                 found.errors[key] = error
-        return found
+        return watched("batch_get", found)
 
     def put(
         self,
@@ -177,7 +178,7 @@ class LargeBucket(AtomicBucket[Any]):
                 del result.errors[key]
             except DynamoKVError as error:
                 result.errors[key] = error
-        return result
+        return watched("batch_put", result)
 
     def expire(
         self, key: Key, ttl: Duration | None = None, *, timeout: Duration | None = None
