@@ -13,15 +13,15 @@ parts, and repeats what a member has refused under the load of the first ones.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import ceil
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
-from dynamokv.api.calls import Call, CallingProcess, Items, Key, Level, Scope, Writing
+from dynamokv.api.calls import Call, CallingProcess, Contexts, Items, Key, Level, Scope, Writing
 from dynamokv.api.failed_batches import watched
-from dynamokv.api.receipts import BatchResult, Receipt
+from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.values import encode_value, evictable_value
@@ -31,6 +31,9 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.stored.context import SEAL_BYTES
 
 T = TypeVar("T")
+
+Decode: TypeAlias = Callable[[Key, m.GetDone, int], Any]
+"""Makes the result for a key from a reply, and the key's position in it."""
 
 PAUSE_SECONDS: Final = limits.QUEUE_SECONDS
 """Before refused reads are repeated: time for the member's queue to drain."""
@@ -44,18 +47,63 @@ def batch_get(
     consistency: Level | None,
     timeout: Duration | None,
 ) -> Call[BatchResult[Any]]:
-    level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
+    """Read the values of many keys: from the table of copies, and the others from the ring."""
+
+    def value(key: Key, reply: m.GetDone, at: int) -> Any:
+        seal = reply.seals[at] if reply.seals else calls.NO_SEAL
+        return calls.value_of(scope, reply.records[at], default, seal, key)
+
+    level = scope.level_of(consistency)
+    scope.budget_of(timeout)
     result: BatchResult[Any] = BatchResult()
     names = names_of(scope, keys, result)
+    if missed := _collect_copies(session, scope, names, default, result, level):
+        sealed = scope.resolver is keep_all
+        yield from _read(
+            session, scope, names, missed, level, timeout, value, result, sealed=sealed
+        )
+    return watched("batch_get", result)
+
+
+def batch_read(
+    session: CallingProcess,
+    scope: Scope,
+    keys: Iterable[Key],
+    default: Any,
+    consistency: Level | None,
+    timeout: Duration | None,
+) -> Call[BatchResult[Entry]]:
+    """Read many keys, each with its siblings, context, time to live and receipt."""
+
+    def entry(key: Key, reply: m.GetDone, at: int) -> Entry:
+        return calls.entry_in(scope, names[key], reply, at, default, started)[0]
+
+    level, started = scope.level_of(consistency), scope.clock.monotonic()
+    result: BatchResult[Entry] = BatchResult()
+    names = names_of(scope, keys, result)
+    yield from _read(session, scope, names, [*names], level, timeout, entry, result, sealed=True)
+    return watched("batch_read", result)
+
+
+def _read(
+    session: CallingProcess,
+    scope: Scope,
+    names: dict[Key, bytes],
+    keys: list[Key],
+    level: int,
+    timeout: Duration | None,
+    decode: Decode,
+    result: BatchResult[Any],
+    *,
+    sealed: bool,
+) -> Call[None]:
+    """Read ``keys`` from the ring into the result. ``sealed`` asks for their contexts too."""
+    budget_ms = scope.budget_of(timeout)
     deadline = scope.clock.monotonic() + budget_ms / 1000
-    missed = _collect_copies(session, scope, names, default, result, level)
-    if not missed:
-        return watched("batch_get", result)
-    for wanted in _parts(missed):
+    for wanted in _parts(keys):
         groups = session.group([names[key] for key in wanted], [0] * len(wanted), writes=False)
         at_once, is_large = len(groups), False
         while groups and (left_ms := _left_ms(scope, deadline)):
-            sealed = scope.resolver is keep_all
             asked, groups = groups[:at_once], groups[at_once:]
             requests = [
                 m.GetRequest(0, 0, left_ms, level, sealed, [names[wanted[at]] for at in group])
@@ -73,7 +121,7 @@ def batch_get(
                         session, [names[key] for key in wanted], group, writes=False
                     )
                     continue
-                count = _collect(scope, [wanted[at] for at in group], reply, default, result)
+                count = _collect([wanted[at] for at in group], reply, decode, result)
                 if count < len(group):
                     # The answer was cut at its size limit: request the rest in groups of this size.
                     at_once = limits.BATCH_BYTES_MAX // limits.ANSWER_BYTES_MAX
@@ -84,7 +132,6 @@ def batch_get(
                 deadline = scope.clock.monotonic() + budget_ms / 1000
     fail_unsent(names, result)
     put_in_order(names, result)
-    return watched("batch_get", result)
 
 
 def _collect_copies(
@@ -118,9 +165,7 @@ def put_in_order(keys: Iterable[Key], result: BatchResult[Any]) -> None:
             result[key] = result.pop(key)
 
 
-def _collect(
-    scope: Scope, keys: list[Key], reply: m.Message, default: Any, result: BatchResult[Any]
-) -> int:
+def _collect(keys: list[Key], reply: m.Message, decode: Decode, result: BatchResult[Any]) -> int:
     """Put the keys that this reply covers into the result. Returns their number: the first ones of
     ``keys``."""
     if type(reply) is not m.GetDone:
@@ -132,10 +177,9 @@ def _collect(
         result.errors |= dict.fromkeys(keys, empty)
         return len(keys)
     count = len(reply.records)
-    seals = reply.seals or [calls.NO_SEAL] * count
-    for key, record, seal in zip(keys, reply.records, seals, strict=False):
+    for at, key in enumerate(keys[:count]):
         try:
-            result[key] = calls.value_of(scope, record, default, seal, key)
+            result[key] = decode(key, reply, at)
         except Exception as error:  # a resolver of the application may raise anything
             raise_interrupt(error)
             result.errors[key] = error
@@ -143,25 +187,63 @@ def _collect(
 
 
 def batch_put(
-    session: CallingProcess, options: Writing, items: Items, timeout: Duration | None
+    session: CallingProcess,
+    options: Writing,
+    items: Items,
+    timeout: Duration | None,
+    contexts: Contexts | None = None,
 ) -> Call[BatchResult[Receipt]]:
     """Write many keys. If a key is given twice, its last value is written."""
     result: BatchResult[Receipt] = BatchResult()
     given = pairs_of(items)
     names = names_of(options.scope, given, result)
-    parts = _encoded(options.scope, names, given, result)
-    return (yield from _batch_write(session, options, names, parts, timeout, result))
+    tokens = _contexts_of(names, contexts, result)
+    parts = _encoded(options.scope, tokens, given, result)
+    return (yield from _batch_write(session, options, names, tokens, parts, timeout, result))
 
 
 def batch_delete(
-    session: CallingProcess, options: Writing, keys: Iterable[Key], timeout: Duration | None
+    session: CallingProcess,
+    options: Writing,
+    keys: Iterable[Key],
+    timeout: Duration | None,
+    contexts: Contexts | None = None,
 ) -> Call[BatchResult[Receipt]]:
     """Write many tombstones."""
     result: BatchResult[Receipt] = BatchResult()
     names = names_of(options.scope, keys, result)
     options = options._replace(delete=True, ttl_ms=0)
-    parts = (dict.fromkeys(part, b"") for part in _parts(list(names)))
-    return (yield from _batch_write(session, options, names, parts, timeout, result))
+    tokens = _contexts_of(names, contexts, result)
+    parts = (dict.fromkeys(part, b"") for part in _parts(list(tokens)))
+    return (yield from _batch_write(session, options, names, tokens, parts, timeout, result))
+
+
+def _contexts_of(
+    keys: Iterable[Key], given: Contexts | None, result: BatchResult[Receipt]
+) -> dict[Key, bytes]:
+    """The context of each key that may be written, ``b""`` for none. The other keys go into the
+    result's errors."""
+    if given is None:
+        return dict.fromkeys(keys, b"")
+    if not isinstance(given, Mapping):
+        raise errors.UsageError(
+            f"contexts must be a mapping from keys to their contexts, not {type(given).__name__}"
+        )
+    by_key: Mapping[Any, bytes | None] = given
+    contexts = {}
+    for key in keys:
+        if key not in by_key:
+            # Its read may have failed. A plain write would replace values that nobody has seen.
+            result.errors[key] = errors.InvalidContext(
+                "the key is not in contexts, and was not written: pass its read(key).context, or "
+                "None to replace all its values"
+            )
+            continue
+        try:
+            contexts[key] = b"" if by_key[key] is None else calls.checked_context(by_key[key])
+        except errors.InvalidContext as error:
+            result.errors[key] = error
+    return contexts
 
 
 def _encoded(
@@ -189,6 +271,7 @@ def _batch_write(
     session: CallingProcess,
     options: Writing,
     names: dict[Key, bytes],
+    contexts: dict[Key, bytes],
     parts: Iterable[dict[Key, bytes]],
     timeout: Duration | None,
     result: BatchResult[Receipt],
@@ -203,16 +286,14 @@ def _batch_write(
         if not _left_ms(scope, deadline):
             break
         keys = list(values)
-        sizes = [len(value) for value in values.values()]
+        sizes = [len(value) + len(contexts[key]) for key, value in values.items()]
         written = [names[key] for key in keys]
         groups = session.group(written, sizes, writes=True)
         replies: list[tuple[list[int], m.Message]] = []
         while groups and (left_ms := _left_ms(scope, deadline)):
             options = options._replace(budget_ms=left_ms)
             requests = [
-                options.request(
-                    [names[keys[at]] for at in group], [values[keys[at]] for at in group], []
-                )
+                _request(options, [keys[at] for at in group], names, values, contexts)
                 for group in groups
             ]
             answers = yield from calls.write(scope, written, requests)
@@ -236,6 +317,20 @@ def _batch_write(
                     result[keys[at]] = receipt_of(reply, position, duration)
     fail_unsent(names, result)
     return watched("batch_delete" if options.delete else "batch_put", result)
+
+
+def _request(
+    options: Writing,
+    keys: list[Key],
+    names: dict[Key, bytes],
+    values: dict[Key, bytes],
+    contexts: dict[Key, bytes],
+) -> m.PutRequest:
+    """The write of one group. Only one with an empty list of contexts can take the fast path."""
+    tokens = [contexts[key] for key in keys]
+    return options.request(
+        [names[key] for key in keys], [values[key] for key in keys], tokens if any(tokens) else []
+    )
 
 
 def _is_cut(group: list[int], reply: m.Message) -> bool:

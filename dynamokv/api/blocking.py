@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
 from dynamokv.api import batches, calls, listing, updates, waiting
-from dynamokv.api.calls import Call, Items, Key, Level, Scope
+from dynamokv.api.calls import Call, Contexts, Items, Key, Level, Scope
 from dynamokv.api.copies import copied
 from dynamokv.api.generics import V
 from dynamokv.api.handles import BaseStore
@@ -349,10 +349,25 @@ class BlockingStore(BaseStore, Generic[V]):
             batches.batch_get(self._session, self._scope, keys, default, consistency, timeout)
         )
 
+    def batch_read(
+        self,
+        keys: Iterable[Key],
+        default: Any = None,
+        *,
+        consistency: Level | None = None,
+        timeout: Duration | None = None,
+    ) -> BatchResult[Entry[V]]:
+        """Read many keys like ``batch_get``, but return an ``Entry`` for each, as ``read`` does.
+        Pass their contexts to ``batch_put`` or ``batch_delete`` to keep concurrent writes."""
+        return self._run(
+            batches.batch_read(self._session, self._scope, keys, default, consistency, timeout)
+        )
+
     def batch_put(
         self,
         items: Items[V],
         *,
+        contexts: Contexts | None = None,
         ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
@@ -360,23 +375,30 @@ class BlockingStore(BaseStore, Generic[V]):
     ) -> BatchResult[Receipt]:
         """Write a mapping or (key, value) pairs, and return a dict with a ``Receipt`` for each key.
         This is not a transaction: if a key fails, its exception is put in the result's ``errors``,
-        and the other keys are still written. The options are those of ``put``."""
+        and the other keys are still written.
+
+        Args:
+            contexts: the ``context`` for each key, or None for a key that is written without one.
+                A key that is left out fails with ``InvalidContext``. The other options are those
+                of ``put``.
+        """
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
-        return self._run(batches.batch_put(self._session, options, items, timeout))
+        return self._run(batches.batch_put(self._session, options, items, timeout, contexts))
 
     def batch_delete(
         self,
         keys: Iterable[Key],
         *,
+        contexts: Contexts | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
         timeout: Duration | None = None,
     ) -> BatchResult[Receipt]:
         """Delete many keys, and return a dict with a ``Receipt`` for each key. This is not a
         transaction: if a key fails, its exception is put in the result's ``errors``, and the other
-        keys are still deleted. The options are those of ``put``."""
+        keys are still deleted. The options are those of ``batch_put``."""
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
-        return self._run(batches.batch_delete(self._session, options, keys, timeout))
+        return self._run(batches.batch_delete(self._session, options, keys, timeout, contexts))
 
     @overload
     def keys(self, prefix: str = "", *, after: Key | None = None) -> Iterator[str]: ...

@@ -39,6 +39,10 @@ Key: TypeAlias = str | bytes
 Items: TypeAlias = Mapping[str, V] | Mapping[bytes, V] | Mapping[Key, V] | Iterable[tuple[Key, V]]
 """A mapping type is invariant in its keys, so each kind of mapping is listed."""
 
+Contexts: TypeAlias = (
+    Mapping[str, bytes | None] | Mapping[bytes, bytes | None] | Mapping[Key, bytes | None]
+)
+
 T = TypeVar("T")
 
 Call: TypeAlias = Generator[Any, Any, T]
@@ -317,7 +321,14 @@ def read_expiring(
     reply = yield m.GetRequest(0, 0, budget_ms, level, True, [name])
     if type(reply) is not m.GetDone:
         raise error_of(reply)
-    record, seal = reply.records[0], reply.seals[0]
+    return entry_in(scope, name, reply, 0, default, started)
+
+
+def entry_in(
+    scope: Scope, name: bytes, reply: m.GetDone, position: int, default: Any, started: float
+) -> tuple[Entry, int]:
+    """The entry of one name of a read, and its expiry as for ``read_expiring``."""
+    record, seal = reply.records[position], reply.seals[position]
     receipt = Receipt(
         context=token_of(record, seal),
         needed=reply.needed,
@@ -463,13 +474,13 @@ def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -
     name, data = scope.name(key), encode_value(value, scope.serializer)
     if scope.evict:
         data = evictable_value(data)
-    return options.request([name], [data], [] if context is None else [_checked_context(context)])
+    return options.request([name], [data], [] if context is None else [checked_context(context)])
 
 
 def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
     """Write a tombstone."""
     options = options._replace(delete=True, ttl_ms=0)
-    contexts = [] if context is None else [_checked_context(context)]
+    contexts = [] if context is None else [checked_context(context)]
     scope = options.scope
     names, started = [scope.name(key)], scope.clock.monotonic()
     request = options.request(names, [b""], contexts)
@@ -487,7 +498,8 @@ def write(scope: Scope, names: list[bytes], request: Any) -> Call[Any]:
             scope.note_writes(names)
 
 
-def _checked_context(context: object) -> bytes:
+def checked_context(context: object) -> bytes:
+    """A context from the caller. Raises ``InvalidContext`` if it is empty, or not bytes."""
     if not isinstance(context, bytes):
         raise errors.InvalidContext(
             f"context must be the bytes of read(key).context, not {type(context).__name__}"

@@ -88,7 +88,7 @@ def _with_async(methods: str) -> str:
 
 _READS: Final = "get read batch_get"
 _COMMON: Final = "put delete update touch batch_put batch_delete wait estimated_count"
-_ORDINARY: Final = f"{_COMMON} extend publish"
+_ORDINARY: Final = f"{_COMMON} extend publish batch_read"
 _ATOMIC: Final = f"{_COMMON} add compare_and_set pop incr decr expire clear"
 _SETS: Final = "add discard delete clear"
 _LISTINGS: Final = "keys items"

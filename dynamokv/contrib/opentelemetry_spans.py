@@ -22,8 +22,8 @@ from typing import Any, Final, TypeAlias
 from opentelemetry import context, trace
 from opentelemetry.instrumentation.utils import is_instrumentation_enabled, suppress_instrumentation
 
-from dynamokv.api.internals import Internals
 from dynamokv.api.failed_batches import FailedBatch, unwatched
+from dynamokv.api.internals import Internals
 from dynamokv.contrib.opentelemetry_calls import CALLBACKS, MISSES, TracedClass
 from dynamokv.errors import DynamoKVError
 

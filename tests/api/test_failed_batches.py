@@ -85,7 +85,7 @@ def test_copies_share_one_warning(clone: Callable[[Any], Any], caplog: Log) -> N
     assert len(warnings(caplog)) == 1
 
 
-@pytest.mark.parametrize("clone", [unwatched, lambda it: pickle.loads(pickle.dumps(it))])
+@pytest.mark.parametrize("clone", [unwatched, lambda it: pickle.loads(pickle.dumps(it))])  # noqa: S301
 def test_tracing_and_pickling_are_no_check(clone: Callable[[Any], Any], caplog: Log) -> None:
     result = clone(failed())
     assert (result, type(result.errors["bad"])) == ({"good": 1}, Unavailable)

@@ -23,6 +23,7 @@ CALLS = (
     "extend",
     "touch",
     "batch_get",
+    "batch_read",
     "batch_put",
     "batch_delete",
 )

@@ -149,7 +149,7 @@ ARGUMENTS = {
     "put add set discard publish get_or_set": (KEY, VALUE),
     "get read has has_key ttl pop delete unlink delete_pattern iter_keys keys items": (KEY,),
     "batch_put set_many": ({KEY: VALUE, OTHER: VALUE},),
-    "batch_get batch_delete get_many delete_many": ([KEY, OTHER],),
+    "batch_get batch_read batch_delete get_many delete_many": ([KEY, OTHER],),
     "touch extend expire": (KEY, 60),
     "update": (KEY, lambda _: VALUE),
     "compare_and_set": (KEY, VALUE, 0),

@@ -20,8 +20,8 @@ from dynamokv.api import batches
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.batches import together
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
-from dynamokv.api.listing import Pages
 from dynamokv.api.failed_batches import watched
+from dynamokv.api.listing import Pages
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.sessions.access import Access
 from dynamokv.util.durations import Duration

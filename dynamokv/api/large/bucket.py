@@ -20,12 +20,12 @@ from dynamokv.api.atomic.batches import batch_get
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.batches import pairs_of
 from dynamokv.api.calls import Call, Items, Key, Scope, milliseconds
+from dynamokv.api.failed_batches import watched
 from dynamokv.api.large import heads
 from dynamokv.api.large.calls import LargeEntries, log
 from dynamokv.api.large.clearing import clear_cache
 from dynamokv.api.large.heads import KINDS, NONE
 from dynamokv.api.listing import Pages
-from dynamokv.api.failed_batches import watched
 from dynamokv.api.receipts import BatchResult
 from dynamokv.api.replies import lacks_room
 from dynamokv.api.values import CBOR, check_text, encode_value
