@@ -47,7 +47,8 @@ PROGRAM: Final = """\
 kv_store = DistributedKVStore(nodes=["node1:6379", "node2:6379"])
 await kv_store.put("user:123", value, consistency="QUORUM")
 value = await kv_store.get("user:123", consistency="QUORUM")
-await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
+result = await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
+result.raise_for_errors()  # each key may fail alone
 """
 
 
