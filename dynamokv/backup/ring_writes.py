@@ -46,7 +46,7 @@ from dynamokv.api.internals import Internals
 from dynamokv.api.large.heads import PARTS_BUCKET, head_in
 from dynamokv.api.listing import shown
 from dynamokv.api.replies import error_of, put_error
-from dynamokv.api.sets.stored import is_set
+from dynamokv.api.sets.stored import StoredSet, is_set
 from dynamokv.backup import sets
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import NO_ACTOR, ask_atomic, single_version, split_name
@@ -94,7 +94,7 @@ _LABEL: Final = atomic_name(PARTS_BUCKET.encode(), b"label:")
 
 _NO_DOT: Final = Dot(NO_ACTOR, 0)
 
-_EXPIRED: Final = single_version(1, b"", 1)
+DELETED: Final = single_version(1, b"", 1)
 """A record that is written as a delete."""
 
 _log = get_logger("dynamokv.backup")
@@ -239,7 +239,7 @@ class RingWrites:
         living = {name: record for name, record in rows.items() if _has_value(record, wall_ms)}
         again = set() if self._own is None else self._own.intersection(rows)
         replaced = set(rows) if self._overwrite else again
-        wanted = dict.fromkeys(sorted(again), _EXPIRED) | living
+        wanted = dict.fromkeys(sorted(again), DELETED) | living
         atomic = {
             name: records.decode(record).versions[0]
             for name, record in wanted.items()
@@ -306,7 +306,7 @@ class RingWrites:
         ours = {sets.content_of(it.value) for it in taken}
         versions = _versions_over(record, held, wall_ms) if _is_there(held, wanted, wall_ms) else []
         versions += [it for it in present if sets.content_of(it.value) not in ours]
-        rows = {name: versions[-len(taken) :] or _values_of(_EXPIRED, wall_ms)}
+        rows = {name: versions[-len(taken) :] or _values_of(DELETED, wall_ms)}
         yield from self._put_in_turns({}, rows, {name: token_of(record, seal)})
 
     def _put_in_turns(
@@ -440,11 +440,26 @@ def _has_value(record: bytes, wall_ms: int) -> bool:
 
 def _versions_over(held: bytes, saved: bytes, wall_ms: int) -> list[Version]:
     """The versions to write in place of the ring's record ``held``, oldest first."""
-    found = sets.set_of(saved, wall_ms)
-    if found is None:
-        return _values_of(saved, wall_ms)
-    values = sets.siblings_of(found.state.items, records.context_of(held))
-    return [Version(_NO_DOT, value, False, found.expires_ms) for value in values] + found.others
+    found, versions = sets.set_of(saved, wall_ms), list[Version]()
+    for version in copied_versions(saved, found, wall_ms):
+        if found and is_set(version.value):
+            values = sets.siblings_of(found.state.items, records.context_of(held))
+            versions += [Version(_NO_DOT, value, False, found.expires_ms) for value in values]
+        else:
+            versions.append(version)
+    return versions
+
+
+def copied_versions(record: bytes, merged: StoredSet | None, wall_ms: int) -> list[Version]:
+    """The siblings that a copy of a record needs to give the same reads, oldest first. If the
+    record has a set, ``merged``, the newest sibling of that set stands for all of them."""
+    versions = _values_of(record, wall_ms)
+    if merged is None:
+        return versions
+    of_set = [it for it in versions if is_set(it.value)][-1:] if merged.state.adds else []
+    if not merged.others:
+        return of_set  # The merge has applied any delete.
+    return [it for it in versions if it in of_set or not is_set(it.value)]
 
 
 def _values_of(record: bytes, wall_ms: int) -> list[Version]:

@@ -13,7 +13,7 @@ from pydantic import BaseModel, Field
 from dynamokv import UsageError, ValueTooLarge, limits
 from dynamokv.api.value_size import check_repeats, check_size
 from dynamokv.api.values import CBOR, decode_value, encode_value
-from dynamokv.backup.exchange.entries import entry_of
+from dynamokv.backup.exchange.entries import entries_of
 from dynamokv.backup.plain_values import JSON_TYPES, STORED
 from dynamokv.backup.ring_rows import single_version
 from dynamokv.errors import SerializationError
@@ -127,7 +127,7 @@ def test_a_serializer_that_keeps_parts_shared_or_compresses_them_gets_them(kv):
     assert left is right
     assert len(encode_value(["x" * 1000] * 3000, PackedJson())) < limits.VALUE_BYTES_MAX
     scope = scope_of(kv)._replace(serializer=pickle)
-    entry = entry_of(scope, scope.name("k"), single_version(1, stored, 0), JSON_TYPES)
+    (entry,) = entries_of(scope, scope.name("k"), single_version(1, stored, 0), JSON_TYPES)
     assert list(entry["value"]) == [STORED]
 
 

@@ -13,8 +13,8 @@ from typing import Final
 from dynamokv import config
 from dynamokv.api.calls import Scope
 from dynamokv.backup.exchange import imports
-from dynamokv.backup.exchange.entries import row_of
-from dynamokv.backup.exchange.file_input import FAULTS, InvalidEntry, content_of
+from dynamokv.backup.exchange.file_input import InvalidEntry, content_of
+from dynamokv.backup.exchange.siblings import rows_of
 from dynamokv.config.sources import decoded
 from dynamokv.errors import ConfigError, UsageError
 from dynamokv.security.keyring import read_authorized
@@ -65,8 +65,6 @@ def imported(format: str) -> Callable[[bytes], None]:
 
     def run(data: bytes) -> None:
         with suppress(InvalidEntry, UsageError):
-            for _, entry in imports._READERS[format](content_of(io.BytesIO(data))):
-                with suppress(*FAULTS):
-                    row_of(Scope(), entry, {})
+            list(rows_of(Scope(), imports._READERS[format](content_of(io.BytesIO(data))), {}))
 
     return run

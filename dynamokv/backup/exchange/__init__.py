@@ -1,4 +1,4 @@
-"""Export and import: one entry for each key, for people and for other systems.
+"""Export and import: one entry for each value, for people and for other systems.
 
 ``entries`` converts between rows and entries. The readers turn the bytes of ``file_input`` into
 entries, and ``imports`` and ``redis_import`` write them to a ring. ``redis_moves`` copies the keys

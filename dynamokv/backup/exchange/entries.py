@@ -10,8 +10,9 @@ also takes ``ttl``, in seconds. Values have their ``plain_values``. One that ano
 made is ``{"$stored": base64}``.
 
 Rules:
-    - An entry has the newest value of a key. Only a backup keeps its siblings. Those of a set
-      are merged.
+    - A key has an entry for each of its ``siblings``. Those of a set are merged into one.
+    - ``"deleted": true`` marks a delete. It is exported only as the newest sibling, where it hides
+      the others from the resolver ``latest``. An older one changes no read.
     - An unknown field is refused, so that a misspelt ``ttl`` does not make a key permanent.
 """
 
@@ -28,12 +29,14 @@ from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Key, Scope, milliseconds
 from dynamokv.api.large import heads
 from dynamokv.api.listing import shown
+from dynamokv.api.sets import stored as stored_sets
 from dynamokv.api.value_size import check_repeats
 from dynamokv.api.values import CBOR, decode_value, encode_value, evictable_value
 from dynamokv.backup import sets
 from dynamokv.backup.plain_values import plain, stored, stored_in, value_of
 from dynamokv.backup.ring_rows import single_version, split_name
-from dynamokv.backup.ring_writes import check_limits
+from dynamokv.backup.ring_writes import DELETED, check_limits, copied_versions
+from dynamokv.causality.vector_clock import Version
 from dynamokv.errors import SerializationError, ValueTooLarge
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import VALUE
@@ -42,7 +45,10 @@ from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_name
 
 FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
-"""What an entry may have in any format. Those of JSON and CBOR may have ``evict`` too."""
+"""What an entry may have in any format."""
+
+_ALL_FIELDS: Final = (*FIELDS, "evict", "sibling", "deleted")
+"""Those of JSON and CBOR. In CSV, the additional names are columns of data."""
 
 NO_TTL: Final = -1
 """What Redis reports as the ``ttl`` of a key without an expiry."""
@@ -72,31 +78,39 @@ def bucket_scope(scope: Scope, bucket: Key, atomic: bool) -> Scope:
 # --- from the ring --------------------------------------------------------------------------------
 
 
-def entry_of(
+def entries_of(
     scope: Scope, name: bytes, record: bytes, types: frozenset[type]
-) -> dict[str, Any] | None:
-    """The entry of a key; None if its newest version is a delete or has expired, and for an empty
-    set."""
-    wall_ms, atomic = scope.clock.wall_ms(), is_atomic_name(name)
-    newest, merged = records.newest_first(record)[0], sets.set_of(record, wall_ms)
-    if merged is not None and newest not in merged.others:
-        if not merged.state.adds:
-            return None
-        value = sets.exported(merged.state, scope.serializer, types)
-        return (
-            _place_of(name, types) | {"value": value} | _expiry(merged.expires_ms) | {"set": True}
-        )
-    if not newest.alive(wall_ms):
-        return None
+) -> list[dict[str, Any]]:
+    """The entries of a key, oldest sibling first. There are none if all its values are deleted or
+    have expired, and for an empty set."""
+    wall_ms, place = scope.clock.wall_ms(), _place_of(name, types)
+    merged, found = sets.set_of(record, wall_ms), list[dict[str, Any]]()
+    for version in copied_versions(record, merged, wall_ms):
+        if merged and stored_sets.is_set(version.value):
+            value = sets.exported(merged.state, scope.serializer, types)
+            found.append({"value": value} | _expiry(merged.expires_ms) | {"set": True})
+        elif not version.tombstone:
+            found.append(_fields_of(scope, version, is_atomic_name(name), types))
+        elif found:
+            found.append({"value": None, "deleted": True})
+    if len(found) == 1:
+        return [place | found[0]]
+    return [place | {"sibling": [number, len(found)]} | it for number, it in enumerate(found, 1)]
+
+
+def _fields_of(
+    scope: Scope, version: Version, atomic: bool, types: frozenset[type]
+) -> dict[str, Any]:
+    """The fields for a value that is no set."""
     try:
-        value = _decoded(scope, newest.value, atomic)
+        value = _decoded(scope, version.value, atomic)
         if scope.serializer is not CBOR:  # pickle keeps parts shared, and a file cannot
             check_repeats(value)
         value = plain(value, types)
     except (SerializationError, TypeError, ValueTooLarge):
-        value = stored(newest.value.removeprefix(evictable.HEADER))
-    found = _place_of(name, types) | {"value": value} | _expiry(newest.expires_ms)
-    if newest.value.startswith(evictable.KINDS if atomic else evictable.HEADER):
+        value = stored(version.value.removeprefix(evictable.HEADER))
+    found = {"value": value} | _expiry(version.expires_ms)
+    if version.value.startswith(evictable.KINDS if atomic else evictable.HEADER):
         found["evict"] = True
     return found | {"atomic": True} if atomic else found
 
@@ -147,6 +161,10 @@ def row_of(scope: Scope, found: Any, defaults: dict[str, Any]) -> tuple[bytes, b
         raise ValueError("a set must have a 'bucket': add that field, or give the import a bucket")
     scope = bucket_scope(scope, bucket, atomic)
     name, value = scope.name(value_of(found["key"])), found["value"]
+    if _flag(found, "deleted"):
+        if value is not None or "sibling" not in found:
+            raise ValueError("the field 'deleted' is only for a sibling whose value is null")
+        return name, DELETED
     is_foreign = type(value) is Foreign
     if is_foreign:
         value = value.value
@@ -177,10 +195,9 @@ def _check_fields(found: Any) -> None:
             f"the entry has no {missing[0]!r} field; each record must have the form "
             '{"key": ..., "value": ...}'
         )
-    if unknown := [name for name in found if name not in FIELDS and name != "evict"]:
+    if unknown := [name for name in found if name not in _ALL_FIELDS]:
         raise ValueError(
-            f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(FIELDS)}, "
-            "evict"
+            f"unknown field {reprlib.repr(unknown[0])}: an entry may have {', '.join(_ALL_FIELDS)}"
         )
     if type(found["key"]) in (int, float):
         raise ValueError("a key must be str or bytes, not a number: put it in quotes")

@@ -20,7 +20,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Key, Scope
 from dynamokv.api.internals import Internals
 from dynamokv.backup.creation import SHARE, Progress, Report
-from dynamokv.backup.exchange.entries import bucket_scope, entry_of
+from dynamokv.backup.exchange.entries import bucket_scope, entries_of
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.plain_values import CBOR_TYPES, JSON_TYPES
 from dynamokv.backup.ring_rows import READ_AT_ONCE, RingRows
@@ -46,7 +46,7 @@ def export_to(
 ) -> int:
     """Write the keys and values of the ring to a file, as JSON Lines or CBOR.
 
-    If a key has several concurrent values (siblings), only the newest value is exported. The
+    If a key has several concurrent values (siblings), each gets an entry, oldest first. The
     siblings of a set are merged. If the export fails, the file ends with an incomplete entry, so
     that no reader takes it for a whole export.
 
@@ -82,8 +82,8 @@ def export_to(
             for page in rows.pages():
                 for start in range(0, len(page), READ_AT_ONCE):
                     for key, record in rows.records(page[start : start + READ_AT_ONCE]).items():
-                        if entry := entry_of(rows.scope, key[ROW_PREFIX_BYTES:], record, types):
-                            file.write(encode(entry))
+                        if entries := entries_of(rows.scope, key[ROW_PREFIX_BYTES:], record, types):
+                            file.write(b"".join(map(encode, entries)))
                             written += 1
                 progress(Progress((finished + rows.done) / len(prefixes), written, 0))
     except BaseException:

@@ -19,10 +19,11 @@ from dynamokv.api.calls import Key
 from dynamokv.api.internals import Internals
 from dynamokv.backup.creation import Progress, Report
 from dynamokv.backup.exchange import cbor_reader, csv_reader, json_reader
-from dynamokv.backup.exchange.entries import bucket_scope, row_of
-from dynamokv.backup.exchange.file_input import FAULTS, InvalidEntry, content_of
+from dynamokv.backup.exchange.entries import bucket_scope
+from dynamokv.backup.exchange.file_input import InvalidEntry, content_of
 from dynamokv.backup.exchange.redis_import import import_redis
 from dynamokv.backup.exchange.redis_server import is_redis_url
+from dynamokv.backup.exchange.siblings import rows_of
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.restoration import KEYS_A_REPORT, Restored
 from dynamokv.backup.ring_writes import RingWrites
@@ -63,7 +64,8 @@ def import_from(
 ) -> Restored:
     """Load the keys and values of a file into the ring. An import is safe to repeat.
 
-    If the file has a key several times, its last entry counts.
+    If the file has a key several times, its last entry counts. Entries that an export has marked
+    as siblings become siblings again. They are refused with ``atomic``.
 
     Args:
         store: a member or client of the ring.
@@ -102,11 +104,7 @@ def import_from(
     try:
         content = content_of(file)
         head = content.head
-        for where, entry in _READERS[format](content):
-            try:
-                row = row_of(scope, entry, defaults)
-            except FAULTS as error:
-                raise InvalidEntry(f"{where}: {error}") from error
+        for row in rows_of(scope, _READERS[format](content), defaults):
             writes.add(*row)
             count += 1
             if not count % KEYS_A_REPORT:
