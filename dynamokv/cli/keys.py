@@ -6,6 +6,8 @@ Rules:
       values as JSON with the type tags of an export, which ``put --json`` reads back. A set of
       ``kv.sets`` is printed like a Python set.
     - ``keys`` prints page by page, so that a ring of any size needs the same memory.
+    - A command does not know a bucket's resolver. For ``keys`` and ``delete``, a key of a bucket
+      exists if any sibling has a value, because sets and all resolvers but ``latest`` show it.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from dynamokv.api.calls import is_shown
 from dynamokv.api.internals import Internals
 from dynamokv.api.large.bucket import LargeBucket
 from dynamokv.api.listing import WILDCARD, not_a_pattern, shown
+from dynamokv.api.resolvers import Resolver, keep_all
 from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of
 from dynamokv.cli import connection
@@ -92,11 +95,11 @@ def _read(client: connection.Store, arguments: argparse.Namespace) -> Any:
         return LargeBucket(_bucket(client, arguments)).get(key, _ABSENT)
     bucket = Internals(_bucket(client, arguments))
     record = _record(bucket, key)
-    value = calls.value_of(bucket.scope, record, _ABSENT, calls.NO_SEAL)
+    value = calls.value_of(bucket.scope, record, _ABSENT, calls.NO_SEAL, key)
     if record and (siblings := len(dots_of(record))) > 1:
         print(
-            f"dynamokv: the key has {siblings} siblings from concurrent writes, of which the "
-            "newest counts here: the command explain lists them",
+            f"dynamokv: the key {shown(key)!r} has {siblings} siblings from concurrent writes, of "
+            "which the newest counts here: the command explain lists them",
             file=sys.stderr,
         )
     return value
@@ -179,7 +182,7 @@ def delete_arguments(parser: argparse.ArgumentParser) -> None:
 
 def delete(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring]) as client:
-        bucket, key = _bucket(client, arguments), fsencode(arguments.key)
+        bucket, key = _bucket(client, arguments, keep_all), fsencode(arguments.key)
         if arguments.atomic:
             is_missing = not bucket.delete(key)
         else:
@@ -218,7 +221,7 @@ def keys_arguments(parser: argparse.ArgumentParser) -> None:
 
 def keys(arguments: argparse.Namespace) -> int:
     with connection.connected(arguments, [arguments.ring]) as client:
-        found = _bucket(client, arguments).keys(fsencode(arguments.prefix))
+        found = _bucket(client, arguments, keep_all).keys(fsencode(arguments.prefix))
         names = map(shown, islice(found, arguments.limit))
         count = _print_array(names) if arguments.json else _print_lines(names)
         if not count:
@@ -275,9 +278,11 @@ def _add_bucket(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _bucket(client: connection.Store, arguments: argparse.Namespace) -> Any:
+def _bucket(
+    client: connection.Store, arguments: argparse.Namespace, resolver: Resolver | None = None
+) -> Any:
     """The store, bucket or atomic bucket that the arguments name."""
     bucket = fsencode(arguments.bucket)
     if arguments.atomic:
         return client.atomic(bucket)
-    return client.bucket(bucket) if bucket else client
+    return client.bucket(bucket, resolver=resolver) if bucket else client

@@ -64,6 +64,17 @@ def test_get_says_that_a_key_has_siblings_and_explain_lists_them(kv, run):
     assert run("explain", "k").out.count(" sibling ") == 1
 
 
+def test_a_value_beside_a_newer_delete_is_listed_and_its_delete_is_no_miss(kv, run):
+    carts = kv.bucket("carts", resolver="union")
+    seen = carts.put("bob", []).context
+    carts.put("bob", ["lamp"], context=seen)
+    carts.put("bob", ["tea"], context=seen)
+    assert run("get", "bob", "--bucket", "carts").out == '["tea"]\n'
+    carts.delete("bob", context=seen)
+    assert run("keys", "--bucket", "carts").out == "bob\n"
+    assert run("delete", "bob", "--bucket", "carts").err == ""
+
+
 def test_top_refuses_a_time_after_which_it_would_never_print(tmp_path, capsys):
     assert main(["top", str(tmp_path / "ring"), "--seconds", "inf"]) == 2
     assert "--seconds" in capsys.readouterr().err
