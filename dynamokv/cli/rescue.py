@@ -7,12 +7,14 @@ Rules:
     - The temporary ring has its own id and secret, no seeds, and no settings from the environment.
       So it cannot meet the ring that serves.
     - The store keeps its rows, including those that say that its member was removed.
+    - The records in its hints are copied too, because a sloppy write may have no other copy.
 """
 
 from __future__ import annotations
 
 import argparse
 import sys
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
@@ -25,6 +27,7 @@ from dynamokv.cli.backups import TARGET, reporting
 from dynamokv.cli.data_files import open_store
 from dynamokv.cli.text import show
 from dynamokv.ports import Row
+from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.startup.boot import remembered
@@ -92,14 +95,22 @@ def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeC
 
 def _merge(store: LSMEngine, copy: LSMEngine) -> None:
     """Merge the records of a store into the copy by their vector clocks, as a replica would."""
-    batch, size = list[Row](), 0
-    for key, record in store.scan(b"", row_keys.END_OF_DATA):
-        batch.append((key, merged := join_records(copy.get(key), record)))
-        size += len(key) + len(merged)
+    batch, size = dict[bytes, bytes](), 0
+    for key, record in _copies_in(store):
+        batch[key] = join_records(batch.get(key) or copy.get(key), record)
+        size += len(key) + len(batch[key])
         if size >= BATCH_BYTES:
-            copy.apply(batch, sync=False)
-            batch, size = [], 0
-    copy.apply(batch, sync=True)
+            copy.apply([*batch.items()], sync=False)
+            batch, size = {}, 0
+    copy.apply([*batch.items()], sync=True)
+
+
+def _copies_in(store: LSMEngine) -> Iterator[tuple[bytes, bytes]]:
+    """The row keys and records of a store's data and of its hints. A key may come several times."""
+    yield from store.scan(b"", row_keys.END_OF_DATA)
+    for row in store.scan(row_keys.HINTS, row_keys.END_OF_HINTS):
+        if (hint := StoredHint.read(*row)).kind != HintKind.REFERENCE:
+            yield hint.key, hint.content
 
 
 def _record_in(store: LSMEngine) -> RingRecord:

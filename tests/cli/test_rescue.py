@@ -1,6 +1,7 @@
 """``rescue`` reads the keys of a store whose member has lost its place."""
 
 import shutil
+from contextlib import closing
 from itertools import count
 
 import pytest
@@ -8,9 +9,14 @@ import pytest
 import dynamokv
 from dynamokv import backup
 from dynamokv.api.large import clearing
+from dynamokv.causality.vector_clock import Dot, KeyState
 from dynamokv.cli import rescue
 from dynamokv.cli.commands import main
 from dynamokv.protocol.extensions.clearing.sweep import ClearSweep
+from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
 from tests.support.ports import free_addresses
 from tests.waiting import SECONDS, until
 
@@ -71,6 +77,26 @@ def test_all_kinds_of_keys_are_saved_except_deleted_and_cleared_ones(tmp_path, m
         page = cache_in(new)
         assert page("kept") == kept
         assert page("cleared") != cleared
+
+
+def test_writes_that_lie_only_in_hints_are_saved(tmp_path):
+    with dynamokv.join("127.0.0.1:0", data_dir=tmp_path / "old") as kv:
+        seen = kv.read("cart").context
+        kv.put("cart", "tea", context=seen)
+        kv.put("cart", "milk", context=seen)
+    with closing(LSMEngine(tmp_path / "old")) as store:
+        ((key, record),) = store.scan(b"", row_keys.END_OF_DATA)
+        hints = [StoredHint.pack(HintKind.REFERENCE, 1, bytes(8))]
+        for actor, version in zip((b"a" * 8, b"b" * 8), records.newest_first(record), strict=True):
+            dot = Dot(actor, version.dot.time)
+            state = KeyState((version._replace(dot=dot),), dict([dot]))
+            hints.append(StoredHint.pack(HintKind.DATA, 1, records.encode(state)))
+        rows = [(row_keys.hint_row(at.to_bytes(16), key), it) for at, it in enumerate(hints)]
+        store.apply([(key, None), *rows], sync=True)
+    assert main(["rescue", str(tmp_path / "old"), str(tmp_path / "saved")]) == 0
+    with dynamokv.join("127.0.0.1:0") as kv:
+        backup.restore(kv, tmp_path / "saved")
+        assert kv.read("cart").values == ["milk", "tea"]
 
 
 def test_the_newest_copy_among_several_directories_is_saved(tmp_path, monkeypatch, capsys):
