@@ -14,6 +14,7 @@ from dynamokv.api import listing, record_reads, waiting
 from dynamokv.api.atomic.blocking import AtomicBucket
 from dynamokv.api.calls import Call, Key, Scope
 from dynamokv.api.handles import BaseStore
+from dynamokv.api.inspection.hints import hint_holders
 from dynamokv.api.large.calls import LargeEntries
 from dynamokv.api.management import BlockingManagement
 from dynamokv.api.sessions.access import Access, BlockingAccess
@@ -84,6 +85,11 @@ class Internals:
         """The prefixes of the buckets that ``keys_max`` keys show, with a timeout for each page."""
         scope = self.scope._replace(budget_ms=page_ms)
         return self.run(listing.bucket_prefixes(self._session, scope, keys_max))
+
+    def hint_holders(self, patience: float) -> tuple[list[str], list[str]]:
+        """The addresses of the members that hold hints, and of those that do not answer. It waits
+        up to ``patience`` seconds for a rate limit."""
+        return self.run(hint_holders(self._handle, patience))
 
     def leave(self, member: str, timeout: float | None) -> None:
         """Let any running member leave the ring. A member's public ``leave`` takes no name."""

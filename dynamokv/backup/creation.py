@@ -20,6 +20,7 @@ from typing import Final
 from dynamokv.api.blocking import BlockingStore
 from dynamokv.backup.catalog import Catalog
 from dynamokv.backup.earlier import Earlier
+from dynamokv.backup.hinted_writes import warn_of_hints
 from dynamokv.backup.pace import Pacer
 from dynamokv.backup.ring_rows import RingRows
 from dynamokv.backup.targets import open_target
@@ -81,6 +82,8 @@ def create(
 ) -> Summary:
     """Make an incremental backup of the whole ring, which keeps serving requests meanwhile.
 
+    It logs a warning if it may miss sloppy writes that still wait in hints.
+
     Args:
         store: a member or client of the ring.
         place: the backup target: a directory, or ``s3://BUCKET/PATH``. Values that earlier backups
@@ -108,6 +111,7 @@ def create(
     with closing(open_target(place, writes=True)) as target:
         catalog, rows = Catalog(target), RingRows(store, pace)
         ring, clock = rows.ring, rows.scope.clock
+        warn_of_hints(store, "backup")
         began_ms = clock.wall_ms()
         name = catalog.new_name(began_ms)
         with closing(BackupWriter(target, name)) as writer:

@@ -131,11 +131,24 @@ def test_a_write_whose_parts_have_expired_keeps_the_old_value(ring, monkeypatch)
     assert bucket_at(ring[1]).get("key") == "old"
 
 
+def test_the_export_of_a_bucket_has_the_parts_of_its_large_entries(ring):
+    """It had only their heads, so each large entry was a miss after the import."""
+    bucket_at(ring[0]).put("key", A)
+    own, both = set(parts_of(ring).keys()), ["cache", heads.PARTS_BUCKET]
+    assert backup.export_to(ring[0], io.BytesIO(), bucket=both, share=1) == 1 + OF_ONE_ENTRY
+    LargeBucket(ring[0].atomic("other")).put("key", TEXT)
+    backup.export_to(ring[0], file := io.BytesIO(), bucket="cache", share=1)
+    with Ring(1) as new:
+        backup.import_from(new[0], io.BytesIO(file.getvalue()))
+        assert (bucket_at(new[0]).get("key") == A, set(parts_of(new).keys())) == (True, own)
+
+
 def test_an_imported_head_without_its_parts_replaces_no_value(ring, caplog):
     bucket_at(ring[0]).put("key", TEXT)
     backup.export_to(ring[0], file := io.BytesIO(), bucket="cache", share=1)
     bucket_at(ring[0]).put("key", "newer")
-    assert backup.import_from(ring[0], io.BytesIO(file.getvalue()), overwrite=True).kept == 1
+    head = file.getvalue().splitlines()[-1]
+    assert backup.import_from(ring[0], io.BytesIO(head), overwrite=True).kept == 1
     assert (bucket_at(ring[0]).get("key"), heads.PARTS_BUCKET in caplog.text) == ("newer", True)
 
 

@@ -141,7 +141,7 @@ class LargeEntries:
                 sent += [name for name, _ in group]
                 yield from self._put_parts(group, seconds)
             if needs_lease := seconds != lifetime:
-                sent += [self._label_name(key, head), _lease_name(token)]
+                sent += [self.label_name(key, head), _lease_name(token)]
                 yield from self._prepare(key, head, lifetime)
             has_head = True
             outcome = yield from commit(head.content(stand_in))
@@ -244,7 +244,7 @@ class LargeEntries:
         yield from atomic_calls.write(scope, _lease_name(head.token), None, ttl=UNCOMMITTED_SECONDS)
         # Earlier releases know no lease. With a negative count, their sweeps delete no part.
         pending = [key, head.token, -head.parts]
-        yield from atomic_calls.write(scope, self._label_name(key, head), pending, ttl=seconds)
+        yield from atomic_calls.write(scope, self.label_name(key, head), pending, ttl=seconds)
         if not (yield from self._touch(part_names(head.token, head.parts), seconds)):
             error = Overloaded(
                 "a part of a large entry expired or was evicted before all were stored: nothing "
@@ -322,11 +322,12 @@ class LargeEntries:
         return part_expires_ms < (expires_ms or self._scope.clock.wall_ms() + UNREAD_SECONDS * 500)
 
     def _label(self, key: Key, head: Head, seconds: float | None) -> Call[Any]:
-        name = self._label_name(key, head)
+        name = self.label_name(key, head)
         scope = self._parts.evicting(head.is_evictable)
         return atomic_calls.write(scope, name, [key, head.token, head.parts], ttl=seconds)
 
-    def _label_name(self, key: Key, head: Head) -> str:
+    def label_name(self, key: Key, head: Head) -> str:
+        """The key of the label of an entry, in the bucket of the parts."""
         return self._label_prefix(key) + head.token.hex()
 
     def _label_prefix(self, key: Key | None) -> str:

@@ -41,7 +41,6 @@ from dynamokv.errors import SerializationError, ValueTooLarge
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.atomic import VALUE
 from dynamokv.wire.stored import evictable
-from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import is_atomic_name
 
 FIELDS: Final = ("bucket", "key", "value", "expires", "ttl", "atomic", "set")
