@@ -168,7 +168,7 @@ class Scope(NamedTuple):
         if self.resolver is keep_all:
             raise errors.SiblingsError(values, context, *key_and_bucket(name))
         try:
-            return resolve(self.resolver, values, self.serializer)
+            return resolve(self.resolver, values, self.serializer, name, context)
         except Exception as error:  # a resolver of the application may raise anything
             raise_interrupt(error)
             _note_key(error, name)

@@ -8,15 +8,28 @@ communication.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any, Literal, TypeAlias
+import inspect
+import logging
+from collections.abc import Callable
+from functools import lru_cache, partial
+from typing import Any, Final, Literal, TypeAlias
 
-from dynamokv.api.values import TypedSerializer
-from dynamokv.errors import UsageError
+from dynamokv.api.replies import key_and_bucket
+from dynamokv.api.values import CBOR, TypedSerializer
+from dynamokv.errors import UsageError, key_phrase, one_line
 from dynamokv.ports import Serializer
+from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.wire.stored.context import context_in
+
+log = logging.getLogger("dynamokv.api")
 
 Resolver: TypeAlias = Callable[[list[Any]], Any]
 ResolverName: TypeAlias = Literal["latest", "keep_all", "union", "merge"]
+
+WARNED_CONFLICTS_MAX: Final = 1024
+"""Conflicts that are remembered as logged. An older one is logged again when it is read."""
+
+_CURE: Final = "pass an ordinary function that takes the list of values and returns one value"
 
 
 def latest(values: list[Any]) -> Any:
@@ -35,13 +48,13 @@ def keep_all(values: list[Any]) -> Any:
 def union(values: list[Any]) -> Any:
     """The union of sets, lists and tuples without repetition, and of dicts key by key. For other
     values, the newest. A removed item returns if a sibling still has it: see ``kv.sets``."""
-    return _combine(values, _newest)
+    return _merged(values, greatest=False)
 
 
 def merge(values: list[Any]) -> Any:
     """As ``union``, but the greatest of numbers: for counters that only grow, and for high-water
     marks."""
-    return _combine(values, _greatest)
+    return _merged(values, greatest=True)
 
 
 RESOLVERS: dict[str, Resolver] = {
@@ -59,47 +72,71 @@ def resolver_of(given: str | Resolver | None) -> Resolver:
     if isinstance(given, str) and given in RESOLVERS:
         return RESOLVERS[given]
     if callable(given):
+        _check_function(given)
         return given
     raise UsageError(f"resolver must be one of {', '.join(RESOLVERS)} or a function, not {given!r}")
 
 
-def resolve(resolver: Resolver, values: list[Any], serializer: Serializer) -> Any:
-    """The one value for several siblings of a bucket with this serializer."""
+def resolve(
+    resolver: Resolver, values: list[Any], serializer: Serializer, name: bytes, context: bytes
+) -> Any:
+    """The one value for the siblings of the key with this storage name and context."""
     if type(serializer) is TypedSerializer and resolver in (union, merge):
-        plain = resolver([serializer.value_type.to_plain(value) for value in values])
-        return serializer.value_type.from_plain(plain)
-    return resolver(values)
+        from dynamokv.api.typed.merging import merged  # it imports pydantic
+
+        kind, prefer_json = serializer.value_type, serializer.inner is not CBOR
+        value, problem = merged(kind, values, greatest=resolver is merge, prefer_json=prefer_json)
+        if problem is not None:
+            versions = frozenset(context_in(context).items())
+            _warn_once(name, versions, resolver, f"{kind.name} ({problem})")
+        return value
+    value = resolver([*values])  # a copy, which the function may sort or empty
+    if inspect.iscoroutine(value):
+        value.close()
+        raise UsageError(f"the resolver returned a coroutine, which is never awaited: {_CURE}")
+    return value
 
 
-def _newest(values: list[Any]) -> Any:
-    return values[0]
+@lru_cache(WARNED_CONFLICTS_MAX)
+def _warn_once(name: bytes, versions: object, resolver: Resolver, problem: str) -> None:
+    """The cache keeps further reads of the same siblings from repeating the warning."""
+    log.warning(
+        "the %s of the siblings of %s does not fit %s. Reads take the offending parts from the "
+        "newest sibling, and the next write drops the rest, which read().values still has: give "
+        "the bucket a resolver function of your own",
+        resolver.__name__,
+        key_phrase(*key_and_bucket(name)),
+        one_line(problem),
+    )
 
 
-def _greatest(values: list[Any]) -> Any:
-    numbers = [v for v in values if isinstance(v, (int, float)) and not isinstance(v, bool)]
-    return max(numbers) if len(numbers) == len(values) else values[0]
+def _merged(values: list[Any], *, greatest: bool) -> Any:
+    from dynamokv.api.merging import ValueMerger  # it imports decimal, which few programs need
+
+    return ValueMerger(greatest=greatest).merged(values)
 
 
-def _combine(values: list[Any], otherwise: Resolver) -> Any:
-    if len(values) == 1:
-        return values[0]
-    if all(isinstance(value, (set, frozenset)) for value in values):
-        return set().union(*values)
-    if all(isinstance(value, (list, tuple)) for value in values):
-        joined = _distinct(values)
-        return tuple(joined) if isinstance(values[0], tuple) else joined
-    if all(isinstance(value, dict) for value in values):
-        keys = dict.fromkeys(key for value in values for key in value)
-        return {k: _combine([v[k] for v in values if k in v], otherwise) for k in keys}
-    return otherwise(values)
-
-
-def _distinct(lists: Sequence[Sequence[Any]]) -> list[Any]:
-    """Items of all lists in order of first appearance, oldest list first. They need not be
-    hashable."""
-    found: list[Any] = []
-    is_plain = all(type(item) in (str, bytes, int) for items in lists for item in items)
-    for items in reversed(lists):
-        known = set(found) if is_plain else found
-        found += [item for item in items if item not in known]
-    return found
+def _check_function(given: Resolver) -> None:
+    """Refuse a function that would fail only at the first conflict, perhaps months later."""
+    inner = given
+    while isinstance(inner, partial):
+        inner = inner.func
+    functions = inner, type(inner).__call__
+    for function in functions:
+        if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+            raise UsageError(f"the resolver {given!r} is async, but is never awaited: {_CURE}")
+        if inspect.isgeneratorfunction(function):
+            raise UsageError(f"the resolver {given!r} is a generator function: {_CURE}")
+    try:
+        # A decorator may supply arguments, so the wrapper's own signature counts.
+        signature = inspect.signature(given, follow_wrapped=False)
+    except (TypeError, ValueError) as error:
+        raise_interrupt(error)
+        # Some built-ins, such as max, have no signature. Nor has a partial with surplus arguments.
+        if not any(hasattr(it, "__code__") for it in functions):
+            return
+    else:
+        with ignoring(TypeError):
+            signature.bind([])
+            return
+    raise UsageError(f"the resolver {given!r} cannot be called with one argument: {_CURE}")

@@ -62,5 +62,5 @@ def test_a_refused_write_names_the_key():
 
 
 def test_the_key_survives_pickling():
-    error = pickle.loads(pickle.dumps(SiblingsError([1, 2], b"context", b"\xff", "carts")))
+    error = pickle.loads(pickle.dumps(SiblingsError([1, 2], b"context", b"\xff", "carts")))  # noqa: S301
     assert (error.key, error.bucket, error.values) == (b"\xff", "carts", [1, 2])

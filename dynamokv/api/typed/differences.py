@@ -83,11 +83,11 @@ def _differences(
 def _may_replace(given: Any, back: Any) -> bool:
     """Whether a value of another type will do, if their parts are the same."""
     if fields_of(given) is not None:
-        return _origin(given) is _origin(back)
+        return origin_of(given) is origin_of(back)
     return (isinstance(given, Mapping) and isinstance(back, Mapping)) or _is_equal(given, back)
 
 
-def _origin(value: Any) -> Any:
+def origin_of(value: Any) -> Any:
     """The class of a value: ``Page`` for the generic model ``Page[int]``."""
     return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
 

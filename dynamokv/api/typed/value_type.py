@@ -47,6 +47,7 @@ class ValueType:
 
     Attributes:
         name: the type, as messages show it.
+        schema: pydantic's core schema of the type.
         is_integer: whether its values are all integers, without any constraint.
     """
 
@@ -62,7 +63,8 @@ class ValueType:
                 f"type={self.name} is not supported: pass a dataclass, a pydantic model, an enum, "
                 f"a built-in type, or a container or union of them. pydantic says: {reason}"
             ) from error
-        self.is_integer = self._adapter.core_schema == {"type": "int"}
+        self.schema = self._adapter.core_schema
+        self.is_integer = self.schema == {"type": "int"}
 
     def to_plain(self, value: object, *, prefer_json: bool = False) -> Any:
         """The plain form of a value, which ``check`` has yet to accept. With ``prefer_json``, it
@@ -83,7 +85,7 @@ class ValueType:
         else:
             if difference is None:
                 return
-            problem = problems.at(*difference, self._adapter.core_schema)
+            problem = problems.at(*difference, self.schema)
         raise InvalidValue(f"the value cannot be stored as {self.name}: {problem}")
 
     def from_plain(self, plain: object) -> Any:
@@ -97,10 +99,15 @@ class ValueType:
             "read the value from a bucket without type="
         )
 
+    def read_back(self, value: object, prefer_json: bool) -> Any:
+        """The value after validation of its plain form. It raises what pydantic or a validator
+        raises, which may quote secrets: pass that to ``describe``."""
+        return self._validate(self._dump(value, prefer_json))
+
     def describe(self, error: BaseException) -> str:
         """A caught error without the values in it. An interrupt is raised instead."""
         _raise_interrupt(error)
-        return problems.describe(error, self._adapter.core_schema)
+        return problems.describe(error, self.schema)
 
     def _validate(self, plain: object) -> Any:
         # Not strict, whatever the model says: in strict mode, a dict is no dataclass.

@@ -1,0 +1,176 @@
+"""The structural merge behind the resolvers ``union`` and ``merge``.
+
+A merge starts from the newest sibling, and lists the changes that add what the older ones have.
+A typed bucket can then leave out a change that its type forbids (``typed/merging.py``).
+
+Rules:
+    - At each place, the newest value decides the kind: set, sequence, mapping, number, or a class.
+      All siblings of that kind are combined, whatever other kinds lie between them.
+    - A sequence has each item as often as the sibling that has it most often. So the items do not
+      depend on the order of the siblings, and merging a value with itself changes nothing.
+    - ``True`` is no number, and another item than 1. NaN is the same item as NaN, or each merge
+      would double it, and it is less than any other number.
+    - The siblings are never changed, because ``Entry.values`` shows them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from decimal import Decimal
+from math import nan
+from numbers import Real
+from typing import Any, TypeAlias
+
+from dynamokv.util.interrupts import ignoring
+
+Path: TypeAlias = tuple[Any, ...]
+"""The keys, positions and field names that lead to a part of a value."""
+
+Change: TypeAlias = tuple[Path, Any]
+
+
+class ValueMerger:
+    """Merges the siblings at one place of a value. Lists of siblings are newest first.
+
+    Attributes:
+        greatest: of several numbers, take the greatest and not the newest.
+    """
+
+    def __init__(self, *, greatest: bool) -> None:
+        self.greatest = greatest
+
+    def merged(self, values: list[Any]) -> Any:
+        """The newest sibling with all changes."""
+        return self.applied(values[0], self.changes(values, ()))
+
+    def changes(self, values: list[Any], path: Path) -> Iterator[Change]:
+        """What the older siblings add to the newest. A part comes before the changes within it."""
+        newest, kind = values[0], self.kind_of(values[0])
+        alike = [newest, *(value for value in values[1:] if self.kind_of(value) == kind)]
+        if kind is None or len(alike) == 1:
+            return
+        if kind is Real:
+            if (greatest := max(alike, key=self.rank)) is not newest:
+                yield path, greatest
+        elif kind is set:
+            items = self._joined(alike)
+            yield path, frozenset(items) if isinstance(newest, frozenset) else set(items)
+        elif kind is list:
+            yield path, self.sequence_like(newest, self._joined(alike))
+        else:
+            yield from self.changes_within(alike, path)
+
+    def changes_within(self, values: list[Any], path: Path) -> Iterator[Change]:
+        """``changes`` for values of one kind that are merged part by part."""
+        parts = [self.parts_of(value) for value in values]
+        for step in dict.fromkeys(step for it in parts for step in it):
+            found = [it[step] for it in parts if step in it]
+            if step not in parts[0]:
+                yield (*path, step), found[0]
+            if len(found) > 1:
+                yield from self.merger_at(values[0], step).changes(found, (*path, step))
+
+    def applied(self, value: Any, changes: Iterable[Change]) -> Any:
+        """The value with these changes. It shares its unchanged parts with the original."""
+        within: defaultdict[Any, list[Change]] = defaultdict(list)
+        for path, part in changes:
+            if path:
+                within[path[0]].append((path[1:], part))
+            else:
+                value = part
+        if not within:
+            return value
+        parts = self.parts_of(value)
+        changed = {step: self.applied(parts.get(step), it) for step, it in within.items()}
+        return self.with_parts(value, changed)
+
+    def kind_of(self, value: Any) -> Hashable:
+        """Values of equal kinds are combined. None for a value that is only taken whole."""
+        if isinstance(value, (set, frozenset)):
+            return set
+        if isinstance(value, (list, tuple)):
+            return type(value) if hasattr(value, "_fields") else list
+        if isinstance(value, dict):
+            return dict
+        is_number = isinstance(value, (Real, Decimal)) and not isinstance(value, bool)
+        return Real if is_number and self.greatest else None
+
+    def merger_at(self, value: Any, step: Any) -> ValueMerger:
+        """The merger for one part of a value."""
+        return self
+
+    def parts_of(self, value: Any) -> dict[Any, Any]:
+        """The parts of a value by key or position."""
+        if isinstance(value, tuple):
+            return dict(enumerate(value))
+        # A dict finds a NaN only by identity.
+        return {nan if _is_nan(key) else key: part for key, part in value.items()}
+
+    def with_parts(self, value: Any, changed: dict[Any, Any]) -> Any:
+        """A copy of the value, in which these parts are replaced or added."""
+        parts = self.parts_of(value) | changed
+        if isinstance(value, tuple):
+            return getattr(value, "_make", tuple)(parts.values())
+        if isinstance(value, defaultdict):
+            return defaultdict(value.default_factory, parts)
+        return type(value)(parts) if type(value) in (Counter, OrderedDict) else parts
+
+    def sequence_like(self, newest: Any, items: list[Any]) -> Any:
+        """The items in a sequence of the newest sibling's type."""
+        return tuple(items) if isinstance(newest, tuple) else items
+
+    def rank(self, number: Any) -> tuple[Any, ...]:
+        """The sort key of a number."""
+        if _is_nan(number):
+            return ()
+        # An application's decimal context may forbid comparing a Decimal with a float.
+        return (Decimal.from_float(number) if isinstance(number, float) else number,)
+
+    def fingerprint(self, item: Any) -> Hashable:
+        """A hashable form of an item, which is equal for items that count as the same."""
+        if type(item) in (str, bytes, int):
+            return frozenset({item})
+        if isinstance(item, bool):
+            return bool, item
+        if isinstance(item, (list, tuple)):
+            return tuple if isinstance(item, tuple) else list, *map(self.fingerprint, item)
+        if isinstance(item, (set, frozenset)):
+            return set, frozenset(map(self.fingerprint, item))
+        if isinstance(item, Mapping):
+            return dict, frozenset(map(self.fingerprint, item.items()))
+        if _is_nan(item):
+            return (nan,)
+        with ignoring(TypeError):
+            return frozenset({item})
+        return _Unhashable(item)
+
+    def _joined(self, collections: list[Any]) -> list[Any]:
+        """The items in the order of their first appearance, oldest sibling first."""
+        found: dict[tuple[Hashable, int], Any] = {}
+        for items in reversed(collections):
+            counts: dict[Hashable, int] = {}
+            for item in items:
+                fingerprint = self.fingerprint(item)
+                count = counts[fingerprint] = counts.get(fingerprint, 0) + 1
+                found.setdefault((fingerprint, count), item)
+        return [*found.values()]
+
+
+class _Unhashable:
+    """Lets a dict find an object of the application by ``==`` alone."""
+
+    def __init__(self, item: Any) -> None:
+        self.item = item.tolist() if hasattr(item, "tolist") else item  # arrays have no truth value
+
+    def __hash__(self) -> int:
+        return 0
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Unhashable) and bool(self.item == other.item)
+
+
+def _is_nan(value: object) -> bool:
+    if isinstance(value, Decimal):
+        return value.is_nan()
+    return isinstance(value, Real) and value != value

@@ -1,0 +1,117 @@
+"""The declared type of each part of a value, read from pydantic's core schema.
+
+An object knows its class. But only the declaration tells ``tuple[int, int]`` from
+``tuple[int, ...]``, or one ``TypedDict`` of a union from another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from typing import Any, Final, get_type_hints
+
+from dynamokv.api.typed.differences import fields_of
+from dynamokv.api.typed.value_type import CACHED_TYPES_MAX, value_type
+from dynamokv.util.interrupts import ignoring
+
+_WRAPPED: Final = ("schema", "json_schema", "lax_schema", "arguments_schema")
+"""Where a class, a field, a default or a validator has the schema that it wraps."""
+
+
+class DeclaredType:
+    """The schemas that may describe one place of a value; none if its type is unknown."""
+
+    def __init__(self, schemas: list[Any], definitions: dict[str, Any]) -> None:
+        self._schemas = schemas
+        self._definitions = definitions
+
+    def is_fixed_tuple(self, value: object) -> bool:
+        """Whether this is a tuple whose positions have meanings of their own."""
+        return isinstance(value, tuple) and any(_is_fixed(it, value) for it in self._choices(value))
+
+    def variant_of(self, value: Mapping[Any, Any]) -> int | None:
+        """A number that is equal for dicts of the same ``TypedDict``."""
+        return next((id(it) for it in self._choices(value) if it["type"] == "typed-dict"), None)
+
+    def at(self, value: object, step: Any) -> DeclaredType:
+        """The type of the value's part with this key, position or field name."""
+        parts = [_part(it, value, step) for it in self._choices(value)]
+        schemas = [*{id(it): it for it in parts if it}.values()]
+        if not schemas and fields_of(value) is not None:
+            kind: Any = type(value)
+            return DeclaredType(_annotated(kind, step), {})
+        return DeclaredType(schemas, self._definitions)
+
+    def schema(self) -> Any:
+        """A complete core schema for this place alone; None if its type is unknown."""
+        if not self._schemas:
+            return None
+        definitions = [*self._definitions.values()]
+        return {"type": "definitions", "schema": self._schemas[0], "definitions": definitions}
+
+    def _choices(self, value: object) -> Iterator[Any]:
+        for schema in self._schemas:
+            yield from self._unwrapped(schema, value)
+
+    def _unwrapped(self, schema: Any, value: object) -> Iterator[Any]:
+        """The innermost schemas, without the members of a union that the value cannot have."""
+        kind = schema["type"]
+        if kind in ("model", "dataclass") and not isinstance(value, schema["cls"]):
+            return
+        if kind == "typed-dict" and not _fits_typed_dict(schema, value):
+            return
+        self._definitions.update((it["ref"], it) for it in schema.get("definitions", ()))
+        inner = [schema[name] for name in _WRAPPED if name in schema] + schema.get("steps", [])
+        if kind == "definition-ref":
+            inner = [self._definitions[schema["schema_ref"]]]
+        elif kind == "function-plain" and "schema" in schema.get("serialization", ()):
+            inner = [schema["serialization"]["schema"]]  # the type that a PlainValidator replaces
+        elif kind == "tagged-union":
+            inner = [*schema["choices"].values()]
+        elif kind == "union":
+            inner = [it[0] if isinstance(it, tuple) else it for it in schema["choices"]]
+        if not inner or kind == "arguments" or schema.get("root_model"):
+            yield schema
+            return
+        for it in inner:
+            yield from self._unwrapped(it, value)
+
+
+@lru_cache(CACHED_TYPES_MAX)
+def _annotated(kind: type, name: str) -> list[Any]:
+    """The schema of a field by its annotation, for a class that the application converts itself,
+    such as one of attrs or msgspec. Empty if pydantic does not know the field's type."""
+    with ignoring(Exception):  # evaluating an annotation may raise anything
+        return [value_type(get_type_hints(kind)[name]).schema]
+    return []
+
+
+def _is_fixed(schema: Any, value: tuple[Any, ...]) -> bool:
+    is_fixed = schema["type"] == "tuple" and schema.get("variadic_item_index") is None
+    return is_fixed and len(schema["items_schema"]) == len(value)
+
+
+def _fits_typed_dict(schema: Any, value: object) -> bool:
+    """Whether the value has the keys of this ``TypedDict``, and the values of its literals."""
+    if not isinstance(value, Mapping):
+        return False
+    for name, field in schema["fields"].items():
+        if name not in value:
+            if field.get("required"):
+                return False
+        elif value[name] not in field["schema"].get("expected", [value[name]]):
+            return False
+    return all(key in schema["fields"] for key in value) or schema.get("extra_behavior") == "allow"
+
+
+def _part(schema: Any, value: object, step: Any) -> Any:
+    if schema.get("root_model"):
+        return schema["schema"]
+    if isinstance(value, tuple) and _is_fixed(schema, value):
+        return schema["items_schema"][step]
+    fields = schema.get("fields") or schema.get("arguments_schema") or {}
+    if isinstance(fields, list):  # of a dataclass or a named tuple
+        fields = {it["name"]: it for it in fields} | dict(enumerate(fields))
+    if step in fields:
+        return fields[step]["schema"]
+    return schema.get("values_schema") or schema.get("extras_schema")
