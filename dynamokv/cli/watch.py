@@ -92,6 +92,8 @@ def _next_value(watch: Any, client: connection.Store, arguments: argparse.Namesp
     with contextlib.suppress(SerializationError):
         if (entry := watch.get(CHECK_SECONDS)) is None:
             return []
+        if not arguments.atomic and (others := len(entry.values) - (entry.value is not _ABSENT)):
+            _say(f"older siblings that are not shown: {others}; the command explain lists them")
         if entry.value is not None or not arguments.atomic:
             return [entry.value]
     # A watch notices the change of a set or a large entry, but decodes it as None at best.

@@ -5,14 +5,17 @@ import os
 import signal
 import subprocess
 import sys
+from argparse import Namespace
 from itertools import islice
 
 import pytest
 
 import dynamokv
+from dynamokv.cli import watch
 from dynamokv.cli.commands import main
 from tests.cli.commands import start
 from tests.support.small_rings import small_environment
+from tests.waiting import until
 
 pytestmark = pytest.mark.usefixtures("without_settings")
 
@@ -73,6 +76,22 @@ def test_a_value_beside_a_newer_delete_is_listed_and_its_delete_is_no_miss(kv, r
     carts.delete("bob", context=seen)
     assert run("keys", "--bucket", "carts").out == "bob\n"
     assert run("delete", "bob", "--bucket", "carts").err == ""
+
+
+def test_watch_counts_the_siblings_that_it_does_not_show(kv, capsys):
+    def notice():
+        arguments = Namespace(key="k", bucket="", atomic=False)
+        with kv.watch("k", watch._ABSENT) as changes:
+            until(lambda: watch._next_value(changes, kv, arguments), "the first value")
+        return capsys.readouterr().err
+
+    seen = kv.read("k").context
+    kv.put("k", "a", context=seen)
+    assert not notice()
+    kv.put("k", "b", context=seen)
+    assert "not shown: 1" in notice()
+    kv.delete("k", context=seen)
+    assert "not shown: 2" in notice()
 
 
 def test_top_refuses_a_time_after_which_it_would_never_print(tmp_path, capsys):
