@@ -22,6 +22,7 @@ from dynamokv import limits
 from dynamokv.api import batches
 from dynamokv.api.calls import Call, Key, Scope, is_shown, writing
 from dynamokv.api.read_ahead import ReadAhead
+from dynamokv.api.replies import shown
 from dynamokv.api.sessions.access import Access
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import keys as row_keys
@@ -204,11 +205,3 @@ def clear_bucket(session: Access, scope: Scope) -> Call[int]:
         keys = yield from pages.keys(session)
         (yield from batches.batch_delete(session, options, keys, None)).raise_for_errors()
     return pages.shown
-
-
-def shown(key: bytes) -> Key:
-    """A key or bucket name as ``str``, or as ``bytes`` if it is not valid UTF-8."""
-    try:
-        return key.decode()
-    except UnicodeDecodeError:
-        return key

@@ -9,19 +9,19 @@ communication.
 from __future__ import annotations
 
 import inspect
-import logging
 from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Any, Final, Literal, TypeAlias
 
 from dynamokv.api.replies import key_and_bucket
 from dynamokv.api.values import CBOR, TypedSerializer
-from dynamokv.errors import UsageError, key_phrase, one_line
+from dynamokv.errors import UsageError, key_phrase
 from dynamokv.ports import Serializer
 from dynamokv.util.interrupts import ignoring, raise_interrupt
+from dynamokv.util.logs import get_logger
 from dynamokv.wire.stored.context import context_in
 
-log = logging.getLogger("dynamokv.api")
+log = get_logger("dynamokv.resolvers")
 
 Resolver: TypeAlias = Callable[[list[Any]], Any]
 ResolverName: TypeAlias = Literal["latest", "keep_all", "union", "merge"]
@@ -106,7 +106,7 @@ def _warn_once(name: bytes, versions: object, resolver: Resolver, problem: str) 
         "the bucket a resolver function of your own",
         resolver.__name__,
         key_phrase(*key_and_bucket(name)),
-        one_line(problem),
+        problem,
     )
 
 

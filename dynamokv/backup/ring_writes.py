@@ -44,8 +44,7 @@ from dynamokv.api.blocking import BlockingStore
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.internals import Internals
 from dynamokv.api.large.heads import PARTS_BUCKET, head_in
-from dynamokv.api.listing import shown
-from dynamokv.api.replies import error_of, put_error
+from dynamokv.api.replies import error_of, put_error, shown
 from dynamokv.api.sets.stored import StoredSet, is_set
 from dynamokv.backup import sets
 from dynamokv.backup.pace import Pacer

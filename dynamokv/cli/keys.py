@@ -26,7 +26,8 @@ from dynamokv.api import calls
 from dynamokv.api.calls import is_shown
 from dynamokv.api.internals import Internals
 from dynamokv.api.large.bucket import LargeBucket
-from dynamokv.api.listing import WILDCARD, not_a_pattern, shown
+from dynamokv.api.listing import WILDCARD, not_a_pattern
+from dynamokv.api.replies import shown
 from dynamokv.api.resolvers import Resolver, keep_all
 from dynamokv.api.values import Undecoded
 from dynamokv.backup.plain_values import JSON_TYPES, plain, stored, stored_in, value_of

@@ -31,6 +31,7 @@ from dynamokv.testing import Ring
 from dynamokv.wire.stored.context import token_of
 from tests.api.conftest import siblings
 from tests.api.test_sibling_errors import NAMED, READS
+from tests.api.test_typed import FORMS
 
 T = TypeVar("T")
 JSON = SimpleNamespace(dumps=lambda value: json.dumps(value).encode(), loads=json.loads)
@@ -240,6 +241,13 @@ def test_fields_are_merged_independently_at_any_depth(seed, caplog):
     kind, newer, older, expected = case(3)
     assert repr(resolved(merge, [newer, older, older], kind)) == repr(expected)
     assert repr(resolved(union, [older, older], kind)) == repr(older)
+    assert not caplog.records
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(("kind", "value"), [form[:2] for form in FORMS])
+def test_equal_siblings_of_every_stored_form_stay_as_they_are(kind, value, caplog):
+    assert resolved(merge, [value, value], kind) == value
     assert not caplog.records
 
 

@@ -21,7 +21,7 @@ from typing import Any, Final
 from dynamokv.api.calls import Call
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.inspection.questions import Inquiry
-from dynamokv.api.listing import shown
+from dynamokv.api.replies import shown
 from dynamokv.ports import Clock
 from dynamokv.wire.messages.inspection import InspectTopic, RowKind
 from dynamokv.wire.stored import keys as row_keys

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from dynamokv.api.calls import Call
-from dynamokv.api.listing import shown
+from dynamokv.api.replies import shown
 from dynamokv.errors import RateLimited, ReadFailed, UpgradeRequired
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.wire import codec

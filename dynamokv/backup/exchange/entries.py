@@ -28,7 +28,7 @@ from dynamokv import limits
 from dynamokv.api.atomic import calls as atomic_calls
 from dynamokv.api.calls import Key, Scope, milliseconds
 from dynamokv.api.large import heads
-from dynamokv.api.listing import shown
+from dynamokv.api.replies import shown
 from dynamokv.api.sets import stored as stored_sets
 from dynamokv.api.value_size import check_repeats
 from dynamokv.api.values import CBOR, decode_value, encode_value, evictable_value

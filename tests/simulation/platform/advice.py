@@ -88,6 +88,7 @@ PHRASES = {
         "correct the (?:seeds|cluster setting)",
         "name (?:current hosts|one) in seeds",
         "raise the timeout",
+        "give the bucket a resolver function of your own",
         "call another member",
         "resolve what its answer names",
         "if its name is misspelt, restart its members with the right one",
