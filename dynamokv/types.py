@@ -31,13 +31,19 @@ ACTOR_BYTES = 8
 class Consistency(IntEnum):
     """The consistency level of a call: how many replicas must answer before the call succeeds.
     ``QUORUM`` is a majority. ``LOCAL_QUORUM`` is a majority in the caller's region, and
-    ``EACH_QUORUM`` one in every region; without regions, both mean ``QUORUM``. Calls also accept a
-    level's name, or a number of replicas."""
+    ``EACH_QUORUM`` one in every region; without regions, both mean ``QUORUM``.
+
+    ``SLOPPY_QUORUM`` and ``ANY`` are ``LOCAL_QUORUM`` and ``ONE`` while a key's owners can answer.
+    If they cannot, other members stand in for them, so a read may miss earlier writes.
+
+    Calls also accept a level's name, or a number of replicas."""
 
     # These numbers are sent on the wire: never change them.
     QUORUM = 0
     ONE = 1
     TWO = 2
+    ANY = 251
+    SLOPPY_QUORUM = 252
     EACH_QUORUM = 253
     LOCAL_QUORUM = 254
     ALL = 255
@@ -53,12 +59,21 @@ class Consistency(IntEnum):
         if isinstance(value, int) and not isinstance(value, bool) and 1 <= value < cls.ALL:
             return value
         raise UsageError(
-            "consistency must be ONE, TWO, QUORUM, LOCAL_QUORUM, EACH_QUORUM, ALL or a number of "
-            f"owners, not {value!r}"
+            "consistency must be ONE, TWO, QUORUM, LOCAL_QUORUM, EACH_QUORUM, ALL, SLOPPY_QUORUM, "
+            f"ANY or a number of owners, not {value!r}"
         )
 
 
-REGIONAL: Final = frozenset({int(Consistency.LOCAL_QUORUM), int(Consistency.EACH_QUORUM)})
+SLOPPY: Final = frozenset({int(Consistency.SLOPPY_QUORUM), int(Consistency.ANY)})
+"""The levels that need no owner, because other members may stand in for all of them."""
+
+SINGLES: Final = frozenset({int(Consistency.ONE), int(Consistency.ANY)})
+"""The levels that one owner satisfies."""
+
+LOCAL_MAJORITIES: Final = frozenset({int(Consistency.LOCAL_QUORUM), int(Consistency.SLOPPY_QUORUM)})
+"""The levels that a majority of the owners in the caller's region satisfies."""
+
+REGIONAL: Final = LOCAL_MAJORITIES | {int(Consistency.EACH_QUORUM)}
 """The levels that count the owners of each region apart."""
 
 MAJORITIES: Final = REGIONAL | {int(Consistency.QUORUM)}
@@ -73,12 +88,16 @@ Level: TypeAlias = (
         "local_quorum",
         "each_quorum",
         "all",
+        "sloppy_quorum",
+        "any",
         "ONE",
         "TWO",
         "QUORUM",
         "LOCAL_QUORUM",
         "EACH_QUORUM",
         "ALL",
+        "SLOPPY_QUORUM",
+        "ANY",
     ]
     | int
 )
@@ -111,7 +130,7 @@ def replicas_needed(level: int, replicas: int) -> int:
         return replicas // 2 + 1
     if level == Consistency.ALL:
         return replicas
-    return level
+    return 1 if level in SINGLES else level
 
 
 class Durability(Enum):

@@ -16,7 +16,7 @@ Rules:
       gaps, and hybrid times have gaps. With them, replaced values would stay forever.
     - ``join`` is commutative, associative and idempotent, and the only way to merge two states.
       Replication, repair, transfer and restore all use it, so their results cannot differ.
-    - Only an owner creates dots, for one update of a key at a time. So no dot is used twice.
+    - An actor creates a dot only over a state that has all its earlier dots of the key.
     - The expiry of a version may be extended without a new dot, because the write stays the same.
       Of two expiry times of one dot, ``join`` keeps the later one.
     - An eviction turns a version into a tombstone with the same dot.

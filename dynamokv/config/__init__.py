@@ -750,7 +750,10 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
             f"release {config.rollback_to} has no regions: remove either region or rollback_to",
         )
     copies = config.n * (limits.REPLICAS_MAX // config.n if config.region else 1)
-    if config.consistency not in (*MAJORITIES, Consistency.ALL) and config.consistency > copies:
+    if (
+        config.consistency not in (*MAJORITIES, Consistency.ANY, Consistency.ALL)
+        and config.consistency > copies
+    ):
         each = f" in each region, and at most {copies} in all" if config.region else ""
         yield (
             ["consistency", "n"],

@@ -47,7 +47,7 @@ from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import ASKS_FEATURES
 from dynamokv.wire.messages.inspection import Inspect, SampleReads
-from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_regional
+from dynamokv.wire.schema import CALL_ANSWERS, Trait, having, is_regional, is_sloppy
 
 _new: Final = tuple.__new__
 
@@ -236,6 +236,8 @@ class ClientNode:
         attempt = Attempt(next(self._attempt_ids), request, state)
         if not attempt.owners or (state.features.earlier and is_regional(request)):
             # A member of an earlier release may not know a regional consistency level.
+            return None
+        if state.features.strict and is_sloppy(request):
             return None
         owner = attempt.owners[0]
         is_stopping = state.peers.stopping.get(owner, 0) > attempt.began

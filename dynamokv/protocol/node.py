@@ -171,6 +171,7 @@ class MemberNode:
         return {
             **{kind: handler for part in parts for kind, handler in part.events.items()},
             e.Forget: lambda event: [it for cancel in cancels for it in cancel(event.ticket)],
+            e.StandIn: lambda event: self.router.stand_in(*event),
             e.PeerUp: self._on_peer_up,
             e.PeerDown: self._on_peer_down,
             e.Undelivered: lambda it: self.router.on_undelivered(NodeId(it.peer), it.message),

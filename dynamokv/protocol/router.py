@@ -32,6 +32,8 @@ from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.relay import RELAYS, pass_on
 from dynamokv.protocol.coordinator.retries import FailedCall
 from dynamokv.protocol.coordinator.scan import Scans
+from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
+from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.touch import TouchOp
 from dynamokv.protocol.coordinator.write_path import admit
 from dynamokv.protocol.extensions.clearing.dispatch import Clearing
@@ -50,7 +52,7 @@ from dynamokv.protocol.membership.request_gate import RequestGate
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.stale_disk import StaleDiskDetection
 from dynamokv.protocol.replica.requests import serve_fetch, serve_replicate
-from dynamokv.types import REGIONAL, NodeId
+from dynamokv.types import SLOPPY, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import blocks
 from dynamokv.wire.messages.atomic import READ
@@ -58,7 +60,13 @@ from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.probes import PROBES
 from dynamokv.wire.messages.regions import write_of
 from dynamokv.wire.messages.submissions import Submit, SubmittedAccept, accept_of, request_of
-from dynamokv.wire.schema import CALL_ANSWERS, REPLICA_ANSWERS, Trait, having
+from dynamokv.wire.schema import (
+    CALL_ANSWERS,
+    REPLICA_ANSWERS,
+    Trait,
+    having,
+    is_sloppy,
+)
 
 _new: Final = tuple.__new__
 """Makes a named tuple without the cost of calling its constructor."""
@@ -68,7 +76,9 @@ _KEY_REQUESTS: Final = _QUORUM_REQUESTS | having(Trait.ATOMIC)
 _MOVE_ANSWERS: Final = blocks.StreamsOffered, blocks.BlockFetched, blocks.ChangesFetched
 _ANSWERS: Final = *CALL_ANSWERS, *REPLICA_ANSWERS, *_MOVE_ANSWERS, *get_args(Answer), SameRoots
 
-_OF_KEYS: Final = _KEY_REQUESTS | REPLICA_ANSWERS | {m.Fetch, m.Replicate, m.GetDone, m.PutDone}
+_OF_KEYS: Final = (
+    _KEY_REQUESTS | REPLICA_ANSWERS | {m.Fetch, m.FetchHints, m.Replicate, m.GetDone, m.PutDone}
+)
 """Reads and writes of keys, and the messages that they usually cause."""
 
 _OF_FEEDS: Final = frozenset({m.Poll, m.News, m.Publish, m.Published})
@@ -154,6 +164,8 @@ class RequestRouter:
         """Route a request of this process. Its reply will carry the ticket."""
         node, state, kind = self._node, self._state, type(message)
         origin = _new(Origin, (LOCAL, ticket))
+        if state.features.strict and is_sloppy(message):
+            return [e.answer(origin, state.upgrade_needed(ticket))]
         # A store that is nearly full notes which keys are read, and lets writes wait for room.
         if state.store.note_reads and (held := self._make_room(LOCAL, ticket, message)) is not None:
             return held
@@ -235,8 +247,8 @@ class RequestRouter:
         if kind in _QUORUM_REQUESTS:
             topology = state.ring.topology
             assert topology is not None
-            # A level below the regional ones is a number of replicas.
-            if topology.n < request.level < min(REGIONAL) and topology.copies < request.level:
+            # A level below the named ones is a number of replicas.
+            if topology.n < request.level < min(SLOPPY) and topology.copies < request.level:
                 text = (
                     f"consistency {request.level} cannot be met, because the ring keeps only "
                     f"n={topology.copies} copies of each key: use a lower level"
@@ -256,16 +268,33 @@ class RequestRouter:
         if state.round_trips.distances and origin.peer == LOCAL and is_nearer(state, request):
             # A quorum is far away, and a nearby owner may have a leased copy.
             return self._pending.forward(origin, request)
-        return self._pending.start(GetOp(state.new_id(), origin, request, now), now)
+        kind = SloppyGet if request.level in SLOPPY else GetOp
+        return self._pending.start(kind(state.new_id(), origin, request, now), now)
 
     def _begin_put(self, origin: Origin, request: m.PutRequest) -> list[Effect]:
         # ``admit`` returns ``None`` if this member owns the key, is healthy, and has room.
         if (forwarded_or_refused := admit(self._pending, origin, request)) is not None:
             return forwarded_or_refused
+        kind = PutOp
+        if request.level in SLOPPY and request.sloppy:
+            if not self._state.ring.owns(request.names[0]):
+                # The sender has reached no owner, but this member may.
+                return self._pending.forward(origin, request)
+            kind = SloppyPut
         # If this disk may be an old copy, new versions need a new id in version vectors.
         self._node.stale_disk.distrust_actor()
         now = self._state.clock.monotonic()
-        return self._pending.start(PutOp(self._state.new_id(), origin, request, now), now)
+        return self._pending.start(kind(self._state.new_id(), origin, request, now), now)
+
+    def stand_in(self, origin: Origin, request: m.GetRequest | m.PutRequest) -> list[Effect]:
+        """Coordinate a request at a sloppy level that this member has forwarded in vain."""
+        state, now = self._state, self._state.clock.monotonic()
+        if state.health.refusal or state.health.closing:
+            return self._refuse(origin, request)
+        if type(request) is m.GetRequest:
+            return self._pending.start(SloppyGet(state.new_id(), origin, request, now), now)
+        self._node.stale_disk.distrust_actor()
+        return self._pending.start(SloppyPut(state.new_id(), origin, request, now), now)
 
     def _begin_touch(self, origin: Origin, request: m.Touch) -> list[Effect]:
         state, now = self._state, self._state.clock.monotonic()

@@ -22,6 +22,7 @@ from typing import Any, Final
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Event, Send
+from dynamokv.protocol.base.features import no_sloppy_levels
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.lost_write import LostPutLookup, Next, is_lost_put
 from dynamokv.protocol.coordinator.retries import NOT_SERVED, is_recent
@@ -36,7 +37,13 @@ from dynamokv.wire import messages as m
 from dynamokv.wire.messages.clears import ClearRequest
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.inspection import Inspect, SampleReads
-from dynamokv.wire.schema import CALL_ANSWERS, code_if_applied, code_without_answer, is_write
+from dynamokv.wire.schema import (
+    CALL_ANSWERS,
+    code_if_applied,
+    code_without_answer,
+    is_sloppy,
+    is_write,
+)
 
 MEMBER: Final = b"member"
 """The name of the link to the member."""
@@ -252,6 +259,8 @@ class WorkerNode:
             left_ms = request.budget_ms
         # Copy the request with new first fields: id, topology version and time budget.
         request = type(request)(id, self.state.ring.version, left_ms, *request[3:])
+        if self.state.features.strict and is_sloppy(request):
+            return self._reply(id, call, no_sloppy_levels(0, "the member of this host"))
         if self.state.features.earlier:
             # The member's release may not know the consistency levels of multi-region rings.
             request = self.state.for_any_release(request)

@@ -25,7 +25,7 @@ from enum import Enum
 from typing import Final, TypeAlias
 
 from dynamokv.ring.record import MemberState, PartitionMove, RingMember, RingRecord
-from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.types import LOCAL_MAJORITIES, Consistency, NodeId, replicas_needed
 from dynamokv.util.classes import NamedTuple
 
 Owners: TypeAlias = tuple[NodeId, ...]
@@ -45,7 +45,7 @@ def groups_at(
     """What a caller in ``region``, which reaches the members ``up``, needs of these owners."""
     parts = record.by_region(owners)
     groups: Iterable[Owners] = (owners,)
-    if level == Consistency.LOCAL_QUORUM:
+    if level in LOCAL_MAJORITIES:
         groups = (parts.get(region, ()),)
     elif level == Consistency.EACH_QUORUM:
         groups = parts.values()

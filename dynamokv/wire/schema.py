@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dynamokv.merkle import messages as trees  # noqa: F401
-from dynamokv.types import REGIONAL
+from dynamokv.types import REGIONAL, SLOPPY
 from dynamokv.wire import messages as m
 from dynamokv.wire.declaration import TAG_OF as TAG_OF
 from dynamokv.wire.declaration import TRAITS
@@ -60,8 +60,19 @@ def is_write(request: Any) -> bool:
 
 
 def is_regional(request: Any) -> bool:
-    """Whether a request is at ``LOCAL_QUORUM`` or ``EACH_QUORUM``."""
+    """Whether a request counts the owners of each region apart."""
     return getattr(request, "level", 0) in REGIONAL
+
+
+def is_sloppy(request: Any) -> bool:
+    """Whether a request is at ``SLOPPY_QUORUM`` or ``ANY``."""
+    return type(request) in (m.GetRequest, m.PutRequest, m.Touch) and request.level in SLOPPY
+
+
+def needs_no_owner(request: Any) -> bool:
+    """Whether fallback members may serve this request alone."""
+    is_allowed = request.sloppy if type(request) is m.PutRequest else type(request) is m.GetRequest
+    return is_allowed and request.level in SLOPPY
 
 
 def is_repeated_write(request: Any) -> bool:

@@ -200,6 +200,7 @@ MESSAGES: tuple[Message, ...] = (
     regions.RelayAccept(4, 5, 6, bytes(16), [SENDER], [BALLOT], ATOMIC_ROWS, [b"record"]),
     regions.DropRegion(4, "us"),
     WantLevel(13),
+    m.FetchHints(9, 2, 3000, [b"\x00\x03\x01\x00k1"]),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -204,6 +204,7 @@ TAGS = [
     (139, "RelayAccept", "id version budget_ms coordinator onward ballots keys records"),
     (140, "DropRegion", "id region"),
     (141, "WantLevel", "level"),
+    (142, "FetchHints", "id version budget_ms keys"),
 ]
 
 
@@ -259,6 +260,7 @@ def test_every_message_has_one_tag() -> None:
                 "REPEAT": 7,
                 "RATE_LIMITED": 8,
                 "UNSUPPORTED": 9,
+                "NO_COPY": 10,
             },
         ),
         (pages.Content, {"FINGERPRINTS": 1, "HEADS": 2, "RECORDS": 3}),
@@ -291,7 +293,16 @@ def test_every_message_has_one_tag() -> None:
         ),
         (
             Consistency,
-            {"QUORUM": 0, "ONE": 1, "TWO": 2, "EACH_QUORUM": 253, "LOCAL_QUORUM": 254, "ALL": 255},
+            {
+                "QUORUM": 0,
+                "ONE": 1,
+                "TWO": 2,
+                "ANY": 251,
+                "SLOPPY_QUORUM": 252,
+                "EACH_QUORUM": 253,
+                "LOCAL_QUORUM": 254,
+                "ALL": 255,
+            },
         ),
     ],
 )

@@ -94,6 +94,13 @@ class Request(NamedTuple):
     message: Any
 
 
+class StandIn(NamedTuple):
+    """No owner has taken a request at a sloppy level, so this member has to coordinate it."""
+
+    origin: Origin
+    message: Any
+
+
 class Manage(NamedTuple):
     """The application changes the members of the ring. The answer is a ``Reply`` with this
     ticket."""
@@ -371,6 +378,7 @@ Completion: TypeAlias = (
 
 Event: TypeAlias = (
     Request
+    | StandIn
     | Manage
     | Forget
     | Received
@@ -553,7 +561,7 @@ class Requeue(NamedTuple):
     """Process this event again after the effects before this one: what it waited for has
     arrived."""
 
-    event: Received | Request
+    event: Received | Request | StandIn
 
 
 Effect: TypeAlias = (

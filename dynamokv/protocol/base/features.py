@@ -28,6 +28,7 @@ class PeerFeatures:
         last_levels: the same, also after its connection has broken.
         awaited: the members that have not answered on their present connection.
         earlier: the connected members that may run a release from before multi-region rings.
+        strict: the members whose last known release has no sloppy consistency levels.
         refused: the connected members that are too old for the ring, and why. They count as down.
         question: the message that asks for a level.
         topology_request: the message that asks for the topology, and names this process's level.
@@ -38,6 +39,7 @@ class PeerFeatures:
         self.last_levels: dict[bytes, int] = {}
         self.awaited: set[bytes] = set()
         self.earlier: set[bytes] = set()
+        self.strict: set[bytes] = set()
         self.refused: dict[bytes, str] = {}
         self.question = TopologyRequest(ASKS_FEATURES, cluster)
         self.topology_request = TopologyRequest(NAMES_LEVEL, cluster)
@@ -71,6 +73,10 @@ class PeerFeatures:
         self.levels[member] = self.last_levels[member] = level
         if level >= Feature.REGIONS:
             self.earlier.discard(member)
+        if level >= Feature.SLOPPY_LEVELS:
+            self.strict.discard(member)
+        else:
+            self.strict.add(member)
         return True
 
     def on_peer_down(self, member: bytes) -> None:
@@ -114,3 +120,12 @@ def unsupported(member: str) -> Failed:
         "upgrade all members of the ring first"
     )
     return Failed.because(0, FailedCode.UNSUPPORTED, text)
+
+
+def no_sloppy_levels(id: int, member: str) -> Failed:
+    """The failure of a request at a sloppy level, while this member lacks those levels."""
+    text = (
+        f"{member} runs a release of dynamokv without the levels SLOPPY_QUORUM and ANY, or has the "
+        "setting rollback_to: upgrade all members of the ring first, and use QUORUM until then"
+    )
+    return Failed.because(id, FailedCode.UNSUPPORTED, text)

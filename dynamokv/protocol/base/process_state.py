@@ -20,20 +20,21 @@ from typing import Any
 from dynamokv import limits
 from dynamokv.ports import Clock, Rng
 from dynamokv.protocol.base.deadlines import Deadlines
-from dynamokv.protocol.base.features import PeerFeatures, needed_level
+from dynamokv.protocol.base.features import PeerFeatures, needed_level, no_sloppy_levels
 from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.base.unacknowledged import UnacknowledgedWrites
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.overload.load_control import LoadControl
-from dynamokv.ring.record import JointOwners, RingRecord
+from dynamokv.ring.preference_list import preference_list
+from dynamokv.ring.record import JointOwners, RingRecord, replicas_of
 from dynamokv.ring.regions import Group, groups_at
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.messages import AtomicDone, FailedCode
+from dynamokv.wire.messages import AtomicDone, Failed, FailedCode
 from dynamokv.wire.messages.channels import MessageNumbers
 from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
-from dynamokv.wire.schema import is_regional
+from dynamokv.wire.schema import is_regional, is_sloppy
 
 NO_MEMBER = NodeId(b"")
 """The node id of a process that owns no data."""
@@ -211,7 +212,23 @@ class ProcessState:
         """Replace a regional consistency level by ``QUORUM`` in a ring without regions, where they
         mean the same. Earlier releases would take it for a number of owners."""
         is_plain = is_regional(request) and not (self.ring.topology and self.ring.topology.regions)
-        return request._replace(level=int(Consistency.QUORUM)) if is_plain else request
+        if not is_plain or is_sloppy(request):
+            return request
+        return request._replace(level=int(Consistency.QUORUM))
+
+    def upgrade_needed(self, id: int) -> Failed:
+        """The answer to a request at a sloppy level, while ``features.strict`` has a member."""
+        return no_sloppy_levels(id, self.ring.address_of(NodeId(min(self.features.strict))))
+
+    def preference_list(self, level: int, owners: tuple[NodeId, ...]) -> list[NodeId]:
+        """The members that count at a sloppy level for a key with these owners, in order."""
+        members = preference_list(self.ring.member_ids, owners)
+        if not (abroad := self.ring.abroad):
+            return members
+        if level == Consistency.SLOPPY_QUORUM:
+            return [it for it in members if it not in abroad]
+        # Any owner is better than a fallback member, and a near member better than a far one.
+        return sorted(members, key=lambda it: (it not in replicas_of(owners), it in abroad))
 
     def read_order(self, peers: Sequence[NodeId], turn: int, now: float) -> list[NodeId]:
         """The order in which a read asks these peers. They are sorted by these criteria in turn:
@@ -292,3 +309,4 @@ class ProcessState:
         self.round_trips.forget(peer)
         self.features.on_peer_down(peer)
         self.features.last_levels.pop(peer, None)
+        self.features.strict.discard(peer)

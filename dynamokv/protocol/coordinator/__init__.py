@@ -4,6 +4,7 @@ store it (sections 4.5 and 4.6 of the Dynamo paper). Begin with ``put`` and ``ge
 - A put: ``put``, with ``new_versions``, ``write_set``, ``sloppy_quorum`` and ``visibility``.
   ``write_path`` has the steps that it shares with other writes.
 - A get: ``get``, with ``read_set`` and ``read_repair``. Both count answers with ``quorum``.
+- Both at the sloppy levels, which need no owner: ``sloppy_put`` and ``sloppy_get``.
 - The way to a coordinator: ``batch`` groups keys, ``routing`` and ``nearest_owner`` choose an
   owner, and ``forward`` asks it.
 - Requests in progress: ``pending`` drives each ``operation``. Its messages pass ``flow_control``,

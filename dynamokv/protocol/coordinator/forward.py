@@ -9,6 +9,9 @@ The owners are tried in turn, each once per topology, within one deadline. A rea
 owner after any failure. A put does so only if it certainly was not applied. A late read is
 *hedged*: it is sent to the next owner too, and the first answer counts.
 
+At the sloppy consistency levels, a request that no owner takes goes on along the key's preference
+list. A member that reaches itself there coordinates it as a fallback replica.
+
 Other requests that come here are a ``Touch``, which extends an expiry, and those for *atomic* keys,
 which are decided by Paxos. The table of pending requests calls ``start`` and the ``on_`` methods;
 ``turn`` is when it calls ``on_timer`` next.
@@ -18,16 +21,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import Enum
+from itertools import takewhile
 from typing import Any, Final, Self
 
 from dynamokv import limits
-from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
+from dynamokv.protocol.base.effects import Effect, Origin, Requeue, Send, StandIn, answer
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.routing import ATOMIC, HEDGED, route
 from dynamokv.ring.regions import no_copies_in
-from dynamokv.types import Consistency, NodeId
+from dynamokv.types import SINGLES, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Failed, FailedCode
 from dynamokv.wire.schema import (
@@ -37,7 +41,9 @@ from dynamokv.wire.schema import (
     code_without_answer,
     having,
     is_repeated_write,
+    is_sloppy,
     is_write,
+    needs_no_owner,
 )
 
 _new: Final = tuple.__new__  # builds a named tuple faster than its constructor
@@ -53,10 +59,8 @@ put. ``lost_write.py`` recognises this text, and reads the keys to find out."""
 _LOST: Final = "the connection to the coordinator was lost before it answered"
 
 _FOR_ANY_MEMBER: Final = having(Trait.FOR_ANY_MEMBER)
-_NOT_DONE = (
-    *(FailedCode.OVERLOADED, FailedCode.UNAVAILABLE),
-    *(FailedCode.READ_FAILED, FailedCode.RATE_LIMITED),
-)
+_AWAY: Final = FailedCode.UNAVAILABLE, FailedCode.READ_FAILED
+_NOT_DONE: Final = *_AWAY, FailedCode.OVERLOADED, FailedCode.RATE_LIMITED
 """The answers of an owner that has changed nothing."""
 
 
@@ -65,9 +69,10 @@ class ForwardStage(Enum):
 
     HOLD = "it is not sent yet: it waits for a link to an owner, or for earlier puts of its keys"
     ASK = "it tries the owners in turn"
+    FALL_BACK = "no owner has taken it, so it tries the fallback replicas in turn"
 
 
-HOLD, ASK = ForwardStage
+HOLD, ASK, FALL_BACK = ForwardStage
 
 
 class ForwardOp(PendingOperation[ProcessState]):
@@ -130,6 +135,8 @@ class ForwardOp(PendingOperation[ProcessState]):
     def start(self, state: ProcessState) -> list[Effect]:
         """Send the request to an owner that is up. It is called again if the owners change."""
         request, requests, now = self.request, state.requests, state.clock.monotonic()
+        if state.features.strict and is_sloppy(request):
+            return self._end(FailedCode.UNSUPPORTED, "", state.upgrade_needed(0))
         owners = self._candidates(state)
         if state.peers.connecting and (until := self._link_due(state, owners)) > now:
             # Otherwise a client's first call after a change of the ring would fail.
@@ -300,7 +307,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         if self.untried and (state.peers.slow or credit.is_silent(self.untried[0], now)):
             # Owners that are slow, or whose answers are long overdue, are tried last. A client has
             # no failure detector, so only this steers it around a stalled member.
-            at_one = getattr(self.request, "level", None) == Consistency.ONE
+            at_one = getattr(self.request, "level", None) in SINGLES
             silent = [it for it in self.untried if credit.is_silent(it, now, at_one=at_one)]
             self.untried.sort(key=lambda it: (it in silent, it in state.peers.slow))
         while self.untried and left > 0:
@@ -327,6 +334,8 @@ class ForwardOp(PendingOperation[ProcessState]):
                 return [_new(Send, (owner, _new(type(request), fields)))]
         if self.asked:
             return []
+        if left > MILLISECOND and (effects := self._fall_back(state, now)):
+            return effects
         if self.refusal is not None:
             return self._end(FailedCode(self.refusal.code), "", self.refusal)
         if left < MILLISECOND and not is_write(self.request):
@@ -336,6 +345,26 @@ class ForwardOp(PendingOperation[ProcessState]):
         if self.short:
             return self._end(*state.overloaded(state.load.credit.refusal(self.short)))
         return self._end(FailedCode.UNAVAILABLE, "no owner of this key accepted the request")
+
+    def _fall_back(self, state: ProcessState, now: float) -> list[Effect]:
+        """Go on without the owners; no effects if that is not possible."""
+        request: Any = self.request
+        # Owners that are overloaded or full are not replaced: they would get the writes later.
+        is_busy = self.short or (self.refusal and self.refusal.code not in _AWAY)
+        if is_busy or not needs_no_owner(request):
+            return []
+        owners = state.ring.locate(request.names[0])[1]
+        may_stand_in = state.can_store() or (state.node_id and not is_write(request))
+        # A peer has chosen this member as the fallback replica, after trying the earlier ones.
+        if self.stage is ASK and not self.origin.peer:
+            listed = state.preference_list(request.level, owners)
+            ahead = takewhile(state.node_id.__ne__, listed) if may_stand_in else listed
+            self.stage, self.untried = FALL_BACK, [it for it in ahead if it not in owners]
+            return self._next(state, now)
+        if not may_stand_in:
+            return []
+        self.done, budget_ms = True, round((self.deadline - now) * 1000)
+        return [Requeue(StandIn(self.origin, request._replace(budget_ms=budget_ms)))]
 
     def _end(self, code: FailedCode, detail: str, refusal: Failed | None = None) -> list[Effect]:
         self.done = self.has_failed = True

@@ -128,7 +128,7 @@ class GetOp(QuorumOperation):
             else:
                 peers.append(owner)
         if quorum.result is LOST:
-            return self._end(*quorum.why_not(state))
+            return self._lose(state, *quorum.why_not(state))
         return self._ask_first(state, peers, now) + self._advance(state)
 
     def _ask_first(self, state: NodeState, peers: list[NodeId], now: float) -> list[Effect]:
@@ -227,13 +227,17 @@ class GetOp(QuorumOperation):
         effects: list[Effect] = []
         if self.stage is COLLECT:
             if (result := self.quorum.result) is not WON:
-                return self._end(FailedCode.READ_FAILED, "") if result is LOST else []
+                return self._lose(state, FailedCode.READ_FAILED, "") if result is LOST else []
             effects = self._reply(state)
         # The repair does not wait for the late answer of a hedged read. It does wait for a peer
         # that just returned, which may have missed writes.
         if not self.waiting or (self.hedges and not state.peers.returned):
             effects += self._repair(state)
         return effects
+
+    def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:
+        """R is out of reach. A get at a sloppy level goes on from here."""
+        return self._end(code, detail)
 
     # --- 3. Reply with the merged versions, and repair stale replicas -----------------------------
 

@@ -35,16 +35,16 @@ from dynamokv.causality.vector_clock import (
 )
 from dynamokv.errors import StorageError
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.identity import new_actor
+from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import PutError, PutRequest
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import (
-    READ_TOKEN,
     SEAL_BYTES,
     open_token,
     own_dot,
-    seal_of,
     sealed_context,
     token_after,
     token_of,
@@ -78,10 +78,39 @@ def make(
     if not token:
         return make_plain(state, request, [key], [value])[0]
     held = state.store.read_for_write(key)
+    if not held and token == sealed_context(records.ABSENT, key, _context_key(state)):
+        # The key is absent here, and the token is that of an empty context, as in a restore.
+        return make_plain(state, request, [key], [value])[0]
+    made = _make_over(state, request, key, value, token, held, None)
+    if type(made) is NewVersion and made.record[ENTRY_COUNT] > SHORT:
+        # The version vector has many entries.
+        return NewVersion(with_floor(state, key, made.record), made.token)
+    return made
+
+
+def make_as_fallback(
+    state: NodeState, request: PutRequest, key: bytes, value: bytes, token: bytes
+) -> NewVersion | PutError:
+    """``make`` on a member that does not own the key. It builds on the merge of its hints, under an
+    actor id whose writes are all in them (``HintStore.actors``)."""
+    partition, actors = partition_of(key), state.hints.actors
+    held = state.hints.newest_record(key, state.ring.replicas(partition))
+    actor = actors[partition] = actors.get(partition) or new_actor(state.rng)
+    token = token or sealed_context(held, key, _context_key(state))
+    return _make_over(state, request, key, value, token, held, actor)
+
+
+def _make_over(
+    state: NodeState,
+    request: PutRequest,
+    key: bytes,
+    value: bytes,
+    token: bytes,
+    held: bytes | None,
+    actor: Actor | None,
+) -> NewVersion | PutError:
+    """Add a version to the record ``held``, under this actor id, or else the member's own."""
     context_key = _context_key(state)
-    if not held and token == READ_TOKEN + seal_of(b"", key, context_key):
-        # The key is absent here, and the token is that of an empty context.
-        return _make_first(state, request, key, value, token)
     try:
         seen = open_token(token, key, context_key)
     except ValueError:
@@ -92,9 +121,13 @@ def make(
     own = own_dot(token)
     key_state = records.decode(held) if held else EMPTY
     claimed = join_contexts(seen, {own.actor: own.time}) if own else seen
-    _check_amnesia(state, key, claimed, key_state.context)
-    dot = Dot(state.dots.actor, state.dots.mint(key_state.context, claimed))
-    expires_ms = _expires_ms(request, state.clock.wall_ms())
+    if actor is None:
+        _check_amnesia(state, key, claimed, key_state.context)
+        actor = state.dots.actor
+    wall_ms = state.clock.wall_ms()
+    above = max(known_until(key_state.context, actor), known_until(claimed, actor))
+    dot = _new(Dot, (actor, state.hybrid.tick(wall_ms, above)))
+    expires_ms = _expires_ms(request, wall_ms)
     version = Version(dot, b"" if request.delete else value, request.delete, expires_ms)
     updated = update(key_state, seen, version, own)
     record, siblings = records.encode(updated), len(updated.versions)
@@ -103,22 +136,11 @@ def make(
     if is_too_large and siblings > max(1, len(key_state.versions)):
         state.counters["sibling_cap_refused"] += 1
         return PutError.SIBLINGS
-    if record[ENTRY_COUNT] > SHORT:  # The version vector has many entries.
-        record = with_floor(state, key, record)
+    if siblings == 1:
+        # The write has replaced all that the context covers. Unlike a dot apart, a context replaces
+        # it even if the next coordinator lacks it.
+        return NewVersion(record, sealed_context(record, key, context_key))
     return NewVersion(record, token_after(token, version.dot, key, context_key))
-
-
-def _make_first(
-    state: NodeState, request: PutRequest, key: bytes, value: bytes, token: bytes
-) -> NewVersion:
-    """``make`` for a key that neither its writer nor this node knows, as in a restore."""
-    wall_ms, tombstone = state.clock.wall_ms(), request.delete
-    dot = _new(Dot, (state.dots.actor, state.hybrid.tick(wall_ms, 0)))
-    kept, expires_ms = b"" if tombstone else value, _expires_ms(request, wall_ms)
-    record = records.encode_over(
-        None, dot[0], dot[1], kept, tombstone=tombstone, expires_ms=expires_ms
-    )
-    return _new(NewVersion, (record, token_after(token, dot, key, _context_key(state))))
 
 
 def make_plain(

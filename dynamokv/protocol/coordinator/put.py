@@ -83,6 +83,7 @@ class PutOp(QuorumOperation):
         put.writes = WriteSet(fast.keys, versions, fast.request.contexts)
         put.epoch, put.owner_sets, put.quorum = fast.epoch, (fast.owners,), quorum
         put.stage, put.stored = REPLICATE, state.node_id in quorum.yes
+        put.turn = fast.turn
         return put
 
     # --- 1. Create the new version, write it locally, and send it to the other owners -------------
@@ -256,7 +257,9 @@ class PutOp(QuorumOperation):
         self.stage, self.done = REPLY, True
         quorum, writes, written = self.quorum, self.writes, NO_RECORDS
         is_seen = visibility.meets_quorum_reads(state.ring, self.request.level, self.owner_sets)
-        if is_seen and not quorum.sloppy:
+        if quorum.sloppy:
+            state.counters["sloppy_writes"] += len(writes.keys)
+        elif is_seen:
             # The holder of a *read lease* answers quorum reads from its cached copies. So the reply
             # waits until each holder has stored these records, or has dropped its copies.
             stored = [it for it in quorum.yes if it not in quorum.fallbacks]

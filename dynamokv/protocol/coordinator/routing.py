@@ -15,7 +15,7 @@ from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
 from dynamokv.ring.record import JointOwners
-from dynamokv.types import MAJORITIES, Consistency, NodeId
+from dynamokv.types import LOCAL_MAJORITIES, MAJORITIES, SINGLES, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import (
     Trait,
@@ -28,7 +28,7 @@ PUT_LAG_SECONDS: Final = 0.002
 other, but at two they become siblings, so a small gain is not worth the change."""
 
 _OVERLAPPING: Final = MAJORITIES | {int(Consistency.ALL)}
-LOCAL_LEVELS: Final = frozenset({int(Consistency.ONE), int(Consistency.LOCAL_QUORUM)})
+LOCAL_LEVELS: Final = SINGLES | LOCAL_MAJORITIES
 """The levels that need no far owner."""
 
 ATOMIC: Final = having(Trait.ATOMIC)
@@ -42,7 +42,7 @@ def route(
     """The order in which a request tries the owners, and the seconds after which it is hedged (sent
     to the next one too); 0 for never. It changes nothing, so any thread may call it."""
     kind, answer_times = type(request), state.load.answer_times
-    if state.ring.regional and getattr(request, "level", None) == Consistency.LOCAL_QUORUM:
+    if state.ring.regional and getattr(request, "level", None) in LOCAL_MAJORITIES:
         # The coordinator counts the owners of its own region, so it has to be in the caller's.
         owners = tuple([owner for owner in owners if owner not in state.ring.abroad])
         if not owners:

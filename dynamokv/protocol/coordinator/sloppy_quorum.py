@@ -5,11 +5,14 @@ This *fallback replica* stores the record with a hint, and hands it to the owner
 The coordinator keeps a hint of its own too. If the request allows a sloppy quorum, the fallback
 replica's acknowledgement counts in place of the owner's.
 
-Only puts use fallback replicas. Reads ask owners alone.
+At the strict levels, an owner coordinates each put, and reads ask owners alone. The levels
+``SLOPPY_QUORUM`` and ``ANY`` go further if the owners cannot reach them: ``sloppy_put`` and
+``sloppy_get`` then count the first N reachable members alike, owners or not (``first_reachable``).
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from dynamokv.ports import Row
@@ -20,8 +23,15 @@ from dynamokv.protocol.coordinator.quorum import Quorum
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import hint_targets
-from dynamokv.types import Consistency, NodeId
+from dynamokv.ring.record import replicas_of
+from dynamokv.types import LOCAL_MAJORITIES, NodeId, replicas_needed
 from dynamokv.wire.messages import Hint, Replicate
+
+SILENT_SECONDS: Final = 1.0
+"""A call at a sloppy level passes over a member that has not answered for this long. Owners that
+are merely busy answer sooner, and so still give a strict quorum."""
+
+SILENT: Final = "no answer in time"
 
 
 class Fallbacks:
@@ -95,6 +105,39 @@ NO_FALLBACKS: Final = Fallbacks({}, {}, count=False)
 def prefer_owners_until(state: NodeState, level: int, asked: list[NodeId]) -> float:
     """Until when a put that has a sloppy quorum still waits for a strict one. It gives the
     ``asked`` owners the time of the setting ``hedge_after``, plus twice their round trip."""
-    if level == Consistency.LOCAL_QUORUM:
+    if level in LOCAL_MAJORITIES:
         asked = [it for it in asked if it not in state.ring.abroad]  # Other regions do not count.
     return state.clock.monotonic() + state.patience(state.settings.hedge_after, asked)
+
+
+def first_reachable(
+    state: NodeState, level: int, owners: tuple[NodeId, ...], passed_over: Mapping[NodeId, str]
+) -> Quorum:
+    """The sloppy quorum of a key with these owners: among the first N members of its preference
+    list that can be asked. ``passed_over`` has those that have failed the request, and why."""
+    listed, replicas = state.preference_list(level, owners), replicas_of(owners)
+    # A member that has yet to name its release might not know what a fallback replica is asked.
+    unfit = {*passed_over, *state.features.awaited.difference(replicas)}
+    able = [it for it in listed if it in state.peers.up and it not in unfit]
+    # During a move, more than N members take the writes. A region that owns nothing has no N.
+    n = min(state.ring.record.n, sum([it in listed for it in owners]))
+    count = n and max(n, sum([it in replicas for it in able]))
+    quorum = Quorum(able[:count], replicas_needed(level, n))
+    quorum.failed |= {it: NotAsked.DOWN.value for it in replicas if it not in state.peers.up}
+    quorum.failed |= passed_over
+    return quorum
+
+
+def too_few(quorum: Quorum) -> str:
+    """Why a request cannot begin with this result of ``first_reachable``."""
+    return (
+        f"only {len(quorum.owners)} of the members that count for the level can answer, and "
+        f"{quorum.needed} must: bring members back, or use the level ANY"
+    )
+
+
+def silent_at(state: NodeState, deadline: float, asked: Iterable[NodeId]) -> float:
+    """When members that are asked now count as silent. It leaves time to ask others twice."""
+    now = state.clock.monotonic()
+    seconds = min(SILENT_SECONDS, max((deadline - now) / 3, state.settings.hedge_after))
+    return min(deadline, now + state.patience(seconds, asked))

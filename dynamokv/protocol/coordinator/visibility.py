@@ -14,7 +14,7 @@ from typing import TypeAlias
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.ring.record import replicas_of
-from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.types import LOCAL_MAJORITIES, Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages import CALL, Purpose
 from dynamokv.wire.messages.features import Feature
 
@@ -24,7 +24,7 @@ OwnerSets: TypeAlias = tuple[tuple[NodeId, ...], ...]
 
 def meets_quorum_reads(ring: RingMap, level: int, owner_sets: OwnerSets) -> bool:
     """Whether a read at ``QUORUM`` has to see a write at this level."""
-    if ring.abroad and level == Consistency.LOCAL_QUORUM:
+    if ring.abroad and level in LOCAL_MAJORITIES:
         # While a key has owners in this region only, ``LOCAL_QUORUM`` is ``QUORUM`` for it.
         return any(ring.abroad.isdisjoint(replicas_of(owners)) for owners in owner_sets)
     # R is more than half of N, so R + W > N holds if W is at least half of N.
@@ -34,7 +34,7 @@ def meets_quorum_reads(ring: RingMap, level: int, owner_sets: OwnerSets) -> bool
 def purpose_of(ring: RingMap, level: int, owner_sets: OwnerSets) -> Purpose:
     """How a write is labelled for its replicas: ``REGIONAL`` if only reads in this region have to
     see it, or else as the write of an ordinary call."""
-    if ring.abroad and level == Consistency.LOCAL_QUORUM:
+    if ring.abroad and level in LOCAL_MAJORITIES:
         return CALL if meets_quorum_reads(ring, level, owner_sets) else Purpose.REGIONAL
     return CALL
 

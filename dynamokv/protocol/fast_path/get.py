@@ -13,8 +13,10 @@ from typing import Final
 from dynamokv.errors import StorageError
 from dynamokv.protocol.base.effects import Effect, Origin, Send, answer
 from dynamokv.protocol.coordinator.get import GetOp, seals_of
+from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastRead
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import CALL, Fetch, GetDone, GetRequest
 from dynamokv.wire.stored.record import ABSENT, digest, fitting
@@ -97,7 +99,8 @@ class FastGet(FastRead):
 
     def full(self, state: NodeState) -> GetOp:
         """The general operation that takes over."""
-        return GetOp.take_over(
+        kind = SloppyGet if self.request.level in SLOPPY else GetOp
+        return kind.take_over(
             state,
             self,
             self.quorum(),

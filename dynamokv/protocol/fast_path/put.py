@@ -14,12 +14,16 @@ from typing import Final, cast
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin
 from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
 from dynamokv.protocol.coordinator.put import PutOp
+from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
+from dynamokv.protocol.coordinator.sloppy_quorum import silent_at
 from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.fast_path.quorum_of_two import LEVELS, MAJORITY, FastQuorums, FastWrite
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
+from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
 from dynamokv.wire.messages import CALL, PutDone, PutRequest, Replicate
+from dynamokv.wire.schema import needs_no_owner
 from dynamokv.wire.stored.keys import partition_of
 
 _new: Final = tuple.__new__  # makes a named tuple without the cost of its Python constructor
@@ -40,6 +44,8 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
         return None
 
     put = FastPut(state, origin, request, keys, owners, size)
+    if request.level in SLOPPY:
+        put.turn = silent_at(state, put.deadline, others)
     # ``make_plain`` reads each key's stored record. It returns the record that replaces it, and the
     # causal context for the caller.
     put.versions = make_plain(state, request, keys, request.values)
@@ -72,4 +78,5 @@ class FastPut(FastWrite):
 
     def full(self, state: NodeState) -> PutOp:
         """The general operation that takes over."""
-        return PutOp.take_over(state, self, self.quorum(), self.versions)
+        kind = SloppyPut if needs_no_owner(self.request) else PutOp
+        return kind.take_over(state, self, self.quorum(), self.versions)

@@ -26,7 +26,7 @@ from collections import OrderedDict
 from typing import Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.types import Consistency
+from dynamokv.types import SINGLES
 from dynamokv.util.classes import NamedTuple
 
 RESERVE_PARTS: Final = 8
@@ -86,7 +86,7 @@ class Admission:
     def fits_reserve(self, request: object, size: int) -> bool:
         """Whether a request that the limits refuse is admitted all the same."""
         return (
-            getattr(request, "level", None) == Consistency.ONE
+            getattr(request, "level", None) in SINGLES
             and self.requests < self._requests_max + self._requests_max // RESERVE_PARTS
             and self.bytes + size <= self._bytes_max + self._bytes_max // RESERVE_PARTS
         )

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from struct import Struct
@@ -30,7 +30,7 @@ from struct import Struct
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, Reader, Row
-from dynamokv.types import NodeId
+from dynamokv.types import Actor, NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
@@ -145,6 +145,9 @@ class HintStore:
         missed_ms: by owner, the wall time of the first such write that it may still lack.
         arriving_until: until then, in monotonic seconds, another region is taken to be still
             delivering its hints to this member.
+        actors: by partition, the actor id under which this member makes versions without owning
+            it. A new version covers all earlier ones of its actor, so an id holds only as long as
+            every hint that was made under it is here. It is never stored.
     """
 
     def __init__(
@@ -161,6 +164,7 @@ class HintStore:
         self.unhinted: set[int] = set()
         self.missed_ms: dict[NodeId, int] = {}
         self.arriving_until = -math.inf
+        self.actors: dict[int, Actor] = {}
         self._reader = reader
         self._clock = clock
         self._counters = counters
@@ -197,6 +201,27 @@ class HintStore:
             }
             for target, stats in sorted(self.by_target.items())
         }
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    def durable_record(self, key: bytes, owners: Iterable[NodeId]) -> bytes:
+        """The merge of a key's durable hints, ``ABSENT`` for none. Raises ``StorageError``."""
+        return self._joined(key, owners, self._reader.visible)
+
+    def newest_record(self, key: bytes, owners: Iterable[NodeId]) -> bytes:
+        """The merge of all its readable hints, durable or not, on which a new version builds."""
+        return self._joined(key, owners, self._read)
+
+    def _joined(
+        self, key: bytes, owners: Iterable[NodeId], read: Callable[[bytes], bytes | None]
+    ) -> bytes:
+        joined = records.ABSENT
+        # Until the count after a start has ended, ``by_target`` may lack some owners.
+        for target in sorted({*owners, *self.by_target}):
+            value = read(row_keys.hint_row(target, key))
+            if value and value[0] == HintKind.DATA:
+                joined = records.join_records(joined, value[_HEAD.size :])
+        return joined
 
     # --- adding -----------------------------------------------------------------------------------
 
@@ -361,6 +386,7 @@ class HintStore:
         values = dict(rows)
         for hint_key in same:
             self._update_totals(hint_key, values[hint_key], -1)
+            self.actors.pop(partitions_of(hint_key)[0], None)
         return [(hint_key, None) for hint_key in same]
 
     # --- counting ---------------------------------------------------------------------------------
@@ -374,6 +400,7 @@ class HintStore:
         self.size = 0
         self._cursor = row_keys.HINTS
         self.doubtful.clear()
+        self.actors.clear()  # The disk may have refused a hint.
         self._unreadable_targets.clear()
 
     def count(
@@ -474,4 +501,5 @@ class HintStore:
             return self._reader.newest(key)
         except StorageError:
             self._counters["damaged_reads"] += 1
+            self.actors.clear()
             return None

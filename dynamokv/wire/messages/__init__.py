@@ -18,6 +18,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final, TypeAlias
 
+from dynamokv.types import NODE_ID_BYTES
 from dynamokv.util.classes import AnyNamedTuple, NamedTuple
 from dynamokv.wire.declaration import Parallel, ParallelOrEmpty, Trait, message
 from dynamokv.wire.fields import (
@@ -291,6 +292,9 @@ class FailedCode(IntEnum):
     """Not applied. ``detail`` is the time after which to try again, in seconds."""
     UNSUPPORTED = 9
     """Not applied: a member of the ring is of a release that does not know the request."""
+    NO_COPY = 10
+    """Not applied: no owner answers, and fallback members do not know enough of one of the names.
+    Other names may succeed alone. Only calls at sloppy levels end like this."""
 
     @property
     def if_uncertain(self) -> FailedCode:
@@ -540,6 +544,11 @@ class GetRequest(NamedTuple):
     names: Names
 
 
+FALLBACKS_FOLLOW: Final = bytes(NODE_ID_BYTES)
+"""In the ``replicas`` of a sloppy read, between the owners and the fallback members. It is no field
+of its own, because clients of earlier releases would refuse every answer with one."""
+
+
 @message(11, Trait.CALL_ANSWER | Trait.HEAVY)
 class GetDone(NamedTuple):
     """The merged records, ``b""`` for none, and if requested the checksums of their contexts. If
@@ -551,6 +560,21 @@ class GetDone(NamedTuple):
     replicas: list[MemberId]
     records: list[bytes]
     seals: ParallelOrEmpty[list[bytes]]
+
+    @property
+    def sloppy(self) -> bool:
+        """Whether too few owners have answered for a strict quorum."""
+        return FALLBACKS_FOLLOW in self.replicas
+
+    @property
+    def has_owner(self) -> bool:
+        """Whether an owner has answered. If not, the records hold only what hints know."""
+        return self.replicas[:1] != [FALLBACKS_FOLLOW]
+
+    @property
+    def members(self) -> list[bytes]:
+        """The ids of the members that have answered."""
+        return [it for it in self.replicas if it != FALLBACKS_FOLLOW]
 
 
 @message(12, Trait.CALL_ANSWER)
@@ -587,6 +611,17 @@ class Hint(NamedTuple):
     target: MemberId
     keys: RowKeys
     records: Parallel[list[bytes]]
+
+
+@message(142, Trait.TO_REPLICA)
+class FetchHints(NamedTuple):
+    """Request for what a fallback member's hints hold of these keys; answered by ``Fetched``. It
+    needs ``Feature.SLOPPY_LEVELS``."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    keys: RowKeys
 
 
 # --- topology and status -------------------------------------------------------------------------

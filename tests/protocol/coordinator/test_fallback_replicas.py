@@ -9,6 +9,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator.sloppy_quorum import prefer_owners_until
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.ring.preference_list import fallback_order
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
@@ -124,12 +125,9 @@ def test_two_that_are_away_have_two_stand_ins() -> None:
     assert set(lone.hinted(effects)) == set(lone.others)
 
 
-def test_owners_of_the_partitions_that_follow_stand_in() -> None:
-    """So the hints of a member are spread over the ring."""
+def test_the_next_members_of_the_preference_list_stand_in() -> None:
     lone = Away(2)
-    partition = row_keys.partition_of(lone.row)
-    following = (*lone.state.ring.owners[partition + 1 :], *lone.state.ring.owners[:partition])
-    able = dict.fromkeys(o for owners in following for o in owners if o in lone.strangers)
+    able = fallback_order(lone.peers, (lone.me, *lone.others))
     assert list(sent(m.Hint, lone.begin())) == list(able)[:2]
     lone.step(e.PeerDown(next(iter(able))))
     assert list(sent(m.Hint, lone.begin(ticket=2))) == list(able)[1:3]

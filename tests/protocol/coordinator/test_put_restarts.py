@@ -105,7 +105,7 @@ def test_a_restart_that_finds_too_few_owners_up_is_indeterminate_at_once() -> No
     for owners in (ids(0, 3, 4), ids(3, 4)):
         lone = SingleNode(5, up=[0, 1])
         lone.learn(owned_by(lone.topology, *ids(0, 1, 2)))
-        id = request_id(lone.put())
+        id = request_id(lone.put(sloppy=False))
         assert lone.state.ring.topology is not None
         effects = lone.refresh(lone.peers[0], id, owned_by(lone.state.ring.topology, *owners))
         assert failed(effects) == FailedCode.INDETERMINATE

@@ -236,10 +236,9 @@ def test_a_member_without_a_copy_passes_its_get_to_an_owner_beside_it():
 
 
 @pytest.mark.slow
-def test_a_member_that_owns_nothing_is_no_fallback_member():
+def test_a_member_that_owns_nothing_is_a_fallback_member_too():
     with Ring(3, n=2, partitions=1) as ring:
         owner, other = ring.owners("key")
         ring.crash(other)
         ring.advance(12)
-        with pytest.raises(Unavailable):
-            owner.put("key", 1)
+        assert owner.put("key", 1).sloppy

@@ -4,6 +4,7 @@ import pytest
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.features import needed_level, why_too_old
+from dynamokv.protocol.membership.agreeing.ring_level import RAISED_LEVEL
 from dynamokv.ring.record_codec import decode
 from dynamokv.runtime.reports.rollback import rollback, rollback_text
 from dynamokv.wire import messages as m
@@ -34,7 +35,7 @@ def levels_after_a_wish(ring, member):
     return {record_of(it).level for it in ring.members}
 
 
-def with_level(level=FEATURE_LEVEL, **settings):
+def with_level(level=RAISED_LEVEL, **settings):
     lone = SingleNode(**settings)
     lone.learn(lone.state.ring.topology.needing(int(level)))
     return lone
@@ -51,7 +52,7 @@ def test_the_level_rises_only_when_a_member_needs_that(asker):
     ring = ChangingRing(partitions=2)
     member, before = in_order(ring)[asker], record_of(ring.members[0])
     assert rollback_text(rollback(member.state)).endswith("rollback_to keeps it so")
-    assert levels_after_a_wish(ring, member) == {FEATURE_LEVEL}
+    assert levels_after_a_wish(ring, member) == {RAISED_LEVEL}
     assert record_of(member).versions == (before.epoch + 1,) * 2
     assert member.state.ring.may_use(Feature.FLOORS)
     assert not member.state.ring.wants_level
@@ -70,7 +71,7 @@ def test_one_member_with_rollback_to_keeps_the_level_down():
     leader.feed(e.Received(asker.state.node_id, WantLevel(FEATURE_LEVEL)))
     assert levels_after_a_wish(ring, asker) == {0}
     restart(ring, keeper, rollback_to="")
-    assert levels_after_a_wish(ring, asker) == {FEATURE_LEVEL}
+    assert levels_after_a_wish(ring, asker) == {RAISED_LEVEL}
 
 
 def test_the_level_stays_down_while_a_member_is_away():

@@ -19,6 +19,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Send
@@ -29,7 +30,10 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import RingRecord
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import JoinAnswer, JoinReason
-from dynamokv.wire.messages.features import FEATURE_LEVEL, WantLevel
+from dynamokv.wire.messages.features import Feature, WantLevel
+
+RAISED_LEVEL: Final = Feature.RING_LEVELS.value
+"""The level to which a ring rises. Later features store nothing that this level would misread."""
 
 
 class RingLevel(Mechanism):
@@ -60,9 +64,9 @@ class RingLevel(Mechanism):
             if not why_too_old(state.ring.topology, features.last_levels[peer]):
                 del features.refused[peer]
                 effects += self._greet(e.PeerUp(peer))
-        if not state.ring.wants_level or not self._all_have(FEATURE_LEVEL):
+        if not state.ring.wants_level or not self._all_have(RAISED_LEVEL):
             return effects
-        leader, want = state.leader() or state.node_id, WantLevel(FEATURE_LEVEL)
+        leader, want = state.leader() or state.node_id, WantLevel(RAISED_LEVEL)
         is_here = leader == state.node_id
         return effects + (self._on_want(leader, want) if is_here else [Send(leader, want)])
 

@@ -5,8 +5,8 @@ which stands in for that owner, it has the record itself (*with data*). On anoth
 names the key (*by reference*).
 
     - ``fallback_replicas`` and ``hint_targets`` tell a coordinator where hints go.
-    - ``serve_hint`` stores them on a fallback replica. That creates no versions: the record comes
-      from a coordinator that owns the key (decision record 19).
+    - ``serve_hint`` stores them on a fallback replica, and ``serve_fetch_hints`` shows them to a
+      read at a sloppy level.
     - ``HintDelivery`` sends them in pages when the target is up, and deletes those acknowledged.
 
 To *count* the hints is to scan them all, as after a start or a change of owners. That rebuilds the
@@ -18,7 +18,6 @@ from __future__ import annotations
 import math
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
-from itertools import chain
 from typing import Final
 
 from dynamokv import limits
@@ -31,6 +30,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.hint_store import HintKind, HintPage, StoredHint
 from dynamokv.protocol.replica.requests import serve_replicate
 from dynamokv.protocol.replica.store import ClockDrift
+from dynamokv.ring.preference_list import fallback_order
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
@@ -44,6 +44,8 @@ been temporary, or the store may have dropped the unreadable rows since."""
 NEXT_PAGE_SECONDS: Final = 2.0
 """The next page from another region arrives within this time, also at the lowest rate."""
 
+HINTS_FULL: Final = "the storage limit for hints is reached"
+
 NO_PAGE: Final = HintPage([], [], [], [], b"")
 
 
@@ -52,7 +54,7 @@ def fallback_replicas(
 ) -> dict[NodeId, NodeId]:
     """The other members that store hints for a write of this row, each with the unreachable owner
     that it replaces. The coordinator is never one of them, even if it is no owner."""
-    partition, table = row_keys.partition_of(row), state.ring.owners
+    partition = row_keys.partition_of(row)
     move = state.ring.record.moves[partition]
     # Future owners of the partition are no fallbacks: they will need copies of their own.
     taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
@@ -60,21 +62,15 @@ def fallback_replicas(
     able = {node for node in state.peers.up if not state.why_not(node)} - taking - {state.node_id}
     if not able:
         return {}
-    # The preference list goes on with the owners of the following partitions.
-    following = chain.from_iterable(table[partition + 1 :] + table[:partition])
     down = [owner for owner in state.ring.replicas(partition) if owner in unreachable]
     down.sort(key=state.ring.is_member, reverse=True)  # those given up as gone come last
     # A fallback is in the region of the owner that it replaces, in whose quorum it counts.
     region_of = state.ring.record.region_of
-    down = [owner for owner in down if region_of[owner] in map(region_of.get, able)]
     fallbacks: dict[NodeId, NodeId] = {}
-    for member in filter(able.__contains__, following):
+    for member in fallback_order(able, state.ring.requested[partition]):
         if owner := next((it for it in down if region_of[it] == region_of[member]), None):
             fallbacks[member] = owner
             down.remove(owner)
-        able.remove(member)
-        if not (down and able):
-            break
     return fallbacks
 
 
@@ -122,11 +118,24 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
     rows = state.hints.add_data(NodeId(message.target), message.keys, message.records)
     if rows is None:
-        return refuse(
-            peer, message.id, m.RefusedReason.STORAGE, "the storage limit for hints is reached"
-        )
+        return refuse(peer, message.id, m.RefusedReason.STORAGE, HINTS_FULL)
     done = Send(peer, m.Replicated(message.id))
     return [Write(state.reader.stage(rows), done, HintsRefused(peer, message.id))]
+
+
+def read_hints(state: NodeState, keys: Iterable[bytes]) -> list[bytes]:
+    """What this member's durable hints hold of these keys. Raises ``StorageError``."""
+    replicas, hints = state.ring.replicas, state.hints
+    return [hints.durable_record(key, replicas(row_keys.partition_of(key))) for key in keys]
+
+
+def serve_fetch_hints(state: NodeState, peer: bytes, message: m.FetchHints) -> list[Effect]:
+    """Answer a read as a fallback replica."""
+    try:
+        found = read_hints(state, message.keys)
+    except (StorageError, IndexError) as error:  # the latter: there is no such partition
+        return refuse(peer, message.id, m.RefusedReason.STORAGE, str(error))
+    return [Send(peer, m.Fetched(message.id, records.fitting(found)))]
 
 
 @dataclass(slots=True)
@@ -169,7 +178,7 @@ class HintDelivery(Mechanism):
         self.calls = RpcCaller(state.calls, self._on_outcome, ignores=())
         self.due = 0.0
         self._look_again_at = math.inf
-        self.gated = {m.Hint: serve_hint}
+        self.gated = {m.Hint: serve_hint, m.FetchHints: serve_fetch_hints}
         self.events = {HintsRefused: self.on_refused}
 
     def tick(self, now: float) -> list[Effect]:

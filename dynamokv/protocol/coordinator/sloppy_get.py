@@ -1,0 +1,142 @@
+"""A get at the level ``SLOPPY_QUORUM`` or ``ANY``, as in section 4.6 of the Dynamo paper.
+
+It is an ordinary get while the key's *owners*, the N members that store it, can reach the level. If
+they cannot, it *spreads*: it asks the first N reachable members of the key's preference list. Those
+that are no owners are *fallback replicas*, and answer with what their hints hold. A member that
+fails or is silent is passed over, and the next one takes its place.
+
+A fallback replica knows only the writes since the owners went away. So the get waits for all whom
+it has asked, and not only for R of them. And without an owner's answer, it calls no key missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import LOCAL, Effect, Send, answer
+from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.coordinator.get import COLLECT, REPAIR, GetOp, seals_of
+from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
+from dynamokv.protocol.coordinator.read_set import ReadSet
+from dynamokv.protocol.coordinator.sloppy_quorum import SILENT, first_reachable, silent_at, too_few
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.hinted_handoff.delivery import read_hints
+from dynamokv.ring.record import replicas_of
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.stored import record as records
+
+UNKNOWN_KEY: Final = (
+    "no owner of the key can be reached, and no fallback member has it, so it may exist or not: "
+    "wait for an owner. Puts, and adds to a set, need none at this level"
+)
+
+
+class SloppyGet(GetOp):
+    """One ``GetRequest`` that needs no owner.
+
+    Attributes:
+        owners: the key's owners, once the get spreads.
+        passed_over: the members that have failed this get, and why.
+        impatient_at: when those that have not answered count as silent; 0 before the first timer.
+    """
+
+    owners: tuple[NodeId, ...] = ()
+    passed_over: Mapping[NodeId, str] = MappingProxyType({})
+    impatient_at = 0.0
+
+    def start(self, state: NodeState) -> list[Effect]:
+        """Begin with the owners. It is called again when they have changed."""
+        self.owners, self.passed_over, self.impatient_at = (), {}, 0.0
+        return super().start(state)
+
+    def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:
+        """The members that were asked cannot reach the level: go on without the failed ones."""
+        # Owners that are merely overloaded are not replaced. Nor are those that a region lacks.
+        if NotAsked.NO_CREDIT.value in self.quorum.failed.values() or not self.quorum.failed:
+            return self._end(code, detail)
+        return self._spread(state, self.quorum.failed)
+
+    def _spread(self, state: NodeState, failed: Mapping[NodeId, str]) -> list[Effect]:
+        """Ask the first reachable members that were not passed over."""
+        keys, owners = state.ring.locate_all(self.request.names)
+        if owners is None:
+            return self._end(FailedCode.REGROUP, "the keys have different owners now")
+        self.id, self.epoch, self.version = state.new_id(), state.ring.epoch, state.ring.version
+        self.owners, self.passed_over = owners, {**self.passed_over, **failed}
+        self.quorum = quorum = first_reachable(state, self.request.level, owners, self.passed_over)
+        if quorum.result is LOST:
+            return self._end(FailedCode.UNAVAILABLE, too_few(quorum))
+        self.reads, self.spare = ReadSet(keys, quorum, is_split=False), []
+        self.waiting = [it for it in quorum.owners if it != state.node_id]
+        self.turn = self.impatient_at = silent_at(state, self.deadline, self.waiting)
+        if state.node_id in quorum.owners:
+            self._read_here(state)
+        head, replicas = self._head(state), replicas_of(owners)
+        fetch, fetch_hints = m.Fetch(*head, keys, []), m.FetchHints(*head, keys)
+        asks = [Send(it, fetch if it in replicas else fetch_hints) for it in self.waiting]
+        return [*asks, *self._advance(state)]
+
+    def _read_here(self, state: NodeState) -> None:
+        reads, me = self.reads, state.node_id
+        if me not in replicas_of(self.owners):
+            try:
+                reads.add(state, me, m.Fetched(self.id, read_hints(state, reads.keys)))
+            except StorageError as error:
+                self.quorum.fail(me, str(error)[: limits.TEXT_BYTES_MAX // 2])
+        elif why_not := why_not_here(state, reads.keys):
+            self.quorum.leave_out(me, why_not)
+        else:
+            reads.read_local(state)
+
+    def _hedge(self, state: NodeState, now: float) -> list[Effect]:
+        """Hedge as usual at first. Then pass over the silent members, if enough others are left."""
+        if self.stage is not COLLECT:
+            return super()._hedge(state, now)
+        self.impatient_at = self.impatient_at or silent_at(state, self.deadline, self.waiting)
+        if now >= self.impatient_at:
+            if self.owners and self.quorum.result is WON and self._knows_all():
+                return self._reply(state) + self._repair(state)
+            failed = {**self.quorum.failed, **dict.fromkeys(self.waiting, SILENT)}
+            owners = state.ring.locate(self.request.names[0])[1]
+            if first_reachable(state, self.request.level, owners, failed).result is not LOST:
+                return self._spread(state, failed)
+            self.impatient_at = silent_at(state, self.deadline, ())
+        effects = [] if self.owners else super()._hedge(state, now)
+        self.turn = self.impatient_at if self.owners else min(self.turn, self.impatient_at)
+        return effects
+
+    def _advance(self, state: NodeState) -> list[Effect]:
+        if not self.owners:
+            return super()._advance(state)
+        if self.waiting:
+            return []
+        if self.quorum.result is not WON:
+            return self._lose(state, FailedCode.READ_FAILED, "")
+        if not self._knows_all():
+            return self._end(FailedCode.NO_COPY, UNKNOWN_KEY)
+        return self._reply(state) + self._repair(state)
+
+    def _knows_all(self) -> bool:
+        """Whether an owner has answered, or the fallback replicas have each of the keys."""
+        return any(it in self.owners for it in self.quorum.yes) or all(self.reads.merged())
+
+    def _reply(self, state: NodeState) -> list[Effect]:
+        if not self.owners:
+            return super()._reply(state)
+        self.stage, self.replied = REPAIR, True
+        quorum, merged = self.quorum, self.reads.merged()
+        if self.origin.peer != LOCAL:
+            merged = records.fitting(merged)
+        state.counters["sloppy_reads"] += len(merged)
+        seals = seals_of(state, self.reads.keys, merged) if self.request.sealed else []
+        # The next owners of a moving key may lack it still, so they count as fallback replicas.
+        owners = [it for it in quorum.yes if it in self.owners]
+        replicas = [*owners, m.FALLBACKS_FOLLOW, *(it for it in quorum.yes if it not in owners)]
+        done = m.GetDone(self.origin.id, self.epoch, quorum.needed, replicas, merged, seals)
+        return [answer(self.origin, done)]

@@ -1,0 +1,226 @@
+"""A put at the level ``SLOPPY_QUORUM`` or ``ANY``, as in section 4.6 of the Dynamo paper.
+
+It is an ordinary put while the key's *owners*, the N members that store it, can reach the level. If
+they cannot, it *spreads*: it writes to the first N reachable members of the key's preference list,
+and counts them alike. Those that are no owners are *fallback replicas*, and store the record as a
+hint. A member that fails or is silent is passed over, and the next one takes its place.
+
+If no owner can coordinate, a fallback replica does. Three rules keep causality exact:
+
+1. It builds the new version on the merge of all its hints for the key, and stores it as a hint.
+2. It writes under an actor id that it drops when it deletes a hint (``HintStore.actors``).
+3. Tombstone collection passes no undelivered hint (``repair/tombstone_gc/collector.py``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from math import inf
+from types import MappingProxyType
+from typing import Final
+
+from dynamokv.causality.vector_clock import covers
+from dynamokv.ports import Row
+from dynamokv.protocol.base.effects import Effect, Send, answer
+from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.coordinator import visibility
+from dynamokv.protocol.coordinator.new_versions import make_as_fallback
+from dynamokv.protocol.coordinator.put import CREATE, REPLICATE, REPLY, PutOp
+from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
+from dynamokv.protocol.coordinator.sloppy_quorum import (
+    NO_FALLBACKS,
+    SILENT,
+    first_reachable,
+    silent_at,
+    too_few,
+)
+from dynamokv.protocol.coordinator.write_path import replicate
+from dynamokv.protocol.coordinator.write_set import WriteSet
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.repair.hinted_handoff.delivery import HINTS_FULL
+from dynamokv.ring.record import JointOwners, replicas_of
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.messages import FailedCode
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import NOTHING_SEEN, own_dot
+
+UNSAFE_DELETE: Final = (
+    "no owner of the key can be reached, so its value could show again after this delete: pass the "
+    "context of a read() that has shown the value, or wait for an owner"
+)
+
+
+class SloppyPut(PutOp):
+    """One ``PutRequest`` that needs no owner.
+
+    Attributes:
+        spreads: the present round counts the first reachable members, and not the owners.
+        hinted: the owners for which this node has stored a hint in such a round.
+        passed_over: the members that have failed this put, and why.
+        impatient_at: when those that have not answered the present round count as silent.
+    """
+
+    spreads, impatient_at = False, -inf
+    hinted: tuple[NodeId, ...] = ()
+    passed_over: Mapping[NodeId, str] = MappingProxyType({})
+
+    def start(self, state: NodeState) -> list[Effect]:
+        """Begin the put. It is called again after a pause, and when the owners have changed."""
+        if self.stage is not CREATE:
+            self.passed_over = {}
+            return self._spread(state) if self.spreads else self._with_owners(state)
+        keys, owners = state.ring.locate_all(self.request.names)
+        if owners is None or self._has_strict_quorum(state, keys, owners):
+            return self._with_owners(state)
+        self.epoch, self.owner_sets = state.ring.epoch, (owners,)
+        self.quorum = first_reachable(state, self.request.level, owners, {})
+        if self.quorum.result is LOST:
+            return self._end(FailedCode.UNAVAILABLE, too_few(self.quorum))
+        if state.node_id not in owners:
+            return self._stand_in(state, keys)
+        self.writes = self._create_versions(state, keys)
+        return self._spread(state) if self.writes.keys else self._reply(state)
+
+    def _has_strict_quorum(
+        self, state: NodeState, keys: list[bytes], owners: tuple[NodeId, ...]
+    ) -> bool:
+        """Whether this node is an owner, and enough owners are up."""
+        up, groups = state.peers.up, state.needs(self.request.level, owners)
+        is_able = state.node_id in owners and not why_not_here(state, keys)
+        return is_able and all(len(up.intersection(it)) >= needed for it, needed in groups)
+
+    def _with_owners(self, state: NodeState) -> list[Effect]:
+        """Run a round of an ordinary put."""
+        self.spreads, self.turn = False, self.deadline
+        effects = super().start(state)
+        self.impatient_at = silent_at(state, self.deadline, self.quorum.owners)
+        self.turn = min(self.turn, self.impatient_at)
+        return effects
+
+    def _stand_in(self, state: NodeState, keys: list[bytes]) -> list[Effect]:
+        """Create the new versions as a fallback replica, and spread them."""
+        request = self.request
+        tokens = request.contexts or [b""] * len(keys)
+        if request.delete and not all(map(partial(self._can_delete, state), keys, tokens)):
+            return self._end(FailedCode.NO_COPY, UNSAFE_DELETE)
+        made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
+        self.writes = WriteSet(keys, [*made], given=None)
+        return self._spread(state) if self.writes.keys else self._reply(state)
+
+    def _can_delete(self, state: NodeState, key: bytes, token: bytes) -> bool:
+        """Whether a tombstone that is made here replaces all that its writer means."""
+        if dot := own_dot(token):
+            # The token names its own write apart, and only a record that has it can replace it.
+            held = state.hints.newest_record(key, self.owner_sets[0])
+            return covers(records.context_of(held), dot)
+        return token not in (b"", NOTHING_SEEN)
+
+    # --- A round with the first reachable members -------------------------------------------------
+
+    def _spread(self, state: NodeState) -> list[Effect]:
+        """Write locally, and to the first reachable members that were not passed over."""
+        owner_sets, level = state.ring.owner_sets(self.writes.keys), self.request.level
+        if len(owner_sets) > 1:
+            # The keys have moved apart, and have no common preference list any more.
+            return self._with_owners(state)
+        if self.stage is not CREATE:
+            self.id = state.new_id()  # Answers to the earlier round must not count.
+        self.epoch, self.owner_sets = state.ring.epoch, owner_sets
+        self.quorum = quorum = first_reachable(state, level, owner_sets[0], self.passed_over)
+        self.spreads, self.fallbacks, self.stored, self.abstains = True, NO_FALLBACKS, False, False
+        self.writes.split(state.ring, ())
+        others = [it for it in replicas_of(owner_sets[0]) if it != state.node_id]
+        away = [it for it in others if it in quorum.failed]
+        rows = self._local_rows(state, away)
+        if rows is None:
+            self.no_room, is_sent = True, self.stage is not CREATE
+            code = FailedCode.INDETERMINATE if is_sent else FailedCode.UNAVAILABLE
+            return self._end(code, f"{HINTS_FULL}: bring the owners back, or raise hint_bytes")
+        self.stage = REPLICATE
+        self.turn = self.impatient_at = silent_at(state, self.deadline, quorum.owners)
+        head, written = self._head(state), (self.writes.keys, self.writes.records)
+        write = m.Replicate(*head, *written, visibility.purpose_of(state.ring, level, owner_sets))
+        effects = replicate(state, self.id, rows, write, [it for it in others if it not in away])
+        # Each fallback replica keeps its copy for another owner, those of this region first.
+        away.sort(key=state.ring.abroad.__contains__)
+        fallbacks = [it for it in quorum.owners if it not in (state.node_id, *others)]
+        return effects + [
+            Send(fallback, m.Hint(*head, owner, *written))
+            for fallback, owner in zip(fallbacks, away, strict=False)
+        ]
+
+    def _local_rows(self, state: NodeState, away: list[NodeId]) -> list[Row] | None:
+        """This node's own copy, and a hint for each owner that is away, so that whichever returns
+        first gets the write. ``None`` if there is no room for a copy."""
+        owners, writes, hints = self.owner_sets[0], self.writes, state.hints
+        is_owner, rows = state.node_id in owners, list[Row]()
+        if is_owner and self.stage is CREATE:
+            rows += zip(writes.keys, writes.records, strict=True)
+        elif is_owner:
+            rows += writes.merge_locally(state, abstained=False)
+        # An owner's hints refer to its copy, unless a move may take that away.
+        refers = is_owner and type(owners) is not JointOwners
+        add = hints.add_reference if refers else hints.add_data
+        # The hints of a fallback replica are its copy, so it needs one even if no owner is away.
+        targets = away if away or is_owner else owners[:1]
+        added = {it: add(it, writes.keys, writes.records) or [] for it in targets}
+        self.hinted = tuple([it for it in targets if added[it]])
+        rows += [row for some in added.values() for row in some]
+        return rows if is_owner or self.hinted else None
+
+    # --- Answers, failures and silence ------------------------------------------------------------
+
+    def on_timer(self, state: NodeState, now: float) -> list[Effect]:
+        """Pass over the members that are silent, if others can take their places."""
+        is_due = self.stage is REPLICATE and self.impatient_at <= now < self.deadline
+        if is_due and self.stored:
+            silent = dict.fromkeys(filter(self.waits_for, self.quorum.owners), SILENT)
+            if self._pass_over(state, silent):
+                return self._spread(state)
+        if is_due:
+            self.impatient_at = silent_at(state, self.deadline, ())
+        effects = super().on_timer(state, now)
+        if self.stage is REPLICATE and now < self.impatient_at:
+            self.turn = min(self.turn, self.impatient_at)
+        return effects
+
+    def _advance(self, state: NodeState) -> list[Effect]:
+        if not self.spreads:
+            return super()._advance(state)
+        if (result := self.quorum.result) is LOST:
+            return self._pause(state)
+        return self._reply(state) if result is WON and self.stored else []
+
+    def _pause(self, state: NodeState) -> list[Effect]:
+        """The round has failed. Go on without its failed members, or else wait for them."""
+        # Hints for owners that are merely overloaded would add to their load later.
+        is_overload = NotAsked.NO_CREDIT.value in self.quorum.failed.values()
+        if not is_overload and state.health.writable and self._pass_over(state, {}):
+            return self._spread(state)
+        return super()._pause(state)
+
+    def _pass_over(self, state: NodeState, silent: dict[NodeId, str]) -> bool:
+        """Give up on the failed members and on these, unless too few others would be left."""
+        failed = {**self.passed_over, **self.quorum.failed, **silent}
+        failed.pop(state.node_id, None)  # A copy that is in doubt still keeps this write.
+        owners, *further = state.ring.owner_sets(self.writes.keys)
+        if further or first_reachable(state, self.request.level, owners, failed).result is LOST:
+            return False
+        self.passed_over = failed
+        return True
+
+    def _reply(self, state: NodeState) -> list[Effect]:
+        if not self.spreads:
+            return super()._reply(state)
+        # No quorum read has to see a sloppy write, so the reply waits for no read lease.
+        self.stage, self.done = REPLY, True
+        state.counters["sloppy_writes"] += len(self.writes.keys)
+        return [answer(self.origin, self._receipt())]
+
+    def _receipt(self) -> m.Message:
+        done = super()._receipt()
+        assert type(done) is m.PutDone
+        is_sloppy = self.spreads or self.hinted
+        return done._replace(sloppy=True, hinted=[*self.hinted]) if is_sloppy else done

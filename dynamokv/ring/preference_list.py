@@ -1,0 +1,28 @@
+"""The preference list of a key (section 4.3 of the Dynamo paper): its owners, and then all other
+members, in the order in which they stand in for owners that cannot be reached.
+
+That order is a rendezvous hash of the set of owners. So keys that can share a request have one
+list, the stand-ins of different sets spread over the ring, and a member that comes or goes leaves
+the order of the others as it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from xxhash import xxh3_64_intdigest
+
+from dynamokv.ring.record import replicas_of
+from dynamokv.types import NodeId
+
+
+def fallback_order(members: Iterable[NodeId], owners: tuple[NodeId, ...]) -> list[NodeId]:
+    """Those members that take no writes of a key with these owners, the first stand-in first."""
+    replicas, seed = replicas_of(owners), xxh3_64_intdigest(b"".join(sorted(owners)))
+    others = [member for member in members if member not in replicas]
+    return sorted(others, key=lambda member: xxh3_64_intdigest(member, seed))
+
+
+def preference_list(members: Iterable[NodeId], owners: tuple[NodeId, ...]) -> list[NodeId]:
+    """The owners, the next owners if the key is moving, and then the fallback members."""
+    return [*replicas_of(owners), *fallback_order(members, owners)]
