@@ -14,6 +14,7 @@ from dynamokv.protocol.base.process_state import ProcessState, Settings
 from dynamokv.protocol.worker import MEMBER, PAUSE_SECONDS, LostRequest, WorkerNode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
+from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.messages.atomic import Action
@@ -315,3 +316,8 @@ def test_nothing_bypasses_a_request_that_is_not_waited_for(how: str) -> None:
     assert not worker.node.may_be_bypassed
     worker.receive(found(sent(worker.ask(get_request(A), ticket=8)).id, b""))
     assert worker.node.may_be_bypassed
+
+
+def test_a_member_without_sloppy_levels_is_not_sent_one():
+    refusal = reply(Worker(level=13).ask(get_request(level=Consistency.ANY)))
+    assert refusal.code == m.FailedCode.UNSUPPORTED
