@@ -86,6 +86,9 @@ def show_status(arguments: argparse.Namespace) -> int:
         status = _with_refusals(client, status)
         if arguments.check:
             passes, said = check(status, client, arguments.addresses, _changes(status))
+            # The other members are asked only if all are up, so that a dead one delays nothing.
+            if passes and (hints := _hints(_metrics_of_ring(client, status, arguments.timeout))):
+                passes, said = check(status, client, arguments.addresses, hints)
             text = connection.with_ring("; ".join(said), arguments, arguments.addresses)
             show(arguments, text, {"status": status, "passes": passes, "verdict": text})
             return 0 if passes else 1
@@ -151,6 +154,14 @@ def _eviction(status: Status) -> list[str]:
 def _changes(status: Status) -> list[str]:
     members, changes = status["members"], status["changes"].items()
     return [change_text(members[node_id]["address"], change) for node_id, change in changes]
+
+
+def _hints(metrics: dict[str, dict[str, Any]]) -> list[str]:
+    """The members with undelivered hints, which may be the only copies of sloppy writes."""
+    counts = {node_id: figures["hinted_keys"] for node_id, figures in metrics.items()}
+    return [
+        f"{it[:8]} still has {count:,} hints to deliver" for it, count in counts.items() if count
+    ]
 
 
 def _everything(status: Status, metrics: dict[str, dict[str, Any]]) -> list[str]:

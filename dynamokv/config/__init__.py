@@ -336,8 +336,8 @@ class NodeConfig(CommonConfig):
     complete."""
 
     remove_after: float | None = None
-    """Seconds after which the ring removes a member that stays away, if no acknowledged write can
-    be lost and ``n`` members remain.
+    """Seconds after which the ring removes a member that stays away, if no write that a quorum has
+    acknowledged can be lost, and ``n`` members remain.
 
     If that member returns, it sets its old data aside and joins as a new one. Give all members the
     same value, longer than a reboot takes. Default: never."""

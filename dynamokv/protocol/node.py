@@ -163,7 +163,8 @@ class MemberNode:
         recovery = self.catching_up, self.stale_disk
         calls = self.scans, self.feeds, self.retransmission, self.read_leases
         caches = self.eviction, self.clearing
-        return *ring, *repair, *moves, *recovery, *calls, *caches, self.ring_level
+        to_leader = self.life.changes.hint_reports, self.ring_level
+        return *ring, *repair, *moves, *recovery, *calls, *caches, *to_leader
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
         state, parts = self.state, self.mechanisms

@@ -95,6 +95,8 @@ class NodeState(ProcessState):
             self.counters,
             target_bytes=settings.hint_bytes_per_target,
             all_bytes=settings.hint_bytes,
+            owns=lambda partition: self.node_id in self.ring.replicas(partition),
+            is_departing=lambda: self.node_id in self.ring.departing,
         )
 
     def adopt(self, topology: RingRecord) -> None:

@@ -201,6 +201,15 @@ def test_check_says_in_a_line_whether_the_ring_is_healthy(tmp_path, capsys) -> N
     assert "no member answered" in capsys.readouterr().err
 
 
+def test_check_fails_while_another_member_has_hints(monkeypatch, capsys) -> None:
+    """It passed as soon as a split had healed, while a sloppy write had a single copy."""
+    metrics = {"other": {"hinted_keys": 7}}
+    monkeypatch.setattr("dynamokv.cli.status.metrics_of_members", lambda *_: metrics)
+    with dynamokv.join() as kv:
+        assert main(["status", "--check", kv.address]) == 1
+    assert "7 hints" in capsys.readouterr().out
+
+
 def test_check_fails_while_data_moves(monkeypatch, capsys) -> None:
     with dynamokv.join() as kv:
         change = {"change": "joining", "partitions": 3, "rows": None, "blocked_by": ""}

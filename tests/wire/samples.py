@@ -201,6 +201,7 @@ MESSAGES: tuple[Message, ...] = (
     regions.DropRegion(4, "us"),
     WantLevel(13),
     m.FetchHints(9, 2, 3000, [b"\x00\x03\x01\x00k1"]),
+    stops.HintsLeft(7, 120),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -205,6 +205,7 @@ TAGS = [
     (140, "DropRegion", "id region"),
     (141, "WantLevel", "level"),
     (142, "FetchHints", "id version budget_ms keys"),
+    (143, "HintsLeft", "epoch hints"),
 ]
 
 

@@ -32,6 +32,7 @@ class RingMap:
         clears: the caches that were cleared, and whose keys are still being deleted.
         owners: those of each partition, the primary first; none before there is a ring.
         member_ids: the members, without lost ones.
+        departing: the leaving members that own nothing any more, and only hand their hints on.
         members_epoch: the epoch at which ``member_ids`` last changed.
         copying: partitions that this node copies as a next owner, each with the epoch at which the
             move began. A partition is entered once the rows of any earlier copy are deleted.
@@ -64,7 +65,7 @@ class RingMap:
         self.clears: tuple[ClearMark, ...] = ()
         self.copying: dict[int, int] = {}
         self.owns_data = self.owns_all = self.wants_level = False
-        self.far = self.abroad = frozenset[NodeId]()
+        self.far = self.abroad = self.departing = frozenset[NodeId]()
         self.region, self.is_idle, self.regional = "", False, frozenset[int]()
         self.unprepared: set[int] = set()
         self.shared_owners: tuple[NodeId, ...] | None = None
@@ -97,6 +98,7 @@ class RingMap:
         self.member_ids = member_ids
         self.owns_data = any(self.node_id in owners for owners in set(topology.owners))
         self.requested = _requested_owners(topology)
+        self.departing = _departing(topology)
         self.shared_owners = self.requested[0] if len(set(self.requested)) == 1 else None
         self.owns_all = self.node_id in (self.shared_owners or NO_OWNERS)
         self._stages = _stages(topology)
@@ -226,6 +228,13 @@ class RingMap:
     def is_member(self, peer: bytes) -> bool:
         """Whether the topology has this peer, and it is not lost."""
         return peer in self.member_ids
+
+
+def _departing(topology: RingRecord) -> frozenset[NodeId]:
+    """The leaving members that are neither owners nor next owners of any partition."""
+    leaving = frozenset([it.node_id for it in topology.members if it.state is MemberState.LEAVING])
+    next_owners = (move.next_owners for move in topology.moves if move)
+    return leaving and leaving.difference(*topology.owners, *next_owners)
 
 
 def _stages(topology: RingRecord) -> list[tuple[int, int, int]]:

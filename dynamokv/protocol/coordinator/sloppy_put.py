@@ -38,7 +38,7 @@ from dynamokv.protocol.coordinator.sloppy_quorum import (
 from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.hinted_handoff.delivery import HINTS_FULL
+from dynamokv.protocol.repair.hinted_handoff.delivery import DEPARTING, HINTS_FULL
 from dynamokv.ring.record import JointOwners, replicas_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
@@ -137,6 +137,9 @@ class SloppyPut(PutOp):
         if rows is None:
             self.no_room, is_sent = True, self.stage is not CREATE
             code = FailedCode.INDETERMINATE if is_sent else FailedCode.UNAVAILABLE
+            if state.node_id in state.ring.departing:
+                self.no_room = False
+                return self._end(code, f"{DEPARTING}: call another member")
             return self._end(code, f"{HINTS_FULL}: bring the owners back, or raise hint_bytes")
         self.stage = REPLICATE
         self.turn = self.impatient_at = silent_at(state, self.deadline, quorum.owners)

@@ -58,6 +58,7 @@ from dynamokv.protocol.membership.joining.profile import Profile
 from dynamokv.protocol.membership.joining.remembered import RememberedAddresses, words_in
 from dynamokv.protocol.membership.joining.seeker import Seeker, on_seed_resolved
 from dynamokv.protocol.membership.joining.verdicts import same_name
+from dynamokv.protocol.membership.leaving.hint_reports import warn_of_undelivered
 from dynamokv.protocol.membership.management import Manager
 from dynamokv.protocol.membership.own_rows import OwnRowRepair
 from dynamokv.protocol.membership.phase import ENDED, Phase
@@ -462,7 +463,11 @@ class Lifecycle(Mechanism):
         effects = []
         if not _names(topology, state.node_id):
             rows: list[Row] = [(row_keys.LAST_ADDRESS_ROW, mine.address.encode())] if mine else []
-            if before and _completes_leave(topology, before, state.node_id):
+            if (
+                before
+                and _completes_leave(topology, before, state.node_id)
+                and state.hints.is_empty
+            ):
                 self.has_handed_over = True
                 rows.append((row_keys.HANDED_OVER_ROW, b"1"))
             state.adopt(topology)
@@ -481,7 +486,8 @@ class Lifecycle(Mechanism):
     def _end(self, phase: Phase, why: str, reason: int = m.JoinReason.REPLACED) -> list[Effect]:
         self.phase = phase
         self.state.health.on_refusal(why)
-        return self.meetings.close() + ([] if phase is Phase.LEFT else [e.JoinFailed(reason, why)])
+        effects = self.meetings.close() + warn_of_undelivered(self.state)
+        return effects + ([] if phase is Phase.LEFT else [e.JoinFailed(reason, why)])
 
     def _enter(self, topology: RingRecord) -> list[Effect]:
         """Switch to this topology, and connect to its members."""

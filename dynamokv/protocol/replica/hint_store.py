@@ -136,6 +136,10 @@ class HintStats:
 class HintStore:
     """All hints that a member holds.
 
+    Args:
+        owns: whether this member takes the writes of a partition.
+        is_departing: whether it is about to leave the ring, and so has no room for new hints.
+
     Attributes:
         by_target: totals, by target with at least one hint.
         size: bytes of all hints.
@@ -158,6 +162,8 @@ class HintStore:
         *,
         target_bytes: int,
         all_bytes: int,
+        owns: Callable[[int], bool] = lambda _: True,
+        is_departing: Callable[[], bool] = lambda: False,
     ) -> None:
         self.by_target: dict[NodeId, HintStats] = {}
         self.size = 0
@@ -170,6 +176,7 @@ class HintStore:
         self._counters = counters
         self._target_bytes = target_bytes
         self._all_bytes = all_bytes
+        self._owns, self._is_departing = owns, is_departing
         # The totals include all rows before this key, except unreadable ones (``doubtful``).
         self._cursor = row_keys.HINTS
         self.doubtful: set[int] = set()
@@ -182,6 +189,29 @@ class HintStore:
     def counted(self) -> bool:
         """Whether the totals include every hint that can be read."""
         return self._cursor == _END
+
+    @property
+    def total(self) -> int:
+        """The number of hints that have been counted."""
+        return sum(max(0, stats.keys) for stats in self.by_target.values())
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the store is known to have no hint. It need not have been counted."""
+        with suppress(StorageError):
+            return not any(self._reader.scan(row_keys.HINTS, _END))
+        return False
+
+    def missed_by(self, key: bytes, members: Iterable[NodeId]) -> int:
+        """How many of these members, and of former ones, have a hint for this row."""
+        targets = sorted({*members, *self.by_target})
+        return sum(bool(self._read(row_keys.hint_row(target, key))) for target in targets)
+
+    def is_changing(self, partition: int) -> bool:
+        """Whether hints of this partition may still be reassigned, or are being written."""
+        firsts = (row_keys.HINTS + target + partition.to_bytes(2) for target in self.by_target)
+        is_written = self._reader.is_changing
+        return not self.counted or any(is_written(it, after_partition(it)) for it in firsts)
 
     def holds(self, partition: int) -> bool:
         """Whether this partition has undelivered hints here, or may have some."""
@@ -281,7 +311,7 @@ class HintStore:
             grown += len(value) - len(before) if before else len(hint_key) + len(value)
         # At the limit, refuse the new hints. Old ones are never evicted to make room, because each
         # may be the last copy of an acknowledged write.
-        if bounded and not self._has_room(target, grown):
+        if bounded and (self._is_departing() or not self._has_room(target, grown)):
             return None
         for hint_key, before, value in changes:
             if before is not None:
@@ -299,7 +329,7 @@ class HintStore:
             since_ms = held.since_ms
             if kind is HintKind.DATA or held.kind is HintKind.DATA:
                 # Keep both writes. If the kinds differ, the row's owners changed between the two.
-                kind, stood_for = HintKind.DATA, self._record(held)
+                kind, stood_for = HintKind.DATA, self.record_of(held)
                 record = records.join_records(stood_for, record)
         content = record
         if kind is HintKind.REFERENCE:
@@ -362,7 +392,7 @@ class HintStore:
         size = 0
         for hint_key, value in found:
             hint = StoredHint.read(hint_key, value)
-            record = self._record(hint)
+            record = self.record_of(hint)
             if record is None:
                 page.gone.append((hint_key, value))
                 continue
@@ -373,7 +403,7 @@ class HintStore:
             if len(page.rows) == items or size >= limits.HINT_PAGE_BYTES:
                 break
 
-    def _record(self, hint: StoredHint) -> bytes | None:
+    def record_of(self, hint: StoredHint) -> bytes | None:
         """The record that a hint stands for: its content, or the current one in the local store."""
         if hint.kind is HintKind.DATA:
             return hint.content
@@ -407,8 +437,8 @@ class HintStore:
         self, owners: Sequence[Sequence[NodeId]], items: int = limits.HINT_COUNT_ITEMS
     ) -> list[tuple[bytes, bytes]]:
         """Count up to ``items`` more rows, or skip one unreadable partition. Returns the strays:
-        hints whose target does not own the row, and which the caller reassigns. ``owners`` has the
-        owners of each partition."""
+        hints whose target does not own the row, or that refer to a row which has moved away. The
+        caller reassigns them. ``owners`` has the owners of each partition."""
         strays: list[tuple[bytes, bytes]] = []
         try:
             end = after_window(self._cursor, len(owners))
@@ -440,7 +470,8 @@ class HintStore:
             self._cursor = hint_key + b"\x00"
             self._update_totals(hint_key, value, 1)
             hint = StoredHint.read(hint_key, value)
-            if hint.target not in owners[hint.partition]:
+            has_moved = hint.kind is HintKind.REFERENCE and not self._owns(hint.partition)
+            if has_moved or hint.target not in owners[hint.partition]:
                 strays.append((hint_key, value))
                 items -= STRAY_ITEMS
             items -= 1

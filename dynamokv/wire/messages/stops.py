@@ -34,3 +34,12 @@ class Absence(NamedTuple):
 
     member: MemberId
     away_ms: int
+
+
+@message(143)
+class HintsLeft(NamedTuple):
+    """The sender leaves, owns nothing in this epoch, and still has to hand this many hints on. It
+    needs ``Feature.SLOPPY_LEVELS``."""
+
+    epoch: int
+    hints: int

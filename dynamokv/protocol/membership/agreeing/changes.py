@@ -47,6 +47,7 @@ from dynamokv.protocol.membership.failure_detector.reachability import Reachabil
 from dynamokv.protocol.membership.leaving import lost_owners
 from dynamokv.protocol.membership.leaving.attendance import Attendance
 from dynamokv.protocol.membership.leaving.departures import Departures
+from dynamokv.protocol.membership.leaving.hint_reports import HintReports
 from dynamokv.protocol.membership.leaving.removals import Removals
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord, Step, choose_voters
@@ -142,6 +143,7 @@ class Changes:
         self.attendance = Attendance(state.ring, state.peers, state.clock)
         self.departures = Departures(state.ring, state.peers, state.clock)
         self.removals = Removals(state, reach)
+        self.hint_reports = HintReports(state, self.wake)
         self.wanted: dict[bytes, Wanted] = {}
         self.when_idle: list[Callable[[RingRecord], RingRecord | None]] = []
         self.due = math.inf
@@ -434,7 +436,8 @@ class Changes:
 
     def _gone(self, after: RingRecord, topology: RingRecord, _: float) -> Iterable[Step]:
         """Members that leave or are lost, and own nothing any more. One that begins to leave stays
-        for this record, which tells it that it was not removed against its will."""
+        for this record, which tells it that it was not removed against its will. It also stays,
+        without a vote, until it has handed its hints on."""
         begins = {m.node_id for m in after.members if m.state is MemberState.LEAVING}
         begins -= {m.node_id for m in topology.members if m.state is MemberState.LEAVING}
         used = begins.union(*after.owners)
@@ -447,7 +450,8 @@ class Changes:
                 return
             yield voting_without(self.state.peers, after, leaving)
         for member in gone:
-            yield partial(RingRecord.without_member, node_id=member.node_id)
+            if member.state is MemberState.LOST or not self.hint_reports.is_awaited(member.node_id):
+                yield partial(RingRecord.without_member, node_id=member.node_id)
 
     def _voters(self, after: RingRecord, _: RingRecord, now: float) -> Iterable[Step]:
         """Other voters, if one has been down for long, has a full disk or stops, or if there could

@@ -67,6 +67,10 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
     state, topology = life.state, life.state.ring.record
     if undecided := why_undecidable(state):
         return undecided
+    if hints := life.changes.hint_reports.hints_left(node_id):
+        text = f"it has {hints:,} hints to hand on, which may be the only copies of writes"
+        cure = ": start it; remove it from the ring if it is permanently gone"
+        return text if node_id in state.peers.up else text + cure
     lost = lost_members(topology)
     if incomplete := without_quorum(topology, lost):
         return f"{len(incomplete)} partitions have too few owners to copy from: {RECOVER_ADVICE}"

@@ -194,12 +194,14 @@ class HandOver:
         if obstacle := self._obstacle(stop, record):
             return self._end(stop, obstacle)
         left = sum(me in owners for owners in record.owners)
-        self.on_progress(me, CopyProgress(left + len(state.trees.unknown)))
+        hints = self._changes.hint_reports.hints_left(me)
+        self.on_progress(me, CopyProgress(left + hints + len(state.trees.unknown)))
         if (stalled := now - stop.active_at) < STALL_SHARE * state.settings.grace_period:
             return []
         text = (
             f"the hand-over has made no progress for {stalled:.0f} s, and this member still owns "
-            f"{left} partitions: keep its data directory, and see status() of another member"
+            f"{left} partitions and holds {state.hints.total:,} hints: keep its data directory, "
+            "and see status() of another member"
         )
         return [Report("ring", "WARNING", text), *self._end(stop, text)]
 

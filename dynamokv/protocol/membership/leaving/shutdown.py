@@ -19,6 +19,7 @@ from typing import Any
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.membership.leaving.hint_reports import warn_of_undelivered
 from dynamokv.protocol.membership.own_rows import topology_row
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState
@@ -30,6 +31,8 @@ def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
     """Start the shutdown. Its write returns when every earlier one has succeeded or failed."""
     state.health.on_closing()
     effects = [effect for part in mechanisms for effect in part.close()] + _farewell(state)
+    if not state.settings.durable and not state.health.refusal:
+        effects += warn_of_undelivered(state)
     rows = state.reader.stage([topology_row(state.ring.topology)] if state.ring.topology else [])
     return [*effects, e.Write(rows, e.WriteCleanShutdown(), e.WriteCleanShutdown())]
 

@@ -11,6 +11,10 @@ names the key (*by reference*).
 
 To *count* the hints is to scan them all, as after a start or a change of owners. That rebuilds the
 totals, and reassigns hints whose target does not own the key. None is delivered meanwhile.
+
+A member that leaves cannot wait for a target that is down. Once it is *departing*, it sends such
+hints to a member that stays (``membership/leaving/hint_reports.py``),
+which keeps them for all owners.
 """
 
 from __future__ import annotations
@@ -31,7 +35,9 @@ from dynamokv.protocol.replica.hint_store import HintKind, HintPage, StoredHint
 from dynamokv.protocol.replica.requests import serve_replicate
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.ring.preference_list import fallback_order
-from dynamokv.types import NodeId
+from dynamokv.ring.record import MemberState
+from dynamokv.ring.record_plan import voters_of
+from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.stored import keys as row_keys
@@ -45,6 +51,7 @@ NEXT_PAGE_SECONDS: Final = 2.0
 """The next page from another region arrives within this time, also at the lowest rate."""
 
 HINTS_FULL: Final = "the storage limit for hints is reached"
+DEPARTING: Final = "this member is leaving the ring, and accepts no hints"
 
 NO_PAGE: Final = HintPage([], [], [], [], b"")
 
@@ -60,6 +67,7 @@ def fallback_replicas(
     taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
     # ``why_not`` gives the reason why a member cannot be asked now, such as overload.
     able = {node for node in state.peers.up if not state.why_not(node)} - taking - {state.node_id}
+    able &= set(state.ring.member_ids) - state.ring.departing
     if not able:
         return {}
     down = [owner for owner in state.ring.replicas(partition) if owner in unreachable]
@@ -102,12 +110,16 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
     """Store the records as hints with data, and acknowledge when they are durable."""
     if message.target == state.node_id and peer in state.ring.abroad:
         return _take_page(state, peer, message)
+    if state.node_id in state.ring.departing:
+        return refuse(peer, message.id, m.RefusedReason.NOT_READY, DEPARTING)
+    # These writes may be of any age, because their hints have kept the horizons below them.
+    is_handed_on = peer in state.ring.departing
     try:
         for key, record in zip(message.keys, message.records, strict=True):
             if row_keys.partition_of(key) >= len(state.ring.owners):
                 raise ValueError("the hint names a partition that does not exist")
             state.store.validate(record)
-            if state.horizons.is_outdated(record):
+            if state.horizons.is_outdated(record) and not is_handed_on:
                 # The owners have deleted this version, so they would refuse it on delivery.
                 text = "the hinted write is older than the tombstone collection horizon"
                 return refuse(peer, message.id, m.RefusedReason.OUTDATED, text)
@@ -116,11 +128,42 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
     except ValueError as error:
         state.counters["poison_records"] += 1
         return refuse(peer, message.id, m.RefusedReason.STORAGE, f"damaged record: {error}")
-    rows = state.hints.add_data(NodeId(message.target), message.keys, message.records)
+    rows: list[Row] | None
+    if is_handed_on:
+        rows = _keep_for_owners(state, dict(zip(message.keys, message.records, strict=True)))
+    else:
+        rows = state.hints.add_data(NodeId(message.target), message.keys, message.records)
     if rows is None:
         return refuse(peer, message.id, m.RefusedReason.STORAGE, HINTS_FULL)
     done = Send(peer, m.Replicated(message.id))
     return [Write(state.reader.stage(rows), done, HintsRefused(peer, message.id))]
+
+
+def _keep_for_owners(state: NodeState, found: dict[bytes, bytes]) -> list[Row]:
+    """Rows that bring these validated records to all owners of their keys: a hint for each other
+    owner, whatever the size limits, and the merged record if this member is an owner."""
+    rows: list[Row] = []
+    for key, record in found.items():
+        state.counters["hints_rehomed"] += 1
+        for owner in state.ring.replicas(row_keys.partition_of(key)):
+            if owner != state.node_id:
+                rows += state.hints.add_data(owner, [key], [record], bounded=False) or []
+                continue
+            merged = state.store.merge_valid(key, record, records.context_of(record))
+            if isinstance(merged, bytes):
+                rows.append((key, merged))
+    return rows
+
+
+def _receivers(state: NodeState, target: NodeId) -> list[NodeId]:
+    """The members that are up and may be sent the hints for a target, the best one first."""
+    ring, members = state.ring, [target]
+    if state.node_id in ring.departing:
+        # Members that may not vote are in memory beside durable ones, or in a region without data.
+        able = set(voters_of(ring.record)) - state.peers.full - {target}
+        staying = [it.node_id for it in ring.record.members if it.state is MemberState.UP]
+        members += sorted(filter(able.__contains__, staying), key=ring.abroad.__contains__)
+    return [member for member in members if member in state.peers.up]
 
 
 def read_hints(state: NodeState, keys: Iterable[bytes]) -> list[bytes]:
@@ -145,6 +188,7 @@ class DeliveryProgress:
     Attributes:
         cursor: where the next page begins.
         failures: failed attempts since the last acknowledgement.
+        turn: all failed attempts. After each, a departing member tries the next receiver.
         items: the most hints in the next page.
         wait_until: no page is sent before this time.
         page: the last page that was sent.
@@ -152,6 +196,7 @@ class DeliveryProgress:
 
     cursor: bytes = row_keys.HINTS
     failures: int = 0
+    turn: int = 0
     items: int = limits.HINT_PAGE_ITEMS
     wait_until: float = 0.0
     page: HintPage = NO_PAGE
@@ -159,6 +204,7 @@ class DeliveryProgress:
     def back_off(self, now: float) -> None:
         """Retry after a pause that doubles with each failure."""
         self.failures += 1
+        self.turn += 1
         pause = min(2.0 ** (self.failures - 1), limits.HINT_RETRY_SECONDS_MAX)
         self.wait_until = now + pause
 
@@ -213,14 +259,15 @@ class HintDelivery(Mechanism):
         return self.deliver(peer)
 
     def deliver(self, target: NodeId) -> list[Effect]:
-        """Send the next page, if the target is up and has acknowledged the last one."""
+        """Send the next page, if a receiver is up, and the last page is acknowledged."""
         state, hints = self.state, self.state.hints
         if target not in hints.by_target or not hints.counted:
             return []
         now = state.clock.monotonic()
         progress = self.progress.setdefault(target, DeliveryProgress())
+        receivers = _receivers(state, target)
         # One page at a time, so that a returning member is not overloaded.
-        if target in self.calls.open or now < progress.wait_until or target not in state.peers.up:
+        if target in self.calls.open or now < progress.wait_until or not receivers:
             return []
         background_rate = state.load.background_rate
         if not background_rate.turn(now, ("hints", target)):
@@ -240,23 +287,30 @@ class HintDelivery(Mechanism):
         # The id, the topology's version, and a time budget that is set below, from the size.
         head = state.new_id(), state.ring.version, 0
         message: m.Replicate | m.Hint = m.Replicate(*head, page.keys, page.records)
-        if target in state.ring.abroad:
+        receiver = receivers[progress.turn % len(receivers)]
+        if receiver != target:
+            # It names the epoch, so the receiver first learns that this member is departing.
+            message = m.Hint(message.id, state.ring.epoch, 0, target, page.keys, page.records)
+        elif target in state.ring.abroad:
             # A ``Hint`` that names its receiver as the target is merged there by ``_take_page``.
             message = m.Hint(*head, target, page.keys, page.records)
         size = message_bytes(message)
         seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
         message = message._replace(budget_ms=round(seconds * 1000))
         background_rate.spend(now, size, len(message.keys))
-        return effects + self.calls.send(target, target, message, seconds)
+        return effects + self.calls.send(target, receiver, message, seconds)
 
     # --- the outcome of a page --------------------------------------------------------------------
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
         """Only an acknowledgement deletes hints. Any other page is sent again later."""
-        progress = self.progress[call.peer]
+        progress = self.progress[call.subject]
         match answer:
-            case m.Replicated() | m.Siblings() | m.Refused(reason=m.RefusedReason.OUTDATED):
-                return self._on_taken(call.peer, progress)
+            case m.Replicated() | m.Siblings():
+                return self._on_taken(call.subject, progress)
+            case m.Refused(reason=m.RefusedReason.OUTDATED) if call.peer == call.subject:
+                # Only an owner's horizon proves that a write was deleted.
+                return self._on_taken(call.subject, progress)
             case m.Refresh():
                 # The target has a newer topology. The hints are checked again when that arrives.
                 return []
@@ -269,8 +323,8 @@ class HintDelivery(Mechanism):
         return []
 
     def _on_taken(self, target: NodeId, progress: DeliveryProgress) -> list[Effect]:
-        """The target stores the records durably, or knows that they were deleted. Delete the hints,
-        and send the next page."""
+        """The receiver stores the records durably, or knows that they were deleted. Delete the
+        hints, and send the next page."""
         state, page = self.state, progress.page
         progress.cursor, progress.failures = page.next, 0
         progress.items = min(progress.items * 2, limits.HINT_PAGE_ITEMS)
@@ -283,6 +337,7 @@ class HintDelivery(Mechanism):
         if changed:
             self.calls.cancel_all()
             self.recount()
+            self.due = self.state.clock.monotonic()  # leftovers and a leave wait for the count
 
     # --- counting and reassigning -----------------------------------------------------------------
 
@@ -324,27 +379,30 @@ class HintDelivery(Mechanism):
         return self._reassign(strays) if strays else []
 
     def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:
-        """Reassign hints of members that no longer own the key. A hint with data becomes a hint for
-        each current owner. A hint by reference is deleted, because the owners hold the record."""
+        """Delete hints whose key has moved. Each that may stand for the last copy of a write
+        becomes a hint with data for every current owner."""
         state, hints = self.state, self.state.hints
         kept: dict[bytes, bytes] = {}
         for at, value in strays:
             hint = StoredHint.read(at, value)
-            if hint.kind is HintKind.DATA:
-                kept[hint.key] = records.join_records(kept.get(hint.key), hint.content)
-        rows = hints.forget(strays)
+            if self._may_be_last_copy(hint) and (record := hints.record_of(hint)):
+                kept[hint.key] = records.join_records(kept.get(hint.key), record)
         state.load.background_rate.spend(state.clock.monotonic(), 0, len(strays))
-        for key, record in kept.items():
-            state.counters["hints_rehomed"] += 1
-            for owner in state.ring.replicas(row_keys.partition_of(key)):
-                if owner != state.node_id:
-                    rows += hints.add_data(owner, [key], [record], bounded=False) or []
-                    continue
-                # Its timestamp was checked when the hint arrived.
-                merged = state.store.merge_valid(key, record, records.context_of(record))
-                if isinstance(merged, bytes):
-                    rows.append((key, merged))
-        return self._store(rows)
+        added = _keep_for_owners(state, kept)
+        # A hint with data may replace a stray by reference, in the same row.
+        replaced = dict(added)
+        return self._store(hints.forget([it for it in strays if it[0] not in replaced]) + added)
+
+    def _may_be_last_copy(self, hint: StoredHint) -> bool:
+        """Whether the present owners may all lack the write that a hint stands for."""
+        state, ring = self.state, self.state.ring
+        if hint.kind is HintKind.DATA:
+            return True
+        if state.node_id in ring.replicas(hint.partition):
+            return False
+        # A move that went on without this member has carried only the writes of a quorum.
+        copies = ring.record.n - state.hints.missed_by(hint.key, ring.member_ids)
+        return copies < replicas_needed(Consistency.QUORUM, ring.record.n)
 
     def _store(self, rows: list[Row]) -> list[Effect]:
         """The write of changed hint rows, if there are any."""

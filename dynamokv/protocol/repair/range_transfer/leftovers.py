@@ -165,6 +165,10 @@ class Leftovers:
         full disk has no room. If the drop has failed, or the engine has none, delete this page."""
         state, now = self.state, self.state.clock.monotonic()
         self._left.add(partition)
+        if state.hints.is_changing(partition) and state.health.writable:
+            # A hint may refer to the only copy of a write, and has to take the record in first. A
+            # full disk cannot store that hint, and has to be freed.
+            return []
         if partition in self._dropped:
             state.load.background_rate.spend(now, 0, len(page))
             return [Write(state.reader.stage((key, None) for key in page))]

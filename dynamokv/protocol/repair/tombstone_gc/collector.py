@@ -270,6 +270,8 @@ class TombstoneCollector(Mechanism):
         same = asked if is_busy else self._same(peer, message, asked)
         # A hint may hold an acknowledged write that no owner has, and a horizon would refuse.
         free = [p for p in same if not self.state.hints.holds(p)]
+        if state.node_id in state.ring.departing:
+            free = []  # It may have passed hints to a member that had agreed before.
         rows = state.horizons.promise(message.time)
         done = agreed(state, peer, Agreed(message.id, free))
         if is_busy:

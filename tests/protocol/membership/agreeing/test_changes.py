@@ -19,6 +19,7 @@ from dynamokv.types import NodeId
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import Management
+from dynamokv.wire.messages.stops import HintsLeft
 from tests.protocol.membership.changing_ring import ChangingRing, phases, record_of
 from tests.protocol.repair.range_transfer.copying import NEW, PARTITION, Copying, moving_ring
 from tests.protocol.single_node import Bench, SingleNode, of
@@ -103,6 +104,8 @@ def proposed(record: RingRecord, up: set[NodeId]) -> RingRecord | None:
     ballots = Ballots(state, None)
     ballots.adopt(record.epoch)
     changes = Changes(state, ballots, Reachability(state))
+    for member in state.ring.departing:
+        changes.hint_reports.handlers[HintsLeft](member, HintsLeft(record.epoch, 0))
     changes.due = 0.0
     changes.tick(1000.0)
     return decode(codec.decode(ballots._value)) if ballots._value is not None else None

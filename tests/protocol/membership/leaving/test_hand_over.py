@@ -232,6 +232,7 @@ def test_two_callers_wait_for_one_hand_over_and_no_other_member_can_ask():
 def test_beside_an_earlier_release_a_member_leaves_only_if_n_stay(count, action, refusal):
     ring, earlier, *_, stopping = ring_of(count)
     stopping.state.features.levels[earlier.state.node_id] = Feature.HAND_OVER - 1
+    earlier.state.settings = earlier.state.settings._replace(rollback_to="0.2.0")
     core_of(earlier).router.messages.pop(StopNotice)
     (result,) = finish(ring, begin(ring, action, stopping), 15.0)
     assert refusal in result if refusal else result == {}

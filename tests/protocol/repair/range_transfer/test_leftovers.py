@@ -239,7 +239,7 @@ def test_without_a_drop_many_rows_are_deleted_in_steps() -> None:
     keys = [row_keys.row_key(PARTITION, b"%05d" % number) for number in range(2000)]
     store.rows.update(dict.fromkeys(keys, OLD))
     copying = Copying(store=store)
-    copying.settle(0.04)
+    copying.settle(0.06)
     assert 0 < len([key for key in keys if key in store.rows]) < 2000
     copying.settle(2.0)
     assert not any(key in store.rows for key in keys)

@@ -1,0 +1,93 @@
+"""Hint reports: a leaving member stays in the ring until it has handed its hints on.
+
+A hint may be the only copy of an acknowledged write, and does not move with a partition. So a leave
+has a last stage, in which the member owns nothing and is *departing* (``RingMap.departing``). It
+then accepts no hints, sends its own to members that stay (``hinted_handoff/delivery.py``), and
+tells all members how many are left.
+
+Rules:
+    - The leader drops a leaving member when it has reported no hints in the present epoch. After an
+      earlier report, it may have taken its leave back, and accepted hints again.
+    - A member reports only once that epoch is on its disk, so that it also refuses hints after a
+      restart.
+    - A member that cannot report is waited for only if its last report had hints. It may be down,
+      have a full disk, or run an earlier release. Otherwise a host that is killed during its leave
+      would stay in the ring for good.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from dynamokv.protocol.base.effects import Effect, Report, Send
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import NodeId
+from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.messages.stops import HintsLeft
+
+
+def warn_of_undelivered(state: NodeState) -> list[Effect]:
+    """A log line for a member that is out of its ring for good, if it still holds hints."""
+    if state.hints.is_empty:
+        return []
+    cure = (
+        "its store is kept, and `python -m dynamokv rescue` makes a backup of it"
+        if state.settings.durable
+        else "they are lost with its memory, which a data_dir or a completed leave() prevents"
+    )
+    text = "this member ends with undelivered hints, which may be the only copies of sloppy writes"
+    return [Report("ring", "WARNING", f"{text}: {cure}")]
+
+
+class HintReports(Mechanism):
+    """The reports that one member sends and receives.
+
+    Args:
+        wake_leader: makes this member look for changes of the topology, if it leads.
+    """
+
+    def __init__(self, state: NodeState, wake_leader: Callable[[], None]) -> None:
+        self.handlers = {HintsLeft: self._on_report}
+        self._state, self._wake_leader = state, wake_leader
+        self._reports: dict[bytes, HintsLeft] = {}
+
+    def hints_left(self, member: NodeId) -> int:
+        """The number of hints that a departing member has last reported."""
+        return self._reports[member].hints if member in self._reports else 0
+
+    def is_awaited(self, member: NodeId) -> bool:
+        """Whether a leaving member has to stay in the ring, because it may hold hints."""
+        state = self._state
+        is_working = member in state.peers.up and member not in state.peers.full
+        # Under ``rollback_to``, this member passes for an earlier release, and gets no reports.
+        is_told = state.named_level >= Feature.SLOPPY_LEVELS
+        if is_working and is_told and not state.features.lacks(member, Feature.SLOPPY_LEVELS):
+            return self._reports.get(member) != HintsLeft(state.ring.epoch, 0)
+        return self.hints_left(member) > 0
+
+    def tick(self, now: float) -> list[Effect]:
+        """Report at once when the last hint is gone."""
+        state, me = self._state, self._state.node_id
+        is_done = me in state.ring.departing and not state.hints.total
+        return self.upkeep(now) if is_done and self.is_awaited(me) else []
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Tell all members how many hints are left here, because any of them may come to lead."""
+        state, ring, me = self._state, self._state.ring, self._state.node_id
+        if me not in ring.departing or ring.stored_epoch < ring.epoch or not state.hints.counted:
+            return []
+        report = HintsLeft(ring.epoch, state.hints.total)
+        self._on_report(me, report)
+        peers = sorted(state.member_ids_up() - {me})
+        told = [peer for peer in peers if state.features.supports(peer, Feature.SLOPPY_LEVELS)]
+        return [Send(peer, report) for peer in told]
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        departing = self._state.ring.departing
+        self._reports = {peer: it for peer, it in self._reports.items() if peer in departing}
+
+    def _on_report(self, peer: bytes, report: HintsLeft) -> list[Effect]:
+        self._reports[peer] = report
+        self._wake_leader()
+        return []
