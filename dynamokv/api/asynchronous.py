@@ -221,8 +221,9 @@ class AsyncStore(BaseStore, Generic[V]):
         timeout: Duration | None = None,
     ) -> Receipt:
         """Store ``value`` under ``key``, and return a ``Receipt`` that says which owners have it.
-        The write replaces all values that were acknowledged earlier. At consistency ``ONE``, it
-        replaces only the values known to the member that coordinates the write.
+        The write replaces all values that were acknowledged earlier. At ``ONE`` and ``ANY``, or if
+        its receipt or that of an earlier write is ``sloppy``, it may replace only the values known
+        to the member that coordinates it. The others stay as siblings.
 
         Args:
             context: ``read(key).context``, to replace only the values that this read returned.
@@ -257,7 +258,12 @@ class AsyncStore(BaseStore, Generic[V]):
         timeout: Duration | None = None,
     ) -> Receipt:
         """Delete ``key``, and return a ``Receipt`` that says which owners confirmed. Deleting a
-        missing key is not an error. Arguments and errors are those of ``put``."""
+        missing key is not an error. Arguments and errors are those of ``put``.
+
+        At ``SLOPPY_QUORUM`` and ``ANY``, a delete without a ``context`` raises ``Unavailable`` if
+        the value could show again: it needs an owner, and a strict quorum unless the bucket's
+        resolver is ``latest``.
+        """
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return await self._run(calls.delete(options, key, context))
 

@@ -25,6 +25,7 @@ from dynamokv.api.receipts import BatchResult, Entry, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.values import encode_value, evictable_value
+from dynamokv.types import SLOPPY
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
@@ -116,10 +117,11 @@ def _read(
                     groups.append(group)
                     refused += 1
                     continue
-                if _has_split(reply):
+                if _must_split(group, reply):
                     groups += _regrouped(
-                        session, [names[key] for key in wanted], group, writes=False
+                        session, [names[key] for key in wanted], group, reply, writes=False
                     )
+                    at_once = at_once if is_large else max(at_once, len(groups))
                     continue
                 count = _collect([wanted[at] for at in group], reply, decode, result)
                 if count < len(group):
@@ -289,6 +291,8 @@ def _batch_write(
         sizes = [len(value) + len(contexts[key]) for key, value in values.items()]
         written = [names[key] for key in keys]
         groups = session.group(written, sizes, writes=True)
+        if options.delete and options.level in SLOPPY:
+            groups = _apart(groups, [bool(contexts[key]) for key in keys])
         replies: list[tuple[list[int], m.Message]] = []
         while groups and (left_ms := _left_ms(scope, deadline)):
             options = options._replace(budget_ms=left_ms)
@@ -298,12 +302,12 @@ def _batch_write(
             ]
             answers = yield from calls.write(scope, written, requests)
             answered = list(zip(groups, answers, strict=True))
-            replies += [(group, reply) for group, reply in answered if not _has_split(reply)]
+            replies += [it for it in answered if not _must_split(*it)]
             groups = [
                 part
                 for group, reply in answered
-                if _has_split(reply)
-                for part in _regrouped(session, written, group, writes=True)
+                if _must_split(group, reply)
+                for part in _regrouped(session, written, group, reply, writes=True)
             ]
         duration = scope.clock.monotonic() - started
         for group, reply in replies:
@@ -328,6 +332,8 @@ def _request(
 ) -> m.PutRequest:
     """The write of one group. Only one with an empty list of contexts can take the fast path."""
     tokens = [contexts[key] for key in keys]
+    if options.delete:
+        options = calls.deleting(options, has_context=all(tokens))
     return options.request(
         [names[key] for key in keys], [values[key] for key in keys], tokens if any(tokens) else []
     )
@@ -338,15 +344,28 @@ def _is_cut(group: list[int], reply: m.Message) -> bool:
     return type(reply) is m.GetDone and len(reply.records) < len(group)
 
 
-def _has_split(reply: m.Message) -> bool:
-    """Whether the keys of a request have different owners since it was made. Nothing was done."""
-    return type(reply) is m.Failed and reply.code == m.FailedCode.REGROUP
+def _apart(groups: list[list[int]], has_context: list[bool]) -> list[list[int]]:
+    """Separate the deletes with a context from those without one, which need more owners."""
+    kinds = (True, False)
+    parts = [[at for at in group if has_context[at] is kind] for group in groups for kind in kinds]
+    return [part for part in parts if part]
+
+
+def _must_split(group: list[int], reply: m.Message) -> bool:
+    """Whether nothing was done, and smaller requests may succeed: the keys have different owners
+    since the request was made, or the fallback members lack one of several."""
+    return type(reply) is m.Failed and (
+        reply.code == m.FailedCode.REGROUP
+        or (reply.code == m.FailedCode.NO_COPY and len(group) > 1)
+    )
 
 
 def _regrouped(
-    session: CallingProcess, names: list[bytes], group: list[int], *, writes: bool
+    session: CallingProcess, names: list[bytes], group: list[int], why: m.Failed, *, writes: bool
 ) -> list[list[int]]:
-    """The positions of a group, in groups that share their owners now."""
+    """The positions of a group, in groups that share their owners now, or each alone."""
+    if why.code == m.FailedCode.NO_COPY:
+        return [[at] for at in group]
     parts = session.group([names[at] for at in group], [0] * len(group), writes=writes)
     return [[group[at] for at in part] for part in parts]
 

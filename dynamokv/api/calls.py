@@ -24,7 +24,7 @@ from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_valu
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.ports import Clock, Serializer
 from dynamokv.runtime.system.clocks import SystemClock
-from dynamokv.types import REGIONAL, Consistency
+from dynamokv.types import REGIONAL, SINGLES, SLOPPY, Consistency
 from dynamokv.types import Level as Level
 from dynamokv.util import forks
 from dynamokv.util.classes import NamedTuple
@@ -52,7 +52,7 @@ _new: Final = tuple.__new__
 NO_SEAL = bytes(SEAL_BYTES)
 SYSTEM_CLOCK = SystemClock()
 ONE: Final = Consistency.ONE
-LEASED_LEVELS: Final = frozenset({ONE, Consistency.QUORUM})
+LEASED_LEVELS: Final = SINGLES | {Consistency.QUORUM}
 """The levels that a copy under read leases serves in a ring of any size."""
 
 NO_ATOMIC_COPIES: Final = (
@@ -284,7 +284,7 @@ def read_here(
     if scope.resolver is keep_all:
         return None
     name = scope.name(key)
-    if level == ONE and (record := session.read_here(name)) is not None:
+    if level in SINGLES and (record := session.read_here(name)) is not None:
         return record
     copy = session.copy_of(name)
     return None if copy is None else copy[SEAL_BYTES:]
@@ -332,7 +332,8 @@ def entry_in(
     receipt = Receipt(
         context=token_of(record, seal),
         needed=reply.needed,
-        replicas=hex_of(reply.replicas),
+        replicas=hex_of(reply.members),
+        sloppy=reply.sloppy,
         epoch=reply.epoch,
         duration=scope.clock.monotonic() - started,
     )
@@ -479,13 +480,25 @@ def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -
 
 def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
     """Write a tombstone."""
-    options = options._replace(delete=True, ttl_ms=0)
+    options = deleting(options, has_context=context is not None)
     contexts = [] if context is None else [checked_context(context)]
     scope = options.scope
     names, started = [scope.name(key)], scope.clock.monotonic()
     request = options.request(names, [b""], contexts)
     reply = yield from write(scope, names, request)
     return receipt_in(reply, scope.clock.monotonic() - started, request)
+
+
+def deleting(options: Writing, *, has_context: bool) -> Writing:
+    """The options of a delete. One without a context has to remove every value. A sloppy quorum may
+    miss some, so the sloppy levels allow it only where the tombstone hides its siblings."""
+    is_strict = options.level in SLOPPY and not has_context and shows_siblings(options.scope)
+    return options._replace(delete=True, ttl_ms=0, sloppy=options.sloppy and not is_strict)
+
+
+def shows_siblings(scope: Scope) -> bool:
+    """Whether a bucket's reads show older siblings of a tombstone."""
+    return scope.resolver is not latest
 
 
 def write(scope: Scope, names: list[bytes], request: Any) -> Call[Any]:

@@ -32,8 +32,8 @@ class Receipt:
     is True, fallback members are among them."""
 
     sloppy: bool = False
-    """Whether the answer of a fallback member was needed. The write is then durable, but the next
-    read may miss it."""
+    """Whether the answer of a fallback member was needed. A write is then durable, but the next
+    read may miss it. A read may have missed writes that only unreachable members have."""
 
     hinted: tuple[str, ...] = ()
     """Node ids of the owners that were unreachable. They get this write by hinted handoff."""

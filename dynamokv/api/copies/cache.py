@@ -27,7 +27,7 @@ from dynamokv.api.feeds.subscriptions import HOLD_SECONDS, FeedSubscription
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Scheduler
-from dynamokv.errors import ClosedError, DynamoKVError, Overloaded
+from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, ReadFailed, Unavailable
 from dynamokv.types import REGIONAL, Consistency
 from dynamokv.util.durations import Duration
 from dynamokv.util.logs import get_logger
@@ -53,6 +53,12 @@ OVERLOADED_SECONDS: Final = 2.0
 
 REFUSED_SECONDS: Final = 30.0
 """The same after any other refusal, such as by a member of an earlier release."""
+
+QUORUM_SECONDS: Final = 1.0
+"""How long a miss at ``ANY`` waits for a quorum: a few round trips between regions."""
+
+_COPY_LEVELS: Final = {int(it): it for it in (Consistency.ALL, Consistency.SLOPPY_QUORUM)}
+"""The levels of buckets whose misses are not read at ``QUORUM``."""
 
 
 class LocalCopies:
@@ -139,7 +145,21 @@ class LocalCopies:
         copy: that could miss its region's writes, and would stop in a cut."""
         if scope.level in REGIONAL and not session.has_one_region():
             return self._read_without_copy(scope, key, timeout)
+        if scope.level == Consistency.ANY:
+            return self._read_at_any(scope, key, max_stale, timeout)
         return self.read(scope, key, max_stale, timeout)
+
+    def _read_at_any(
+        self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
+    ) -> Call[CopyState]:
+        """Read by a quorum, which a copy needs. Without one, any member's answer will do."""
+        seconds = scope.budget_of(timeout) / 1000
+        patience = min(seconds / 2, QUORUM_SECONDS)
+        try:
+            return (yield from self.read(scope, key, max_stale, patience))
+        except (Unavailable, ReadFailed, Overloaded):
+            self.misses -= 1  # both reads are one miss
+        return (yield from self._read_without_copy(scope, key, seconds - patience))
 
     def _read_without_copy(
         self, scope: Scope, key: Key, timeout: Duration | None
@@ -154,15 +174,20 @@ class LocalCopies:
         self, scope: Scope, key: Key, max_stale: float, timeout: Duration | None
     ) -> Call[CopyState]:
         """Ask the ring for the state of a key, and keep a copy from now on. A lower level than
-        ``QUORUM`` could miss a write of any age, so it is not used."""
-        level = Consistency.ALL if scope.level == Consistency.ALL else Consistency.QUORUM
+        ``QUORUM`` could miss a write of any age, so it is not used. So could a sloppy answer, which
+        confirms no copy."""
+        level = _COPY_LEVELS.get(scope.level, Consistency.QUORUM)
         request = calls.get_request(scope, key, level, timeout)
         self.misses += 1
         copy, hold = self._copy_of(request.names[0]), inf
         earlier = copy.doubts.copy() if copy else {}
         try:
-            state = _state_in((yield request))
+            reply = yield request
+            state = _state_in(reply)
             record = state.record
+            if reply.sloppy:
+                self.note_read(request.names[0], record)
+                return state
             if copy is None:
                 self.note_read(request.names[0], record)
             else:

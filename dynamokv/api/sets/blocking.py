@@ -67,12 +67,13 @@ class SetBucket(BaseStore):
         consistency: Level | None = None,
         timeout: Duration | None = None,
     ) -> None:
-        """Add items to the set ``key``, and create the set if it is missing.
+        """Add items to the set ``key``, and create the set if it is missing. At ``SLOPPY_QUORUM``
+        and ``ANY``, this succeeds without any owner of the key.
 
         Args:
             items: hashable values that the serializer can store, such as ``str``, ``int``, tuples.
             ttl: seconds until the whole set expires. If neither the call nor the bucket sets a
-                ``ttl``, the old expiry time is kept.
+                ``ttl``, the old expiry time is kept, unless no reachable member has the set.
 
         Raises:
             Indeterminate: too few owners confirmed in time; the add may still take effect.
@@ -91,7 +92,11 @@ class SetBucket(BaseStore):
         timeout: Duration | None = None,
     ) -> None:
         """Remove items from the set ``key``. A missing item is not an error, and an item that is
-        added concurrently stays. Options and errors are those of ``add``."""
+        added concurrently stays. Options and errors are those of ``add``.
+
+        At ``SLOPPY_QUORUM`` and ``ANY``, an add that only unreachable members know counts as
+        concurrent. Without any owner, an item that ``get`` does not show raises ``Unavailable``.
+        """
         with calls.Change(self._scope, key, (), items, ttl, consistency, timeout) as change:
             self._run(change.in_turn(self._session))
 
@@ -99,7 +104,8 @@ class SetBucket(BaseStore):
         self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
     ) -> None:
         """Remove all items from the set ``key``. A missing key is not an error, and items that are
-        added concurrently stay. Options and errors are those of ``add``."""
+        added concurrently stay. Options and errors are those of ``add``, but at every level it
+        raises ``Unavailable`` if no owner of the key is reachable."""
         with calls.Change(self._scope, key, (), None, None, consistency, timeout) as change:
             self._run(change.in_turn(self._session))
 

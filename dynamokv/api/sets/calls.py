@@ -8,8 +8,8 @@ Rules:
       write that only one replica has, and an add has to win over a concurrent discard.
     - An empty set is written as a value that has expired, not as a tombstone. A tombstone cannot
       say which adds its writer had seen, so a concurrent add would bring all items back.
-    - The write needs a strict quorum. Reads do not ask fallback replicas, so the next discard would
-      miss an add that had a sloppy one.
+    - The write needs a strict quorum, except at ``SLOPPY_QUORUM`` and ``ANY``. Reads at other
+      levels do not ask fallback replicas, so the next discard would miss a sloppy add.
     - One deadline covers the whole change. So its write does not carry items whose removal is so
       old that it was collected.
     - The changes of one handle to one key take turns, because each sibling is a whole set. A write
@@ -19,6 +19,14 @@ Rules:
       caller that gives up then raises ``Indeterminate``.
     - Two callers may send one write, if the first has lost its turn. One that is refused waits for
       the answer to the other.
+
+At ``SLOPPY_QUORUM`` and ``ANY``:
+    - An add does not need its read. Without one, it writes a sibling that has seen no other add,
+      and so removes none.
+    - A read that no owner has answered may show only a part of the set. A delete is then refused,
+      and so is the discard of an item that it does not show: the owners would bring the item back.
+    - A write without an answer is sent again, because the id of its add makes the copies one add.
+      If the set has dropped that id by the time they meet, the add wins over a discard of one copy.
 """
 
 from __future__ import annotations
@@ -42,11 +50,13 @@ from dynamokv.api.value_size import check_repeats
 from dynamokv.api.values import PLAIN, decode_value, encode_value
 from dynamokv.causality.add_wins_set import RECENT_ADDS_MAX, SetState
 from dynamokv.ports import Serializer
+from dynamokv.types import SLOPPY
 from dynamokv.util import forks
+from dynamokv.util.classes import NamedTuple
 from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
-from dynamokv.wire.stored.context import token_of
+from dynamokv.wire.stored.context import NOTHING_SEEN, token_of
 from dynamokv.wire.stored.record import LONG_AGO_MS
 
 SET_BYTES_MAX: Final = 500 << 10
@@ -59,6 +69,10 @@ BUDGET_STEPS: Final = 50
 POLL_SECONDS: Final = 0.005
 """Between two checks whether another caller has the answer to a shared write."""
 
+RETRIES_MAX: Final = 4
+"""Of a write at a sloppy level: enough to lose each of three owners and a fallback member as its
+coordinator. Each attempt may leave a sibling."""
+
 _SEVERAL_ITEMS: Final = "pass several items as add(key, *items) or discard(key, *items)"
 
 _IN_DOUBT: Final = (
@@ -66,7 +80,14 @@ _IN_DOUBT: Final = (
     "write was applied"
 )
 
-_NOT_APPLIED: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
+_NEEDS_OWNER: Final = (
+    "no owner of the set is reachable, and items that only the owners hold cannot be removed: "
+    "retry when an owner is back, or discard only items that get() returns"
+)
+
+_UNAVAILABLE: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.NO_COPY)
+_NOT_APPLIED: Final = (*_UNAVAILABLE, m.FailedCode.OVERLOADED, m.FailedCode.RATE_LIMITED)
+_NOT_READ: Final = (*_UNAVAILABLE, m.FailedCode.READ_FAILED)
 
 _sharing = threading.RLock()
 """Held while changes become part of a write. Reentrant, for calls of signal handlers."""
@@ -141,6 +162,17 @@ def encode_items(items: Iterable[Any], serializer: Serializer) -> dict[Hashable,
     return encoded
 
 
+class _SetRead(NamedTuple):
+    """The read that a change builds on. ``has_owner``: an owner of the key has answered it."""
+
+    record: bytes
+    context: bytes
+    has_owner: bool
+
+
+_UNREAD: Final = _SetRead(b"", NOTHING_SEEN, has_owner=False)
+
+
 class _Put:
     """The put of one or more changes. Each of their callers may send it.
 
@@ -194,23 +226,25 @@ class Change:
     ) -> None:
         self._scope = scope
         self._name = scope.name(key)
-        self._options = calls.writing(scope, ttl, consistency, False, timeout)
+        is_sloppy = scope.level_of(consistency) in SLOPPY
+        self._options = calls.writing(scope, ttl, consistency, is_sloppy, timeout)
         self._added = encode_items(added, scope.serializer)
         # Checked like added items, or ``discard(key, generator)`` would silently remove nothing.
         self._removed = None if removed is None else encode_items(removed, scope.serializer)
         self._deadline: float | None = None
         self._put: _Put | None = None
         self._was_shared = self._has_ended = False
+        self._retries = 0
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """End the call, so that no later write includes it. An error must not say that nothing was
-        written if another caller may have sent this change."""
+        written if another caller, or an earlier attempt, may have sent this change."""
         with _sharing:
             self._has_ended = True
-        if self._was_shared and isinstance(error, errors.DynamoKVError):
+        if (self._was_shared or self._retries) and isinstance(error, errors.DynamoKVError):
             detail = f"the change is part of a write that may take effect; its call ended: {error}"
             if isinstance(error, errors.ClosedError):
                 raise errors.ClosedDuringWrite(1, 0, (), detail) from error
@@ -238,31 +272,39 @@ class Change:
             if put is None or put.is_refused:
                 # Before the read, which has to see all that was acknowledged before they began.
                 others = waiting()
-                record, seal = yield from self._read()
-                if not record and not self._added:
+                read = yield from self._read(is_optional=bool(self._added))
+                if read.has_owner and not read.record and not self._added:
                     return
-                self._prepare(record, seal, others)
+                if put is not None and not read.record:
+                    # The next write replaces no sibling either, so another caller's has to.
+                    yield min(limits.QUEUE_SECONDS, self._seconds_left())
+                self._prepare(read, others)
                 continue
             if put.uncertain and put.recent:
-                self._look_up(put, *(yield from self._read()))
+                self._look_up(put, (yield from self._read(is_optional=True)))
             yield from self._send(put)
 
-    def _read(self) -> Call[tuple[bytes, bytes]]:
-        """The record of the key, and the checksum of its context."""
+    def _read(self, *, is_optional: bool) -> Call[_SetRead]:
+        """Read the key. At a sloppy level, an optional read that fails returns ``_UNREAD``."""
         reply = yield m.GetRequest(0, 0, self._budget_ms(), self._options.level, True, [self._name])
-        if type(reply) is not m.GetDone:
-            raise error_of(reply)
-        return reply.records[0], reply.seals[0]
+        if type(reply) is m.GetDone:
+            record = reply.records[0]
+            return _SetRead(record, token_of(record, reply.seals[0]), reply.has_owner)
+        if is_optional and self._options.sloppy and reply.code in _NOT_READ and self._has_time():
+            return _UNREAD
+        raise error_of(reply)
 
-    def _look_up(self, put: _Put, record: bytes, seal: bytes) -> None:
+    def _look_up(self, put: _Put, read: _SetRead) -> None:
         """Make sure that a put whose outcome is unknown does not add its items a second time."""
-        found, ids = _set_of(self._scope, record), put.recent
+        found, ids = _set_of(self._scope, read.record), put.recent
         recent = found.state.recent
         if put.is_done or put.is_refused or not ids:
             return  # another caller has learnt more meanwhile
         if ids[0] in recent or ids[0] in found.state.adds:
             # It may be on one replica only, so the set is written as it is now.
-            put.request, put.recent = self._write(found, token_of(record, seal), []).request, []
+            put.request, put.recent = self._write(found, read.context, []).request, []
+        elif self._options.sloppy:
+            return  # the call has not returned, so its add may win over each discard so far
         elif len(recent) == RECENT_ADDS_MAX and not {*recent[:-1]} <= {*ids}:
             raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
 
@@ -270,12 +312,22 @@ class Change:
         try:
             put.senders.add(self)
             yield from self._ask(put)
+        except errors.Indeterminate as error:
+            if not self._may_retry(error):
+                raise
+            self._retries += 1
+            return
         finally:
             put.senders.discard(self)
         while put.senders and not (put.is_refused or put.is_done):
             yield min(POLL_SECONDS, self._seconds_left())
         if not (put.is_refused or put.is_done):
             raise errors.Indeterminate(1, 0, (), _IN_DOUBT)
+
+    def _may_retry(self, error: errors.Indeterminate) -> bool:
+        is_lasting = error.no_room or isinstance(error, errors.ClosedError)
+        has_attempts = self._options.sloppy and self._retries < RETRIES_MAX
+        return has_attempts and not is_lasting and self._has_time()
 
     def _ask(self, put: _Put) -> Call[None]:
         request = put.request._replace(budget_ms=self._budget_ms())
@@ -312,11 +364,17 @@ class Change:
             if turn.ahead is ahead:
                 ahead.leave()
 
-    def _prepare(self, record: bytes, seal: bytes, others: list[Change]) -> None:
+    def _prepare(self, read: _SetRead, others: list[Change]) -> None:
         """Make the write of this change, with as many of the others as possible."""
-        found, context = _set_of(self._scope, record), token_of(record, seal)
+        found, context = _set_of(self._scope, read.record), read.context
         changes = [self, *filter(self._can_include, others)]
-        while self._needs_write:
+        if not read.has_owner:
+            shown = items_of(found.state, self._scope.serializer)
+            # Those that are left out read for themselves, and fail alone.
+            changes = [change for change in changes if change._removes_only(shown)]
+            if self._needs_write and self not in changes:
+                raise errors.Unavailable(1, 0, (), _NEEDS_OWNER)
+        while self in changes and self._needs_write:
             changes = [change for change in changes if change._needs_write]
             try:
                 put = self._write(found, context, changes)
@@ -330,6 +388,9 @@ class Change:
                     for change in changes:
                         change._put = put
                         change._was_shared |= len(changes) > 1
+
+    def _removes_only(self, items: set[Any]) -> bool:
+        return self._removed is not None and items.issuperset(self._removed)
 
     def _can_include(self, other: Change) -> bool:
         ours, theirs = self._options, other._options
@@ -391,6 +452,13 @@ class Change:
                 "changed: nothing was written. Pass a longer timeout, or many items in one call"
             )
         return self._deadline - now
+
+    def _has_time(self) -> bool:
+        """Whether another request may begin. If not, the error of the last one says most."""
+        try:
+            return self._seconds_left() > 0
+        except errors.Overloaded:
+            return False
 
     def _budget_ms(self) -> int:
         whole_ms = self._options.budget_ms

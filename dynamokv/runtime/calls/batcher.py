@@ -61,7 +61,7 @@ _new: Final = tuple.__new__
 _NOT_TOGETHER: Final = (m.FailedCode.REGROUP, m.FailedCode.RATE_LIMITED)
 """Nothing was done, and a single call may succeed."""
 
-_NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED)
+_NOT_READ: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.READ_FAILED, m.FailedCode.NO_COPY)
 
 
 class _Batch:

@@ -520,3 +520,12 @@ def test_an_owner_reads_atomic_keys_itself() -> None:
         (AtomicBatch, names),
         (AtomicRequest, [ATOMIC]),
     ]
+
+
+def test_a_key_that_no_fallback_member_has_fails_only_its_own_read() -> None:
+    calls = Calls()
+    calls.get(1, "a", level=Consistency.ANY)
+    calls.get(2, "b", level=Consistency.ANY)
+    calls.batcher.flush()
+    calls.batcher.reply(calls.begun[0][0], m.Failed.because(0, m.FailedCode.NO_COPY, ""))
+    assert ([ticket for ticket, _ in calls.begun[1:]], calls.answers) == ([1, 2], {})

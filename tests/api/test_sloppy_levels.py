@@ -1,0 +1,173 @@
+"""The calls at ``SLOPPY_QUORUM`` and ``ANY``, on a side of a split that lacks a key's owners."""
+
+from itertools import count, islice
+
+import pytest
+
+import dynamokv
+from dynamokv.api import waiting
+from dynamokv.api.sets.calls import RETRIES_MAX, Change
+from dynamokv.testing.ring import Ring
+from dynamokv.wire import messages as m
+from tests.support.handles import scope_of, session_of
+
+NUMBERS = count()
+LOST = m.Failed.because(0, m.FailedCode.INDETERMINATE, "lost")
+NO_COPY = m.Failed.because(0, m.FailedCode.NO_COPY, "unknown")
+
+
+@pytest.fixture(params=["SLOPPY_QUORUM", "ANY"])
+def level(request):
+    return request.param
+
+
+class Split:
+    """Five members. ``kv`` is one of the two that do not own the ``keys`` of the bucket "b"."""
+
+    def __init__(self, ring):
+        self.ring, self.owners = ring, ring.owners("first", bucket="b")
+        self.others = [it for it in ring if it not in self.owners]
+        self.kv = self.others[0]
+
+    def keys(self, number):
+        keys, owners = map(str, NUMBERS), {*self.owners}
+        return [*islice((k for k in keys if {*self.ring.owners(k, bucket="b")} == owners), number)]
+
+    def cut(self, owners_left=0):
+        self.ring.partition(self.others + self.owners[:owners_left], self.owners[owners_left:])
+        self.ring.advance(5)
+
+    def heal(self):
+        self.ring.heal()
+        self.ring.advance(20)
+
+
+@pytest.fixture(scope="module")
+def apart():
+    with Ring(5, partitions=8) as ring:
+        split = Split(ring)
+        split.cut()
+        yield split
+
+
+@pytest.fixture
+def split():
+    with Ring(5, partitions=8) as ring:
+        yield Split(ring)
+
+
+def test_a_receipt_says_that_a_read_was_sloppy(apart, level):
+    bucket, [key] = apart.kv.bucket("b", consistency=level), apart.keys(1)
+    with pytest.raises(dynamokv.Unavailable):
+        bucket.update(key, str.upper, default="")
+    bucket.put(key, "tea")
+    assert bucket.update(key, str.upper).sloppy
+    entry = bucket.read(key)
+    assert (entry.values, entry.receipt.sloppy) == (["TEA"], True)
+    assert {*entry.receipt.replicas} == {it.node_id for it in apart.others}
+
+
+def test_each_key_of_a_batch_has_its_own_outcome(apart, level):
+    bucket, keys = apart.kv.bucket("b", consistency=level), apart.keys(3)
+    known, blind, unknown = keys
+    assert bucket.batch_put({known: 1, blind: 2}).ok
+    found = bucket.batch_get(keys)
+    assert (found, type(found.errors[unknown])) == ({known: 1, blind: 2}, dynamokv.Unavailable)
+    contexts = {known: bucket.read(known).context, blind: None}
+    assert [*bucket.batch_delete(contexts, contexts=contexts).errors] == [blind]
+    assert bucket.batch_get(contexts) == {known: None, blind: 2}
+
+
+@pytest.mark.slow
+def test_a_set_removes_only_what_it_shows_without_an_owner(split, level):
+    carts, [key] = split.kv.sets("b", consistency=level), split.keys(1)
+    carts.add(key, "bread", consistency="ALL")
+    split.cut()
+    for item in ("tea", "milk"):
+        with pytest.raises(dynamokv.Unavailable):
+            carts.discard(key, "bread")
+        with pytest.raises(dynamokv.Unavailable):
+            carts.delete(key)
+        carts.add(key, item)
+    carts.discard(key, "tea", "milk")
+    assert carts.get(key) == set()
+    carts.add(key, "eggs")
+    split.heal()
+    assert carts.get(key, consistency="ALL") == {"bread", "eggs"}
+
+
+def change_of(split, key, level, added=(), removed=()):
+    return Change(scope_of(split.kv.sets("b")), key, added, removed, None, level, None)
+
+
+def test_an_add_does_not_share_its_write_with_a_refused_discard(apart, level):
+    [key], session = apart.keys(1), session_of(apart.kv)
+    add, later = (change_of(apart, key, level, [item]) for item in ("tea", "milk"))
+    discard = change_of(apart, key, level, removed=["bread"])
+    waiting.run(session, add.run(lambda: [discard]))
+    with pytest.raises(dynamokv.Unavailable), discard:
+        waiting.run(session, discard.run(lambda: [later]))
+    waiting.run(session, later.run())
+    assert apart.kv.sets("b").get(key, consistency=level) == {"tea", "milk"}
+
+
+@pytest.mark.parametrize("replies", [[LOST] * RETRIES_MAX, [NO_COPY]])
+def test_an_add_is_repeated_with_its_id_and_stays_in_doubt(apart, level, replies):
+    change = change_of(apart, "key", level, ["tea"])
+    call = change.run()
+    next(call)
+    first = call.send(NO_COPY)
+    for reply in [LOST, *replies[:-1]]:
+        assert type(call.send(reply)) is m.GetRequest
+        assert call.send(NO_COPY) == first
+    with pytest.raises(dynamokv.Indeterminate), change:
+        call.send(replies[-1])
+
+
+@pytest.mark.slow
+def test_an_add_outlasts_a_split_between_its_read_and_its_write(split, level):
+    [key] = split.keys(1)
+
+    def cut_before_the_write():
+        call, reply = change_of(split, key, level, ["tea"]).run(), None
+        while type(reply) is not m.PutDone:
+            if type(request := call.send(reply)) is m.PutRequest:
+                split.ring.partition(split.others, split.owners)
+            reply = yield request
+
+    waiting.run(session_of(split.kv), cut_before_the_write())
+    assert split.kv.sets("b").get(key, consistency=level) == {"tea"}
+
+
+@pytest.mark.slow
+def test_a_delete_is_refused_if_a_missed_sibling_would_show(split):
+    plain, [key] = split.kv.bucket("b", consistency="SLOPPY_QUORUM"), split.keys(1)
+    merging = plain.bucket("b", resolver="union")
+    split.cut(owners_left=1)
+    split.owners[1].bucket("b").put(key, ["bread"])
+    merging.put(key, ["tea"])
+    for delete in (merging.delete, merging.__delitem__):
+        with pytest.raises(dynamokv.Unavailable):
+            delete(key)
+    assert type(merging.batch_delete([key]).errors[key]) is dynamokv.Unavailable
+    assert plain.delete(key).sloppy
+    split.heal()
+    assert plain.get(key, consistency="ALL") is None
+
+
+def test_a_sloppy_answer_is_no_local_copy(apart, level):
+    bucket, [key] = apart.kv.bucket("b", consistency=level, max_stale=60), apart.keys(1)
+    for value in (1, 2):
+        apart.others[1].bucket("b").put(key, value, consistency=level)
+        assert bucket.get(key) == value
+        assert apart.kv.metrics()["watched_keys"] == 0
+
+
+def test_healthy_owners_confirm_a_local_copy(apart, level):
+    kv, [key] = apart.owners[0], apart.keys(1)
+    bucket, hits = kv.bucket("b", consistency=level, max_stale=5), kv.metrics()["local_copy_hits"]
+    assert not bucket.put(key, 1).sloppy
+    assert not bucket.read(key).receipt.sloppy
+    bucket.get(key)
+    apart.ring.advance(0.5)
+    assert (bucket.get(key), kv.metrics()["local_copy_hits"]) == (1, hits + 1)
