@@ -14,7 +14,7 @@ from typing import Any, Final
 from dynamokv.api.calls import Call, Scope
 from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.access import Access
-from dynamokv.types import REGIONAL, Consistency
+from dynamokv.types import LOCAL_MAJORITIES, REGIONAL, SLOPPY, Consistency
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import codec
 from dynamokv.wire import messages as m
@@ -25,19 +25,27 @@ TOO_FEW_OWNERS: Final = (
     "members that are down, or choose a lower level"
 )
 
+NO_SLOPPY_LEVELS: Final = (
+    "a member runs a release without this process's setting consistency, or has the setting "
+    "rollback_to: upgrade all members of the ring first, and use QUORUM until then"
+)
+
 
 def ask_status(scope: Scope) -> Call[Status]:
     """The status of any member."""
     document = yield from _ask(scope)
     found: Status = document["status"]
     # Members of earlier releases know no regions, and the earliest ones report no levels.
-    is_quorum = scope.level in REGIONAL and "regions" not in found
+    is_quorum = scope.level in REGIONAL - SLOPPY and "regions" not in found
     level = Consistency.QUORUM if is_quorum else scope.level
     if "healthy_at" in document:
         found["healthy"] = level in document["healthy_at"] and not found.get("split")
         found["ready"] = level in found.get("ready_at", document["healthy_at"])
         # The member's reason refers to its own level.
         reason = found.get("not_ready_because") or TOO_FEW_OWNERS
+        # A ring that has the sloppy levels serves ``ANY`` whenever it serves some level.
+        if level in SLOPPY and document["healthy_at"] and SLOPPY.isdisjoint(document["healthy_at"]):
+            reason = NO_SLOPPY_LEVELS
         found["not_ready_because"] = "" if found["healthy"] else reason
     return found
 
@@ -55,13 +63,13 @@ def ask_own_region(session: Access, scope: Scope) -> Call[Status]:
             break
         found = yield from ask_status(scope)
     if (
-        scope.level == Consistency.LOCAL_QUORUM
+        scope.level in LOCAL_MAJORITIES
         and state.ring.regional
         and state.peers.up <= state.ring.abroad
     ):
         reason = (
-            f"LOCAL_QUORUM needs members in this client's region, {state.ring.region!r}, and it "
-            "reaches none: start them, or correct the setting region"
+            f"{Consistency(scope.level).name} needs members in this client's region, "
+            f"{state.ring.region!r}, and it reaches none: start them, or correct the setting region"
         )
         found |= {"healthy": False, "ready": False, "not_ready_because": reason}
     return found

@@ -12,7 +12,7 @@ from typing import TypeAlias
 
 from dynamokv.ring.record import MovePhase, RingRecord
 from dynamokv.ring.regions import Owners, groups_at, have_all_writes
-from dynamokv.types import REGIONAL, Consistency, NodeId
+from dynamokv.types import REGIONAL, SLOPPY, Consistency, NodeId, replicas_needed
 
 Quantifier: TypeAlias = Callable[[Iterable[bool]], bool]
 """``all`` or ``any``, of the partitions."""
@@ -38,11 +38,22 @@ class GroupService:
         return quantifier(self._reaches(level, region, stages) for stages in self._partitions)
 
     def levels(self, region: str = "", quantifier: Quantifier = all) -> list[int]:
-        """The levels that ``serves`` holds for."""
-        regional = sorted(REGIONAL) if self._record.regions else ()
+        """The levels that ``serves`` holds for, of those that need owners."""
+        regional = sorted(REGIONAL - SLOPPY) if self._record.regions else ()
         numbers = range(1, self._record.copies + 1)
         levels = (Consistency.QUORUM, *numbers, *regional, Consistency.ALL)
         return [int(level) for level in levels if self.serves(level, region, quantifier)]
+
+    def sloppy_levels(self, region: str = "") -> list[int]:
+        """The sloppy levels that a caller in this region reaches. Each member stands in for any
+        owner, so they hold for all partitions or for none."""
+        record = self._record
+        present = [it for it in record.members if it.node_id in self._members]
+        near = [it for it in present if not record.regions or it.region == region]
+        copies = max(len(record.by_region(it[0]).get(region, ())) for it in self._partitions)
+        has_majority = copies > 0 and len(near) >= replicas_needed(Consistency.QUORUM, copies)
+        reached = {Consistency.ANY: bool(present), Consistency.SLOPPY_QUORUM: has_majority}
+        return [int(level) for level, is_reached in reached.items() if is_reached]
 
     def regions(self, quantifier: Quantifier = all) -> list[str]:
         """The regions that serve at ``LOCAL_QUORUM``. A ring without regions is the region ""."""

@@ -38,3 +38,9 @@ def test_a_joint_partition_needs_its_next_owners_too():
     assert joint.unserved(QUORUM) == [1]
     assert (joint.regions(), joint.regions(any)) == ([], [""])
     assert not joint.serves(Consistency.ALL, quantifier=any)
+
+
+def test_sloppy_quorum_counts_the_members_of_the_callers_region():
+    service = GroupService(TWO, set(EU + US[:1]))
+    assert service.sloppy_levels("eu") == [Consistency.ANY, Consistency.SLOPPY_QUORUM]
+    assert service.sloppy_levels("us") == service.sloppy_levels("asia") == [Consistency.ANY]

@@ -11,6 +11,8 @@ Rules:
     - A member that has just started needs all partitions. The other hosts may be starting too.
       It does not wait for members that are down in a ring which has been running.
     - A member is ready only while its region serves. In a cut, its consistency level decides.
+    - The sloppy levels need members, not owners. A member in doubt that cannot catch up until a
+      split heals is ready at these levels, if the others on its side reach them.
 """
 
 from __future__ import annotations
@@ -24,10 +26,10 @@ from dynamokv.protocol.membership.health.regions import why_region_unfit
 from dynamokv.protocol.membership.lifecycle import Lifecycle
 from dynamokv.protocol.membership.phase import Phase
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.repair.recovery.catching_up import why_in_doubt
+from dynamokv.protocol.repair.recovery.catching_up import doubt_status, why_in_doubt
 from dynamokv.ring.record_plan import has_share, newcomers
 from dynamokv.ring.service import GroupService, Quantifier
-from dynamokv.types import REGIONAL, Consistency, NodeId
+from dynamokv.types import REGIONAL, SLOPPY, Consistency, NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages.probes import ProbedState
 
@@ -68,9 +70,10 @@ def judge(
         full_disk: the error of a disk without space. The member still serves reads.
     """
     if reason := _why_unfit(life) or fault:
-        return MemberHealth(reason)
+        ready_at = () if fault else _ready_in_doubt_at(life)
+        return MemberHealth(reason, level in ready_at, (), ready_at)
     reached, ready_at = levels_served(life.state, life.reach.answering()), _ready_at(life)
-    outage = "" if level in reached else why_unavailable(life.state)
+    outage = "" if level in reached else _why_unserved(life.state, level)
     reason = outage or full_disk or life.meetings.split
     return MemberHealth(reason, level in ready_at, () if full_disk else reached, ready_at)
 
@@ -81,9 +84,27 @@ def levels_served(
     """The levels at which these members serve this member's calls. In a ring of one region, the
     regional levels mean ``QUORUM``."""
     ring = state.ring
-    levels = GroupService(ring.record, members, state.peers.up).levels(ring.region, quantifier)
+    service = GroupService(ring.record, members, state.peers.up)
+    levels = service.levels(ring.region, quantifier)
+    levels += [] if state.features.strict else service.sloppy_levels(ring.region)
     is_same = Consistency.QUORUM in levels and not ring.regional
-    return tuple(sorted(REGIONAL.union(levels)) if is_same else levels)
+    return tuple(sorted((REGIONAL - SLOPPY).union(levels)) if is_same else levels)
+
+
+def _why_unserved(state: NodeState, level: int) -> str:
+    needs_upgrade = level in SLOPPY and state.features.strict
+    return state.upgrade_needed(0).detail if needs_upgrade else why_unavailable(state)
+
+
+def _ready_in_doubt_at(life: Lifecycle) -> tuple[int, ...]:
+    """The levels of a member whose only fault is a doubt that waits for unreachable members."""
+    state = life.state
+    if state.health.refusal or life.phase is not Phase.SERVING or _other_fault(life):
+        return ()
+    doubt = doubt_status(state)
+    is_lasting = doubt and doubt["unreachable"] and not _is_starting(life)
+    others = life.reach.answering() - {state.node_id} if is_lasting else set()
+    return tuple(sorted(SLOPPY.intersection(levels_served(state, others))))
 
 
 def _why_unfit(life: Lifecycle) -> str:
@@ -93,9 +114,13 @@ def _why_unfit(life: Lifecycle) -> str:
         return "this member has left the ring" if has_left else life.state.health.refusal
     if life.phase is not Phase.SERVING:
         return f"joining: {why_not_ready(life)}"
-    reason = why_in_doubt(life.state) or life.reach.vitals.why_ahead()
-    reason = reason or why_region_unfit(life.state) or _why_no_owner(life)
+    reason = why_in_doubt(life.state) or _other_fault(life)
     return reason and with_cure(life.state, reason)
+
+
+def _other_fault(life: Lifecycle) -> str:
+    """What makes a serving member unfit, apart from a doubt."""
+    return life.reach.vitals.why_ahead() or why_region_unfit(life.state) or _why_no_owner(life)
 
 
 def _why_no_owner(life: Lifecycle) -> str:
@@ -108,13 +133,20 @@ def _why_no_owner(life: Lifecycle) -> str:
 
 def _ready_at(life: Lifecycle) -> tuple[int, ...]:
     state = life.state
-    now, counted, is_starting = state.clock.monotonic(), life.reach.answering(), False
+    now, counted = state.clock.monotonic(), life.reach.answering()
     for peer, since in life.reach.missing_since.items():
-        if peer not in state.peers.seen_up:
-            is_starting |= now - since < START_SECONDS and not _was_missed(life, peer)
-        elif now - since < state.settings.restart_seconds:
+        if peer in state.peers.seen_up and now - since < state.settings.restart_seconds:
             counted.add(peer)
-    return levels_served(state, counted, all if is_starting else any)
+    return levels_served(state, counted, all if _is_starting(life) else any)
+
+
+def _is_starting(life: Lifecycle) -> bool:
+    """Whether this member still expects members that it has not seen since its start."""
+    now, seen = life.state.clock.monotonic(), life.state.peers.seen_up
+    return any(
+        peer not in seen and now - since < START_SECONDS and not _was_missed(life, peer)
+        for peer, since in life.reach.missing_since.items()
+    )
 
 
 def _was_missed(life: Lifecycle, peer: NodeId) -> bool:
