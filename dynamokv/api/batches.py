@@ -145,7 +145,9 @@ def _collect_copies(
     level: int,
 ) -> list[Key]:
     """Put the keys that the table of copies has into the result. Returns the others."""
-    if level not in calls.LEASED_LEVELS and not calls.means_quorum(session, level):
+    if level not in calls.LEASED_LEVELS and not (
+        level in calls.RING_DEPENDENT_LEVELS and session.reads_locally_at(level)
+    ):
         return list(names)
     missed = []
     for key, name in names.items():

@@ -52,8 +52,11 @@ _new: Final = tuple.__new__
 NO_SEAL = bytes(SEAL_BYTES)
 SYSTEM_CLOCK = SystemClock()
 ONE: Final = Consistency.ONE
-LEASED_LEVELS: Final = SINGLES | {Consistency.QUORUM}
+LEASED_LEVELS: Final = frozenset({ONE, Consistency.QUORUM})
 """The levels that a copy under read leases serves in a ring of any size."""
+
+RING_DEPENDENT_LEVELS: Final = REGIONAL | SLOPPY
+"""The levels that it serves in some rings (``CallingProcess.reads_locally_at``)."""
 
 NO_ATOMIC_COPIES: Final = (
     "an atomic bucket has no max_stale, because its reads must see every earlier write: use "
@@ -71,8 +74,8 @@ class CallingProcess(Protocol):
     def copy_of(self, name: bytes) -> bytes | None:
         """The copy of a key under read leases, if this process has one."""
 
-    def has_one_region(self) -> bool:
-        """Whether ``LOCAL_QUORUM`` and ``EACH_QUORUM`` are known to mean ``QUORUM``."""
+    def reads_locally_at(self, level: int) -> bool:
+        """Whether this regional or sloppy level is known to allow local reads in this ring."""
 
     def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
         """The positions of the names, grouped by owners."""
@@ -90,9 +93,10 @@ forks.in_child(_PROCESS_COPIES.clear)
 
 
 class Lookups:
-    """The hits and misses of the caches of one process. Any thread may count, without a lock."""
+    """The hits and misses of the caches of one process, and its reads of keys with siblings. Any
+    thread may count, without a lock."""
 
-    hits = misses = 0
+    hits = misses = with_siblings = 0
 
 
 _PROCESS_LOOKUPS: Final = Lookups()
@@ -279,7 +283,9 @@ def read_here(
     level = consistency
     if level is not ONE:
         level = scope.level if consistency is None else scope.level_of(consistency)
-        if level not in LEASED_LEVELS and not means_quorum(session, level):
+        if level not in LEASED_LEVELS and not (
+            level in RING_DEPENDENT_LEVELS and session.reads_locally_at(level)
+        ):
             return None
     if scope.resolver is keep_all:
         return None
@@ -288,11 +294,6 @@ def read_here(
         return record
     copy = session.copy_of(name)
     return None if copy is None else copy[SEAL_BYTES:]
-
-
-def means_quorum(session: CallingProcess, level: Level) -> bool:
-    """Whether this is a regional level in a ring of one region, where leased copies serve it."""
-    return level in REGIONAL and session.has_one_region()
 
 
 def value_in(scope: Scope, reply: m.GetDone | m.Failed, default: Any, key: Key) -> Any:
@@ -345,6 +346,7 @@ def entry_of(
 ) -> tuple[Entry, int]:
     """The entry of a record at this time, and its expiry as for ``read_expiring``."""
     versions = records.newest_first(record) if record else []
+    scope.lookups.with_siblings += len(versions) > 1
     alive = [version for version in versions if version.alive(wall_ms)]
     shown = alive
     if scope.resolver is latest:
@@ -371,6 +373,8 @@ def value_of(scope: Scope, record: bytes, default: Any, seal: bytes, key: Key = 
     if value is not None:
         # The usual record has one value, which never expires.
         return decode_value(value, scope.serializer)
+    if record[records.VERSION_COUNT] > records.ONE_VERSION:
+        scope.lookups.with_siblings += 1
     if scope.resolver is latest:
         value = records.latest_value(record, scope.clock.wall_ms())
         return default if value is None else decode_value(value, scope.serializer)

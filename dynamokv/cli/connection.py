@@ -81,7 +81,8 @@ def add_consistency(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--consistency",
         metavar="LEVEL",
-        help="one, quorum (the default), local_quorum, each_quorum, all, or a number of owners",
+        help="one, quorum (the default), local_quorum, each_quorum, all, sloppy_quorum, any, or a "
+        "number of owners",
     )
 
 

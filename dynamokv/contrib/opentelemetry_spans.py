@@ -24,6 +24,7 @@ from opentelemetry.instrumentation.utils import is_instrumentation_enabled, supp
 
 from dynamokv.api.failed_batches import FailedBatch, unwatched
 from dynamokv.api.internals import Internals
+from dynamokv.api.receipts import Entry, Receipt
 from dynamokv.contrib.opentelemetry_calls import CALLBACKS, MISSES, TracedClass
 from dynamokv.errors import DynamoKVError
 
@@ -69,6 +70,9 @@ class CallSpan:
         """Returns the result. A batch has failed if one of its keys has."""
         if type(result) is FailedBatch and (errors := unwatched(result).errors):
             self.note_error(next(iter(errors.values())))
+        receipt = result.receipt if type(result) is Entry else result
+        if type(receipt) is Receipt and receipt.sloppy:
+            self.span.set_attribute("dynamokv.sloppy", True)
         return result
 
     def call_back(self, function: Function, *args: Any) -> Any:

@@ -71,6 +71,7 @@ COUNTERS: Final = {
     "local_copy_misses": "Gets of this process with max_stale that had to ask the ring.",
     "cache_hits": "Keys that the cache adapters and cached functions of this process found.",
     "cache_misses": "Keys that the cache adapters and cached functions of this process missed.",
+    "sibling_reads": "Reads of this process that found concurrent versions of a key.",
 }
 """Figures of ``metrics()`` that only grow, with their help texts."""
 

@@ -33,7 +33,7 @@ GREATEST: Final = (
 )  # fmt: skip
 OWN: Final = (
     "local_copy_hits", "local_copy_misses", "local_copies", "local_copies_bytes", "watched_keys",
-    "cache_hits", "cache_misses", "local_reads",
+    "cache_hits", "cache_misses", "sibling_reads", "local_reads",
 )  # fmt: skip
 """Figures of the client itself, which are taken from its latest answer."""
 

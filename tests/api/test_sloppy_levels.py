@@ -171,3 +171,47 @@ def test_healthy_owners_confirm_a_local_copy(apart, level):
     bucket.get(key)
     apart.ring.advance(0.5)
     assert (bucket.get(key), kv.metrics()["local_copy_hits"]) == (1, hits + 1)
+
+
+def test_metrics_count_siblings_and_sloppy_calls(apart, level):
+    def counts():
+        found = [it.metrics() for it in apart.others]
+        sloppy = [sum(it["counters"][f"sloppy_{x}"] for it in found) for x in ("reads", "writes")]
+        return [found[0]["sibling_reads"], *sloppy]
+
+    bucket, [key], before = apart.kv.bucket("b", consistency=level), apart.keys(1), counts()
+    bucket.put(key, 0, ttl=60)
+    context = bucket.read(key).context
+    for value in (1, 2):
+        bucket.put(key, value, context=context)
+    assert bucket.get(key) == bucket.read(key).value == bucket.batch_get([key])[key] == 2
+    assert [now - then for now, then in zip(counts(), before, strict=True)] == [3, 4, 3]
+
+
+@pytest.mark.slow
+def test_a_member_that_restarts_on_the_small_side_is_ready_and_serves(level):
+    with Ring(7, partitions=8, consistency=level, durability="interval") as ring:
+        kv, client = ring[0], ring.client(consistency=level)
+        ring.partition([*ring.nodes[:3], client], ring.nodes[3:])
+        ring.crash(kv)
+        ring.restart(kv)
+        ring.advance(35)
+        for store in (kv, client):
+            assert store.status()["ready"]
+            for key in map(str, range(20)):
+                store.sets("b").add(key, "tea")
+                ring.advance(0.01)  # at ANY, the read may ask another owner than the write
+                assert store.sets("b").get(key) == {"tea"}
+
+
+@pytest.mark.slow
+def test_any_reads_as_locally_as_one_in_a_ring_of_regions():
+    with Ring(6, partitions=8, regions=["eu"] * 3 + ["us"] * 3) as ring:
+        client = ring.client()
+        one, any_ = (client.bucket("b", consistency=it).explain("k") for it in ("ONE", "ANY"))
+        assert one["read"] == any_["read"]
+
+
+def test_the_environment_can_name_the_level(level, monkeypatch):
+    monkeypatch.setenv("DYNAMOKV_CONSISTENCY", level.lower())
+    assert dynamokv.NodeConfig.load().consistency == dynamokv.Consistency[level]

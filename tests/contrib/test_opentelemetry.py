@@ -526,3 +526,14 @@ def test_every_public_call_is_traced_or_listed_as_untraced():
         if inspect.isfunction(method) and not name.startswith("_")
         if name not in (*untraced, *traced.get(base, ()))
     }
+
+
+def test_a_span_says_that_its_receipt_is_sloppy(spans):
+    with Ring(2, n=1, partitions=8, consistency="any") as ring:
+        [owner] = ring.owners(KEY)
+        [other] = [it for it in ring if it is not owner]
+        assert "dynamokv.sloppy" not in spans.of(other.put, KEY, VALUE).attributes
+        ring.crash(owner)
+        ring.advance(5)
+        assert spans.of(other.put, KEY, VALUE).attributes["dynamokv.sloppy"]
+        assert spans.of(other.read, KEY).attributes["dynamokv.sloppy"]

@@ -88,7 +88,7 @@ class Writes(CommitQueue):
 class Member(AsyncStore):
     """What an application holds."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, level: int = 0) -> None:
         committer: Any = Writes(MemoryEngine(), Durability.OS)
         core, _ = samples.node(0, committer, clock := Still())
         core.state.peers.returned.clear()
@@ -101,5 +101,5 @@ class Member(AsyncStore):
             return Runtime(loop, core, transport, committer, lambda _: b"")
 
         self._session = ProcessSession(opened, "")
-        self._scope = Scope(clock=clock)
+        self._scope = Scope(level=level, clock=clock)
         loop.run_until_complete(self._session.open())

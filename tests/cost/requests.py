@@ -23,7 +23,7 @@ from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
-from dynamokv.types import Durability
+from dynamokv.types import Consistency, Durability
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import atomic
 from dynamokv.wire.messages.atomic import Action
@@ -170,15 +170,17 @@ def _in_ring(method: str, *arguments: Any, owner: int = 0, leases: bool = False)
         return cost_of(work)
 
 
-def _in_member(*, puts: bool, at_once: bool) -> Cost:
+def _in_member(*, puts: bool, at_once: bool, level: int = Consistency.QUORUM) -> Cost:
     loop = Loop()
-    member = Member(loop)
+    member = Member(loop, level)
     keys = [f"key-{number}" for number in range(OPERATIONS)]
 
     async def work(*, puts: bool = puts) -> None:
         calls: list[Any] = [member.put(key, VALUE) if puts else member.get(key) for key in keys]
         found = await asyncio.gather(*calls) if at_once else [await call for call in calls]
-        assert all(one.acks == 2 if puts else one == VALUE for one in found), "it was not done"
+        assert all(one.acks >= one.needed if puts else one == VALUE for one in found), (
+            "it was not done"
+        )
 
     loop.run_until_complete(work(puts=True))
     cost = cost_of(lambda: loop.run_until_complete(work()), OPERATIONS)
@@ -240,6 +242,13 @@ REQUESTS: Final[dict[str, Callable[[], Cost]]] = {
     "member: put": partial(_in_member, puts=True, at_once=False),
     "member: get in company": partial(_in_member, puts=False, at_once=True),
     "member: put in company": partial(_in_member, puts=True, at_once=True),
+    **{
+        f"member: {verb} at {level}": partial(
+            _in_member, puts=verb == "put", at_once=False, level=Consistency.parse(level)
+        )
+        for verb in ("get", "put")
+        for level in ("LOCAL_QUORUM", "SLOPPY_QUORUM", "ONE", "ANY")
+    },
     "ring: atomic write": partial(_in_ring, "put", VALUE),
     "ring: atomic write, forwarded": partial(_in_ring, "put", VALUE, owner=1),
     "ring: increment, forwarded": partial(_in_ring, "incr", owner=1),

@@ -11,6 +11,7 @@ import pytest
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.base.process_state import ProcessState, Settings
+from dynamokv.protocol.coordinator.lost_write import LostPutLookup, Next
 from dynamokv.protocol.worker import MEMBER, PAUSE_SECONDS, LostRequest, WorkerNode
 from dynamokv.testing.simulation.clocks import START_MS, NodeClock
 from dynamokv.testing.simulation.schedule import Schedule, nanoseconds
@@ -316,6 +317,15 @@ def test_nothing_bypasses_a_request_that_is_not_waited_for(how: str) -> None:
     assert not worker.node.may_be_bypassed
     worker.receive(found(sent(worker.ask(get_request(A), ticket=8)).id, b""))
     assert worker.node.may_be_bypassed
+
+
+def test_the_lookup_of_a_sloppy_put_ends_when_its_owners_are_away() -> None:
+    state, put = Worker().node.state, put_request(level=Consistency.ANY)
+    lookup = LostPutLookup(state, put, 0.0, 0, state.node_id, [])
+    assert lookup.on_answer(m.Failed.because(0, FailedCode.UNAVAILABLE, "")) is Next.PAUSE
+    assert lookup.question(1000).level == Consistency.SLOPPY_QUORUM
+    sloppy = found(0, b"")._replace(replicas=[m.FALLBACKS_FOLLOW])
+    assert lookup.on_answer(sloppy) is Next.GIVE_UP
 
 
 def test_a_member_without_sloppy_levels_is_not_sent_one():

@@ -2,6 +2,7 @@
 
 import pytest
 
+import dynamokv
 from tests.upgrade.test_regions import stages
 from tests.upgrade.test_under_load import Ring, assert_understood_all
 from tests.waiting import SECONDS, until
@@ -22,6 +23,28 @@ def test_a_ring_is_upgraded_under_load(old_release, tmp_path, size, settings):
         for number in (0, *range(size)):
             ring.restart_under_load(number)
         ring.check()
+
+
+@pytest.mark.program
+def test_the_sloppy_levels_name_the_upgrade(old_release):
+    """Also for reads that the own replica or a leased copy could answer."""
+    address = old_release.join("127.0.0.1:0", partitions=8).status()["address"]
+    with (
+        dynamokv.join(seeds=[address], partitions=8, consistency="any") as member,
+        dynamokv.connect([address], consistency="sloppy_quorum") as client,
+    ):
+        for kv in (member, client):
+            kv.put("key", 1, consistency="all", timeout=SECONDS)
+            assert [kv.get("key", consistency="quorum") for _ in range(20)] == [1] * 20
+            for level in ("sloppy_quorum", "any"):
+                for call in (kv.get, kv.read, kv.delete, kv.sets("carts").delete):
+                    with pytest.raises(dynamokv.UpgradeRequired, match="upgrade"):
+                        call("key", consistency=level)
+                with pytest.raises(dynamokv.UpgradeRequired):
+                    kv.bucket("flags", consistency=level, max_stale=1).get("key")
+                assert not kv.batch_get(["key"], consistency=level).ok
+            status = kv.status()
+            assert (status["ready"], "upgrade" in status["not_ready_because"]) == (False, True)
 
 
 @pytest.mark.program

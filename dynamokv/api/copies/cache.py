@@ -28,7 +28,7 @@ from dynamokv.api.replies import error_of
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.sessions.scheduler import Scheduler
 from dynamokv.errors import ClosedError, DynamoKVError, Overloaded, ReadFailed, Unavailable
-from dynamokv.types import REGIONAL, Consistency
+from dynamokv.types import Consistency
 from dynamokv.util.durations import Duration
 from dynamokv.util.logs import get_logger
 from dynamokv.wire import messages as m
@@ -143,7 +143,7 @@ class LocalCopies:
 
         Watches count the owners of all regions together. So a read at a regional level keeps no
         copy: that could miss its region's writes, and would stop in a cut."""
-        if scope.level in REGIONAL and not session.has_one_region():
+        if scope.level in calls.RING_DEPENDENT_LEVELS and not session.reads_locally_at(scope.level):
             return self._read_without_copy(scope, key, timeout)
         if scope.level == Consistency.ANY:
             return self._read_at_any(scope, key, max_stale, timeout)

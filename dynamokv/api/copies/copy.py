@@ -46,6 +46,8 @@ class CopyState:
         """What ``get`` returns for this record. Code of the application, a serializer or a
         resolver, runs at each call."""
         if scope.serializer is CBOR and (not self._has_siblings or scope.resolver is latest):
+            if self._has_siblings:
+                scope.lookups.with_siblings += 1
             value = self._value
             if value is _UNKNOWN:
                 value = self._prepare(scope)

@@ -29,6 +29,7 @@ def with_own_metrics(metrics: dict[str, Any], session: Access, scope: Scope) -> 
         "watched_keys": len(keys),
         "cache_hits": scope.lookups.hits,
         "cache_misses": scope.lookups.misses,
+        "sibling_reads": scope.lookups.with_siblings,
     }
 
 

@@ -70,9 +70,9 @@ class Access(abc.ABC):
         make a request, which also raises if the handle cannot be used."""
         return None
 
-    def has_one_region(self) -> bool:
-        """Whether ``LOCAL_QUORUM`` and ``EACH_QUORUM`` are known to mean ``QUORUM``."""
-        return self.opened and not self.running().state.ring.regional
+    def reads_locally_at(self, level: int) -> bool:
+        """Whether this regional or sloppy level is known to allow local reads in this ring."""
+        return self.opened and self.running().state.reads_locally_at(level)
 
     def group(self, names: list[bytes], sizes: list[int], *, writes: bool) -> list[list[int]]:
         """The positions of the names, grouped by the members that can serve them together. Any

@@ -229,6 +229,10 @@ class ProcessSession(BlockingAccess):
     def parts(self) -> dict[type[Any], Any]:
         return {} if self._scheduler is None else self._scheduler.parts
 
+    def reads_locally_at(self, level: int) -> bool:
+        runtime = self._runtime
+        return runtime is not None and runtime.state.reads_locally_at(level)
+
     def read_here(self, name: bytes) -> bytes | None:
         runtime = self._runtime
         if runtime is None or self._origin.is_parent:

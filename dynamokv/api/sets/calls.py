@@ -57,7 +57,7 @@ from dynamokv.util.durations import Duration
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored.context import NOTHING_SEEN, token_of
-from dynamokv.wire.stored.record import LONG_AGO_MS
+from dynamokv.wire.stored.record import LONG_AGO_MS, ONE_VERSION, VERSION_COUNT
 
 SET_BYTES_MAX: Final = 500 << 10
 """No add makes a set larger. It is under half of a value's limit, so that the merge of two full
@@ -468,6 +468,7 @@ class Change:
 
 def _set_of(scope: Scope, record: bytes) -> stored.StoredSet:
     found = stored.set_in(record, scope.clock.wall_ms())
+    scope.lookups.with_siblings += record[VERSION_COUNT] > ONE_VERSION
     if found.others:
         raise errors.SerializationError(
             "a key holds an ordinary value, not a set: read or delete it with "

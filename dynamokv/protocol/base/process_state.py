@@ -29,7 +29,7 @@ from dynamokv.protocol.overload.load_control import LoadControl
 from dynamokv.ring.preference_list import preference_list
 from dynamokv.ring.record import JointOwners, RingRecord, replicas_of
 from dynamokv.ring.regions import Group, groups_at
-from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.types import SLOPPY, Consistency, NodeId, replicas_needed
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import AtomicDone, Failed, FailedCode
 from dynamokv.wire.messages.channels import MessageNumbers
@@ -290,6 +290,13 @@ class ProcessState:
         """Count a topology that cannot be decoded. Returns the text for the log."""
         self.counters["poison_records"] += 1
         return f"ignored a damaged topology record from {sender}: {error}"
+
+    def reads_locally_at(self, level: int) -> bool:
+        """Whether this ring allows a local copy to answer at this level. Any thread may call.
+
+        With several regions, a write at a regional level waits for no holder of a copy. Beside an
+        earlier release, the sloppy levels are refused, whichever keys happen to be local."""
+        return level not in self.ring.regional and not (self.features.strict and level in SLOPPY)
 
     def read_here(self, name: bytes) -> bytes | None:
         """The record in the own replica. A process without a store has none."""

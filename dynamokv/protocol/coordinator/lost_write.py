@@ -31,7 +31,7 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.causality.vector_clock import FLOOR, Context, Dot, Version, covers, join_contexts
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.forward import STOPPED
-from dynamokv.types import MAJORITIES, Consistency, NodeId
+from dynamokv.types import MAJORITIES, SLOPPY, Consistency, NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import DOT_BYTES, READ_TOKEN, SEAL_BYTES, own_dot, token_of
@@ -127,12 +127,14 @@ class LostPutLookup:
             return Next.GIVE_UP
         # Some owner has not answered. A majority can still show that the put was applied.
         level = Consistency.QUORUM if self._put.level == Consistency.ONE else self._put.level
+        level = Consistency.SLOPPY_QUORUM if level in SLOPPY else level
         self._begin(level if level in MAJORITIES else Consistency.ALL)
         return Next.PAUSE
 
     def _on_read(self, read: m.GetDone) -> Next:
         names, state = self._put.names, self._state
-        if not read.records:
+        # After a sloppy read, the barrier would wait in vain for a majority of the owners.
+        if not read.records or read.sloppy:
             return Next.GIVE_UP
         shown = zip(read.records, read.seals, strict=True)
         for at, (record, seal) in enumerate(shown, self._read_names):

@@ -44,7 +44,7 @@ WATCHED = (
     "rounds", "rounds_given_up", "collected", "below_horizon", "rebuilt_rows",
     "promises_recalled",
     "evicted", "expired_freed", "waited_for_room",
-    "puts_made_again",
+    "puts_made_again", "sloppy_reads", "sloppy_writes",
     "atomic_outbid",
     "local_reads", "local_read_misses", "reads_for_others",
     "held_answers", "held_answers_us", "lease_waits", "lease_pauses", "loan_waits", "loan_pauses",

@@ -89,6 +89,9 @@ leave room for a floor and five owners, so that a ring without crashes needs no 
 ENTRY_COUNT, SHORT = slice(4, 6), SHORT_ENTRIES.to_bytes(2)
 """``record[ENTRY_COUNT] > SHORT`` tells a long context. Every write asks, so it is no function."""
 
+VERSION_COUNT, ONE_VERSION = slice(2, 4), _ONE
+"""``record[VERSION_COUNT] > ONE_VERSION`` tells a record with siblings, also without a call."""
+
 _FEW_START = bytes((RECORD_VERSION, 0)) + _SINGLE
 _ONE_VALUE = [Struct(f">5sx{_ENTRY.size * actors}s16sB8xI") for actors in range(SHORT_ENTRIES + 1)]
 """Such a record with a short context, by its number of actors: its start, context, dot, flags and

@@ -72,7 +72,7 @@ def overlaps_local_quorum(state: ProcessState, level: int, owners: Sequence[Node
         return False
     parts = state.ring.record.by_region(owners).values()
     smallest = replicas_needed(Consistency.LOCAL_QUORUM, min(map(len, parts)))
-    return len(parts) > 1 and level + smallest > len(owners)
+    return len(parts) > 1 and replicas_needed(level, len(owners)) + smallest > len(owners)
 
 
 def _records(
@@ -82,7 +82,8 @@ def _records(
     # A write at LOCAL_QUORUM waits for no holder, so a read that has to see it cannot use a copy.
     if request.level == Consistency.ALL or request.level in ring.regional or not ring.topology:
         return None
-    if (copies := _copies(table, request.names)) is None:
+    is_refused = state.features.strict and not state.reads_locally_at(request.level)
+    if is_refused or (copies := _copies(table, request.names)) is None:
         return None
     owners = ring.shared_owners or ring.locate(request.names[0])[1]
     needed = replicas_needed(request.level, len(owners))

@@ -4,8 +4,10 @@ import pytest
 
 from dynamokv.errors import RECOVER_ADVICE
 from dynamokv.protocol.membership.health.judgement import START_SECONDS, judge, phase_of
+from dynamokv.types import Consistency
 from dynamokv.wire.messages import Management
 from tests.protocol.membership.changing_ring import ChangingRing, core_of, in_order, record_of
+from tests.protocol.repair.recovery.forgetful_ring import after_a_lost_log
 
 
 def health(process, **known):
@@ -29,6 +31,23 @@ def test_a_member_is_ready_for_as_long_as_calls_wait_for_the_majority():
     ring.cluster.run(2)
     assert not health(first).ready
     assert health(first, level=1)[:2] == ("", True)
+    assert health(first, level=Consistency.ANY)[:2] == ("", True)
+    assert not health(first, level=Consistency.SLOPPY_QUORUM).ready
+
+
+def test_no_member_is_ready_at_a_sloppy_level_beside_an_earlier_release():
+    first, second, _ = ChangingRing().members
+    first.state.features.strict.add(second.state.node_id)
+    found = health(first, level=Consistency.SLOPPY_QUORUM)
+    assert (found.ready, "upgrade" in found.reason, health(first).ready) == (False, True, True)
+    assert not first.state.reads_locally_at(Consistency.ANY)
+
+
+def test_a_member_in_lasting_doubt_is_ready_at_the_sloppy_levels_that_the_others_reach():
+    ring = after_a_lost_log()
+    ring.cluster.run(START_SECONDS)
+    assert health(ring["n1"]).ready_at == (Consistency.ANY,)
+    assert not health(ring["n1"], fault="broken").ready_at
 
 
 @pytest.mark.slow
