@@ -12,6 +12,7 @@ to be gone, because it is dead, was replaced, or was never acknowledged.
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import contextmanager
 from unittest.mock import patch
 
 from dynamokv.causality.vector_clock import FLOOR, Dot, update
@@ -46,6 +47,15 @@ class Histories:
         self.horizon = 0
         self.wrong, self.seen = [], Counter()
 
+    @contextmanager
+    def recording(self):
+        """Meanwhile, the oracle hears of each new version."""
+        with (
+            patch.object(new_versions, "update", self.update),
+            patch.object(records, "encode_over", self.encode_over),
+        ):
+            yield
+
     def history(self, context):
         """All writes behind a context. Each entry but the floor is the dot of one."""
         return set().union(*[self.knows[it] for it in context.items() if it[0] != FLOOR])
@@ -76,21 +86,19 @@ class Histories:
             if type(effect) is e.Write:
                 self.horizon = max([self.horizon, *process.state.horizons.adopted.values()])
                 for key, record in effect.rows:
-                    if is_data_row(key):
-                        self.check(process, key, record)
+                    if is_data_row(key) and record is not None:
+                        self.compare(process.name, process.state.reader.visible(key), record)
 
-    def check(self, process, key, record):
-        if record is None:
-            return
-        held = process.state.reader.visible(key)
+    def compare(self, where, held, record):
+        """Check the siblings of a record that takes the place of ``held``."""
         before, dots = set(records.dots_of(held) if held else ()), set(records.dots_of(record))
         context = records.context_of(record)
         history = self.history(context)
         siblings = (history | before).difference(*map(self.replaces.get, history))
         if false := dots - siblings:
-            self.wrong.append(f"{process.name} stores replaced versions: {false}")
+            self.wrong.append(f"{where} has replaced versions: {false}")
         if lost := [dot for dot in siblings - dots if not self.is_gone(dot)]:
-            self.wrong.append(f"{process.name} has dropped siblings: {lost}")
+            self.wrong.append(f"{where} has dropped siblings: {lost}")
         self.seen["records"] += 1
         self.seen["with a floor"] += FLOOR in context
         self.seen["with siblings below it"] += any(it.time <= context.get(FLOOR, 0) for it in dots)
@@ -108,7 +116,7 @@ class Histories:
         return {value for dot, value in self.lasting.items() if dot in self.overwritten}
 
     def returned(self, _shown):
-        """``check`` has looked for those."""
+        """``compare`` has looked for those."""
         return set()
 
 
@@ -172,9 +180,6 @@ def played(seed):
     """How many records of each kind were checked, and what was wrong."""
     trial = FloorTrial(seed)
     oracle = trial.ledger
-    with (
-        patch.object(new_versions, "update", oracle.update),
-        patch.object(records, "encode_over", oracle.encode_over),
-    ):
+    with oracle.recording():
         wrong = trial.play()
     return oracle.seen, [*oracle.wrong[:3], *wrong]

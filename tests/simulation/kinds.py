@@ -19,6 +19,7 @@ from tests.simulation.platform.disasters import plan as disaster_plan
 from tests.simulation.platform.disasters import run as disasters
 from tests.simulation.regions import plan as regions_plan
 from tests.simulation.regions import run as regions
+from tests.simulation.sloppy import run as sloppy
 from tests.simulation.watchdog import TooLongError, limited
 from tests.simulation.year import run as year
 
@@ -115,6 +116,19 @@ def _floors(seed: int) -> Result:
     return Result(wrong, seen)
 
 
+def _sloppy(seed: int) -> Result:
+    trial = sloppy.SloppyTrial(seed)
+    return Result(trial.play(), trial.histories.seen)
+
+
+def _sloppy_traces(seed: int) -> Iterator[str]:
+    trial = sloppy.SloppyTrial(seed)
+    trace = Trace(lambda: trial.cluster.now_ns)
+    trial.cluster.watchers.append(trace.watch)
+    trial.note = lambda text: trace.lines.append(f"--- {text}")
+    yield "\n".join([*trial.play(), "", *trace.lines, ""])
+
+
 def _play_platform(seed: int) -> platform.Result:
     """Even seeds play routines and accidents, odd ones disasters and drills."""
     if seed % 2:
@@ -151,6 +165,7 @@ KINDS: Final = {
     "regions": Kind(_regions, _regions_traces),
     "collecting": Kind(_collecting),
     "floors": Kind(_floors),
+    "sloppy": Kind(_sloppy, _sloppy_traces, sloppy.RARE_STATES),
     "platform": Kind(_platform, _platform_traces, seconds_max=600.0),
     "year": Kind(_year, seconds_max=3600.0, is_long=True),
 }

@@ -94,6 +94,29 @@ LOST_WRITES = (
         "protocol/coordinator/test_put_reissue.py::test_it_is_made_again_over_what_an_owner_shows",
     ),
     Mutant(
+        "a fallback coordinator builds on one hint",
+        Edit(
+            "dynamokv.protocol.replica.hint_store:HintStore._joined",
+            "sorted({*owners, *self.by_target})",
+            "sorted({*owners, *self.by_target})[: 1 if read == self._read else None]",
+        ),
+        "sloppy",
+    ),
+    Mutant(
+        "a fallback coordinator keeps its actor",
+        Edit("dynamokv.protocol.replica.hint_store:HintStore.forget", "actors.pop(", "actors.get("),
+        "sloppy",
+    ),
+    Mutant(
+        "a horizon passes a hint",
+        Edit(
+            "dynamokv.protocol.repair.tombstone_gc.collector:TombstoneCollector._settle",
+            "self.state.hints.holds(p)",
+            "False",
+        ),
+        "sloppy",
+    ),
+    Mutant(
         "a hint goes before it is acknowledged",
         Edit(
             "dynamokv.protocol.repair.hinted_handoff.delivery:HintDelivery.deliver",

@@ -1,0 +1,104 @@
+"""Exact causal histories of records, hints and replies: the oracle of ``floor_trial``, for rings in
+which fallback members coordinate writes."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from dynamokv.causality.vector_clock import FLOOR
+from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
+from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored import record as records
+from dynamokv.wire.stored.context import context_in, own_dot
+from tests.simulation.floor_trial import Histories
+
+
+def copy_in(key, value):
+    """The name of the key and the record in a stored row or hint. Both are empty for other rows."""
+    if value and row_keys.is_data_row(key):
+        return key[row_keys.ROW_PREFIX_BYTES :], value
+    if value and row_keys.HINTS <= key < row_keys.END_OF_HINTS:
+        hint = StoredHint.read(key, value)
+        if hint.kind is HintKind.DATA:
+            return copy_in(hint.key, hint.content)
+    return b"", b""
+
+
+class SloppyHistories(Histories):
+    """Writes are identified by their dots.
+
+    Attributes:
+        bits: one for each write, in the order of their creation.
+        by_value: the bits of the writes with a context that have this value.
+        durable: by name, the acknowledged writes of which a copy has survived.
+        collected: by name, the writes that a dead row knew when it was deleted.
+        owners: by epoch, those of each partition.
+    """
+
+    def __init__(self):
+        super().__init__()
+        self.bits, self.by_value, self.owners = {}, defaultdict(int), {}
+        self.durable, self.collected = defaultdict(set), defaultdict(set)
+        self._unstored = set()
+
+    def made(self, dot, held, replaced, value):
+        if dot in self.bits:
+            self.wrong.append(f"two writes have the dot {dot}")
+        super().made(dot, held, replaced, value)
+        self.bits[dot] = 1 << len(self.bits)
+        self._unstored.add(dot)
+
+    def update(self, state, seen, version, own=None):
+        self.by_value[version.value] |= 1 << len(self.bits)
+        return super().update(state, seen, version, own)
+
+    def encode_over(self, held, actor, time, value, **rest):
+        self.by_value[value] |= 1 << len(self.bits)
+        return super().encode_over(held, actor, time, value, **rest)
+
+    def known_to(self, record):
+        """All writes behind a record."""
+        return self.history(records.context_of(record)) if record else set()
+
+    def bits_of(self, dots):
+        return sum(map(self.bits.get, dots))
+
+    def dot_of(self, token):
+        """The write whose receipt has this context."""
+        return own_dot(token) or max(context_in(token).items() & self.bits, key=self.bits.get)
+
+    def is_gone(self, dot):
+        is_needed = dot in self.lasting and dot not in self.overwritten
+        return dot.time < self.horizon and not (
+            is_needed and any(dot in dots for dots in self.durable.values())
+        )
+
+    def keep_only(self, disks):
+        """Excuse the writes of which none of these disks has a copy."""
+        rows = [row for disk in disks for row in disk.scan(b"", b"\xff" * 64)]
+        surviving = set().union(*[self.known_to(copy_in(*row)[1]) for row in rows])
+        for name, dots in self.durable.items():
+            dots &= surviving | self.collected[name]
+
+    def watch(self, process, event, effects):
+        for effect in effects:
+            if type(effect) is e.Write:
+                state = process.state
+                self.owners[state.ring.epoch] = state.ring.owners
+                self.horizon = max([self.horizon, *state.horizons.adopted.values()])
+                for key, value in effect.rows:
+                    self._on_row(process, key, value)
+
+    def _on_row(self, process, key, value):
+        name, held = copy_in(key, process.state.reader.visible(key))
+        is_hint = not row_keys.is_data_row(key)
+        if record := copy_in(key, value)[1]:
+            self.compare(f"{'a hint' if is_hint else 'the row'} of {process.name}", held, record)
+            self.seen["hints with a floor"] += is_hint and FLOOR in records.context_of(record)
+            if new := self._unstored.intersection(records.dots_of(record)):
+                self._unstored -= new
+                self.seen[f"coordinated by {'a fallback member' if is_hint else 'an owner'}"] += 1
+        elif held and not is_hint and not records.live_values(held, process.clock.wall_ms()):
+            self.collected[name] |= self.known_to(held)
+            self.seen["dead rows deleted"] += 1
