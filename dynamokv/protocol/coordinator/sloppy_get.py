@@ -44,16 +44,27 @@ class SloppyGet(GetOp):
         owners: the key's owners, once the get spreads.
         passed_over: the members that have failed this get, and why.
         impatient_at: when those that have not answered count as silent; 0 before the first timer.
+        needs_owner: the fallback replicas lack a key, so silent members are awaited.
     """
 
     owners: tuple[NodeId, ...] = ()
     passed_over: Mapping[NodeId, str] = MappingProxyType({})
-    impatient_at = 0.0
+    impatient_at, needs_owner = 0.0, False
 
     def start(self, state: NodeState) -> list[Effect]:
         """Begin with the owners. It is called again when they have changed."""
         self.owners, self.passed_over, self.impatient_at = (), {}, 0.0
+        if state.peers.full and self.stage is COLLECT and self._are_owners_full(state):
+            # They still answer reads, but the latest writes have gone to fallback replicas.
+            return self._spread(state, {})
         return super().start(state)
+
+    def _are_owners_full(self, state: NodeState) -> bool:
+        """Whether full disks leave too few owners for a write at this level."""
+        owners, peers = state.ring.locate(self.request.names[0])[1], state.peers
+        working, groups = peers.up - peers.full, state.needs(self.request.level, owners)
+        is_short = any(len(working.intersection(it)) < needed for it, needed in groups)
+        return is_short and not peers.full.isdisjoint(owners)
 
     def _lose(self, state: NodeState, code: FailedCode, detail: str) -> list[Effect]:
         """The members that were asked cannot reach the level: go on without the failed ones."""
@@ -69,7 +80,9 @@ class SloppyGet(GetOp):
             return self._end(FailedCode.REGROUP, "the keys have different owners now")
         self.id, self.epoch, self.version = state.new_id(), state.ring.epoch, state.ring.version
         self.owners, self.passed_over = owners, {**self.passed_over, **failed}
-        self.quorum = quorum = first_reachable(state, self.request.level, owners, self.passed_over)
+        # Puts pass over members with full disks, and so reach further along the list.
+        level, extra = self.request.level, len(state.peers.full)
+        self.quorum = quorum = first_reachable(state, level, owners, self.passed_over, extra)
         if quorum.result is LOST:
             return self._end(FailedCode.UNAVAILABLE, too_few(quorum))
         self.reads, self.spare = ReadSet(keys, quorum, is_split=False), []
@@ -104,7 +117,8 @@ class SloppyGet(GetOp):
                 return self._reply(state) + self._repair(state)
             failed = {**self.quorum.failed, **dict.fromkeys(self.waiting, SILENT)}
             owners = state.ring.locate(self.request.names[0])[1]
-            if first_reachable(state, self.request.level, owners, failed).result is not LOST:
+            others = first_reachable(state, self.request.level, owners, failed)
+            if others.result is not LOST and not self.needs_owner:
                 return self._spread(state, failed)
             self.impatient_at = silent_at(state, self.deadline, ())
         effects = [] if self.owners else super()._hedge(state, now)
@@ -118,9 +132,15 @@ class SloppyGet(GetOp):
             return []
         if self.quorum.result is not WON:
             return self._lose(state, FailedCode.READ_FAILED, "")
-        if not self._knows_all():
+        if self._knows_all():
+            return self._reply(state) + self._repair(state)
+        silent = {it for it in self.owners if self.passed_over.get(it) == SILENT}
+        if silent.isdisjoint(state.peers.up):
             return self._end(FailedCode.NO_COPY, UNKNOWN_KEY)
-        return self._reply(state) + self._repair(state)
+        # An owner may be merely slow, and a get at a strict level would wait for it too.
+        self.passed_over = {it: why for it, why in self.passed_over.items() if it not in silent}
+        self.needs_owner = True
+        return self._spread(state, {})
 
     def _knows_all(self) -> bool:
         """Whether an owner has answered, or the fallback replicas have each of the keys."""

@@ -204,6 +204,10 @@ class SloppyPut(PutOp):
             return self._spread(state)
         return super()._pause(state)
 
+    def _may_succeed(self, state: NodeState) -> bool:
+        quorum = first_reachable(state, self.request.level, self.owner_sets[0], {})
+        return (self.spreads and quorum.result is not LOST) or super()._may_succeed(state)
+
     def _pass_over(self, state: NodeState, silent: dict[NodeId, str]) -> bool:
         """Give up on the failed members and on these, unless too few others would be left."""
         failed = {**self.passed_over, **self.quorum.failed, **silent}

@@ -111,17 +111,22 @@ def prefer_owners_until(state: NodeState, level: int, asked: list[NodeId]) -> fl
 
 
 def first_reachable(
-    state: NodeState, level: int, owners: tuple[NodeId, ...], passed_over: Mapping[NodeId, str]
+    state: NodeState,
+    level: int,
+    owners: tuple[NodeId, ...],
+    passed_over: Mapping[NodeId, str],
+    extra: int = 0,
 ) -> Quorum:
     """The sloppy quorum of a key with these owners: among the first N members of its preference
-    list that can be asked. ``passed_over`` has those that have failed the request, and why."""
+    list that can be asked. ``passed_over`` has those that have failed the request, and why.
+    ``extra`` is how many further members are asked."""
     listed, replicas = state.preference_list(level, owners), replicas_of(owners)
     # A member that has yet to name its release might not know what a fallback replica is asked.
     unfit = {*passed_over, *state.features.awaited.difference(replicas)}
     able = [it for it in listed if it in state.peers.up and it not in unfit]
     # During a move, more than N members take the writes. A region that owns nothing has no N.
     n = min(state.ring.record.n, sum([it in listed for it in owners]))
-    count = n and max(n, sum([it in replicas for it in able]))
+    count = n and max(n, sum([it in replicas for it in able])) + extra
     quorum = Quorum(able[:count], replicas_needed(level, n))
     quorum.failed |= {it: NotAsked.DOWN.value for it in replicas if it not in state.peers.up}
     quorum.failed |= passed_over

@@ -3,6 +3,8 @@
 It is a quorum get, and then a put of the very record that the get has found, with a later expiry.
 Replicas that hold the same version keep the later of two expiries. Because no version is made, a
 touch never hides a concurrent write, any owner may coordinate it, and it may be applied twice.
+
+At the sloppy levels, one owner is enough: fallback replicas stand in for the others in both steps.
 """
 
 from __future__ import annotations
@@ -14,8 +16,11 @@ from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.put import REPLICATE, PutOp
+from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
+from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.types import SLOPPY
 from dynamokv.wire.messages import Failed, GetDone, GetRequest, Message, PutRequest, Touch
 from dynamokv.wire.stored import record as records
 
@@ -45,6 +50,10 @@ class TouchWrite(PutOp):
         return GetDone(self.origin.id, self.epoch, quorum.needed, quorum.replicas(), shown, [])
 
 
+class SloppyTouchWrite(TouchWrite, SloppyPut):
+    """The write of a touch at a sloppy level. It spreads if too few owners acknowledge it."""
+
+
 class TouchOp(PendingOperation[NodeState]):
     """One ``Touch``. It passes each event to its current part: first a get, then a ``TouchWrite``.
     It takes on that part's request id and next timer (``turn``), so that their events come here."""
@@ -52,7 +61,8 @@ class TouchOp(PendingOperation[NodeState]):
     def __init__(self, id: int, origin: Origin, request: Touch, now: float) -> None:
         super().__init__(id, origin, request, now)
         get = GetRequest(0, 0, request.budget_ms, request.level, sealed=False, names=[request.name])
-        self._part: GetOp | PutOp = GetOp(id, _HERE, get, now)
+        kind = SloppyGet if request.level in SLOPPY else GetOp
+        self._part: GetOp | PutOp = kind(id, _HERE, get, now)
 
     def start(self, state: NodeState) -> list[Effect]:
         return self._advance(state, self._part.start(state))
@@ -76,7 +86,7 @@ class TouchOp(PendingOperation[NodeState]):
     def _advance(self, state: NodeState, effects: list[Effect]) -> list[Effect]:
         """Pass on the effects of the present part. The reply of the read begins the write."""
         passed: list[Effect] = []
-        is_reading = type(self._part) is GetOp
+        is_reading = isinstance(self._part, GetOp)
         for effect in effects:
             if not is_reading or type(effect) is not Reply:
                 passed.append(effect)
@@ -99,7 +109,8 @@ class TouchOp(PendingOperation[NodeState]):
             # Nothing to extend. An absent key stays absent, and an expired value stays expired.
             shown = [found and records.without_values(found)]
             return self._end(read._replace(records=shown, seals=[]))
-        self._part = TouchWrite(self, state.ring.locate(request.name)[0], touched, now)
+        kind = SloppyTouchWrite if request.level in SLOPPY else TouchWrite
+        self._part = kind(self, state.ring.locate(request.name)[0], touched, now)
         return self._advance(state, self._part.start(state))
 
     def _end(self, message: GetDone | Failed) -> list[Effect]:

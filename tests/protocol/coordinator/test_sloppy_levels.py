@@ -225,6 +225,26 @@ def test_silent_owners_are_awaited_if_nobody_can_replace_them():
     assert failed(lone.after(5)) == FailedCode.INDETERMINATE
 
 
+def test_a_paused_put_goes_on_when_one_other_fallback_member_is_back():
+    lone = Listed(3, [4], restart_seconds=5)
+    lone.state.peers.changed_at |= dict.fromkeys(lone.listed[:3], lone.state.clock.monotonic())
+    lone.put(level=SLOPPY)
+    assert no_reply(lone.durable() + lone.step(e.PeerDown(lone.listed[4])) + lone.after(0.3))
+    lone.connect(5)
+    assert lone.places(sent(m.Hint, lone.after(0.3))) == [5]
+    assert reply(lone.durable() + lone.answer(5)).sloppy
+
+
+def test_one_owner_and_a_fallback_member_extend_an_expiry():
+    lone = Listed(0, [3])
+    lone.write(ttl_ms=1000)
+    lone.step(e.Request(7, m.Touch(0, 0, 5000, SLOPPY, 60_000, NAME)))
+    assert no_reply(lone.shows(3) + lone.durable())
+    assert type(reply(lone.answer(3))) is m.GetDone
+    for kept in (lone.store.newest(lone.row), *lone.questions[3].records):
+        assert records.live_values(kept, lone.state.clock.wall_ms() + 50_000)
+
+
 def test_overloaded_owners_are_not_replaced():
     lone = Listed(0, [1])
     lone.put(level=SLOPPY)
@@ -293,6 +313,24 @@ def test_a_get_passes_over_silent_members():
     assert lone.places(sent(m.FetchHints, lone.after(1.01))) == [3, 4, 5]
     assert no_reply(lone.shows(3, NEW) + lone.shows(4))
     assert reply(lone.after(1.01)).records == [NEW]
+
+
+def test_a_get_awaits_a_slow_owner_if_no_fallback_member_has_the_key():
+    lone = Listed(3, [0, 4])
+    lone.get(level=SLOPPY)
+    assert no_reply(lone.shows(4) + lone.after(1.01) + lone.shows(4))
+    assert no_reply(lone.shows(4) + lone.after(1.01))
+    assert reply(lone.shows(0, OLD)).records == [OLD]
+
+
+def test_a_get_sees_the_writes_that_owners_with_full_disks_have_refused():
+    lone = Listed(6, range(6))
+    lone.state.peers.full.add(lone.listed[0])
+    assert not sent(m.FetchHints, lone.get(level=SLOPPY))
+    lone.state.peers.full.add(lone.listed[1])
+    assert lone.places(sent(m.FetchHints, lone.get(level=SLOPPY))) == [3, 4]
+    assert no_reply(lone.shows(0) + lone.shows(1) + lone.shows(2) + lone.shows(3))
+    assert reply(lone.shows(4, NEW)).records == [NEW]
 
 
 def test_an_answered_get_does_not_spread_for_a_silent_owner():
