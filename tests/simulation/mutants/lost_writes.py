@@ -117,6 +117,26 @@ LOST_WRITES = (
         "sloppy",
     ),
     Mutant(
+        "a member leaves with its hints",
+        Edit(
+            "dynamokv.protocol.membership.agreeing.changes:Changes._gone",
+            "self.hint_reports.is_awaited(member.node_id)",
+            "False",
+        ),
+        "protocol/membership/leaving/test_hint_reports.py::"
+        "test_hints_go_to_another_member_while_all_owners_are_down",
+    ),
+    Mutant(
+        "a former owner deletes the rows of its hints",
+        Edit(
+            "dynamokv.protocol.repair.range_transfer.leftovers:Leftovers._delete",
+            "state.hints.is_changing(partition)",
+            "False",
+        ),
+        "protocol/membership/leaving/test_hint_reports.py::"
+        "test_an_owner_whose_partition_moves_while_it_is_away_keeps_its_sloppy_writes",
+    ),
+    Mutant(
         "a hint goes before it is acknowledged",
         Edit(
             "dynamokv.protocol.repair.hinted_handoff.delivery:HintDelivery.deliver",

@@ -1,5 +1,7 @@
 """A sloppy write outlives the member, or the partition, that had its only copy."""
 
+import math
+
 import pytest
 
 from dynamokv.protocol.base import effects as e
@@ -132,8 +134,12 @@ def test_an_owner_whose_partition_moves_while_it_is_away_keeps_its_sloppy_writes
     newcomers = [ring.start(name) for name in ("n4", "n5")]
     ring.cluster.network.partition([holder.address], [it.address for it in newcomers])
     ring.cluster.run_until(lambda: all(it.ready for it in newcomers), 60, every=0.1)
+    delivery = core_of(holder).hint_delivery
+    delivery.tick = lambda _: setattr(delivery, "due", math.inf) or []  # as if the count took long
     ring.cluster.network.heal()
-    ring.cluster.run(3.0)
+    ring.cluster.run(6.0)
+    del delivery.tick
+    delivery.due = 0.0
     check(ring)
     moved = [key for key in KEYS if not holder.state.ring.owns(name_of(b"", key.encode()))]
     assert moved

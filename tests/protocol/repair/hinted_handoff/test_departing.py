@@ -2,11 +2,13 @@
 
 from dynamokv.protocol.base import effects as e
 from dynamokv.ring.record import MemberState
+from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.rounds import Agreed, Round, RoundStep
 from tests.protocol.repair.hinted_handoff.hint_holder import LATER, OLD, Holder
 from tests.protocol.single_node import NOW, only, sent
 from tests.ring.records import owned_by
+from tests.testing.simulation.clusters import put_of
 
 
 def departing(hints):
@@ -54,3 +56,12 @@ def test_unreadable_hints_do_not_count_as_handed_on():
     holder = departing(1)
     holder.store.disk.damaged.update(holder.kept())
     assert not holder.state.hints.is_empty
+
+
+def test_it_coordinates_no_write_in_place_of_the_owners():
+    holder = departing(0)
+    holder.step(e.PeerUp(holder.asker))
+    request = put_of("key", "value", Consistency.ANY)
+    failed = only(m.Failed, holder.step(e.StandIn(e.Origin(holder.asker, 9), request)))
+    assert "leaving" in failed.detail
+    assert holder.kept() == []
