@@ -1,4 +1,4 @@
-"""People shop while instances are killed, cut off, added and removed: no item is lost.
+"""People shop while instances are killed, added, partitioned and removed: no item is lost.
 
 ``--runs 20`` does it twenty times, each with another timing.
 """
@@ -9,9 +9,10 @@ import argparse
 import asyncio
 import os
 import random
-import signal
 import subprocess
 import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -23,25 +24,38 @@ HERE = Path(__file__).parent
 sys.path.insert(0, str(HERE.parents[1]))
 
 from examples.helpers.balancer import Balancer, free_ports, serving  # noqa: E402
+from examples.helpers.network import Network  # noqa: E402
 
 SHOPPERS = 4
+CUSTOMERS = [f"customer-{number}" for number in range(30)]
+"""Enough that some of their carts have all three owners on one side of the partition."""
+
+PATIENCE_SECONDS = 60
 
 
 class Shop:
-    """The instances of the service, by the ports of their pages."""
+    """The instances of the service, by the ports of their pages.
 
-    def __init__(self, folder: str) -> None:
+    Attributes:
+        ports: where their members listen.
+        members: the addresses at which these reach each other, through the ``network``.
+    """
+
+    def __init__(self, folder: str, network: Network) -> None:
         self.folder = folder
+        self.network = network
         self.seeds: list[str] = []
+        self.ports: dict[int, int] = {}
         self.members: dict[int, str] = {}
         self.running: dict[int, subprocess.Popen[bytes]] = {}
 
-    def add(self, count: int) -> list[int]:
+    async def add(self, count: int) -> list[int]:
         """Start more instances."""
-        ports = free_ports(2 * count)
-        pages = ports[:count]
-        for page, port in zip(pages, ports[count:], strict=True):
-            self.members[page] = f"127.0.0.1:{port}"
+        ports = free_ports(3 * count)
+        pages = ports[::3]
+        for page, port, public in zip(pages, ports[1::3], ports[2::3], strict=True):
+            self.ports[page], self.members[page] = port, f"127.0.0.1:{public}"
+            await self.network.forward(public, port)
         self.seeds = self.seeds or list(self.members.values())
         for page in pages:
             self.start(page)
@@ -50,13 +64,25 @@ class Shop:
     def start(self, page: int) -> None:
         """Start one, or start it again where it was."""
         settings = {
-            "DYNAMOKV_ADDRESS": self.members[page],
+            "DYNAMOKV_ADDRESS": f"127.0.0.1:{self.ports[page]}",
+            "DYNAMOKV_ADVERTISE": self.members[page],
             "DYNAMOKV_SEEDS": ",".join(self.seeds),
             "DYNAMOKV_DATA_DIR": f"{self.folder}/{page}",
         }
         options = ["--log-level=critical", f"--port={page}", f"--app-dir={HERE}"]
         command = [sys.executable, "-m", "uvicorn", "app:app", *options]
         self.running[page] = subprocess.Popen(command, env=os.environ | settings)
+        self.network.pids[self.ports[page]] = self.running[page].pid
+
+    async def settle(self) -> None:
+        """Wait until every instance has its share of the carts."""
+        async with dynamokv.DistributedKVStore(nodes=self.seeds) as kv:
+            for _ in range(10 * PATIENCE_SECONDS):
+                status = await kv.status()
+                if len(status["members"]) == len(self.running) and not status["changes"]:
+                    return
+                await asyncio.sleep(0.1)
+        raise TimeoutError(f"the ring has not settled: {status['changes']}")
 
     async def stop(self, page: int) -> None:
         """Stop one."""
@@ -65,14 +91,27 @@ class Shop:
         await asyncio.to_thread(process.wait)
 
 
-async def answer(http: httpx2.AsyncClient, page: int) -> dict[str, str]:
-    """Ada's cart, as this instance shows it, once it serves."""
-    while True:
-        try:
-            found = (await http.get(f"http://127.0.0.1:{page}/carts/ada")).raise_for_status()
-            return dict(found.json())
-        except httpx2.HTTPError:
+def url_of(page: int, customer: str) -> str:
+    """Of a cart at one instance."""
+    return f"http://127.0.0.1:{page}/carts/{customer}"
+
+
+async def answer(http: httpx2.AsyncClient, page: int, customer: str = "ada") -> dict[str, str]:
+    """A cart, as this instance shows it, once it serves."""
+    async with asyncio.timeout(PATIENCE_SECONDS):
+        while True:
+            with suppress(httpx2.HTTPError):
+                return dict((await http.get(url_of(page, customer))).raise_for_status().json())
             await asyncio.sleep(0.05)
+
+
+async def expect(http: httpx2.AsyncClient, page: int, customer: str, cart: dict[str, str]) -> None:
+    """Wait until this instance shows the cart. Sloppy writes take a moment to reach its owners."""
+    for _ in range(10 * PATIENCE_SECONDS):
+        if (shown := await answer(http, page, customer)) == cart:
+            return
+        await asyncio.sleep(0.1)
+    raise AssertionError(f"the cart of {customer} differs in {shown.items() ^ cart.items()}")
 
 
 async def shop(url: str, shopper: int, bought: list[str], closing: asyncio.Event) -> None:
@@ -83,6 +122,7 @@ async def shop(url: str, shopper: int, bought: list[str], closing: asyncio.Event
             line = f"{shopper}-{len(bought)}"
             (await http.put(f"{url}/carts/ada/{line}?item=tea")).raise_for_status()
             bought.append(line)
+            await asyncio.sleep(0.05)
 
 
 async def pause() -> None:
@@ -90,50 +130,91 @@ async def pause() -> None:
     await asyncio.sleep(random.uniform(0.2, 0.8))
 
 
-async def run(folder: str) -> None:
-    """One day of the shop."""
-    instances, bought, closing = Shop(folder), list[str](), asyncio.Event()
-    try:
-        pages = instances.add(3)
-        balancer = Balancer(pages)
-        async with httpx2.AsyncClient(timeout=10) as http, serving(balancer) as url:
-            for page in pages:
-                await answer(http, page)
-            print("three instances serve one cart, behind a balancer")
-            people = [shop(url, number, bought, closing) for number in range(SHOPPERS)]
-            shopping = asyncio.gather(*people)
-            await pause()
+@asynccontextmanager
+async def shopping(url: str, bought: list[str]) -> AsyncIterator[None]:
+    """People fill Ada's cart through the balancer, for as long as this block lasts."""
+    closing = asyncio.Event()
+    async with asyncio.TaskGroup() as people:
+        for number in range(SHOPPERS):
+            people.create_task(shop(url, number, bought, closing))
+        await pause()
+        yield
+        closing.set()
+
+
+async def partition(http: httpx2.AsyncClient, instances: Shop) -> None:
+    """Customers shop on both sides of a cut, from its first moment on. They ask the instances
+    directly, so no balancer repeats a request, and one failure ends the demo."""
+    pages = random.sample([*instances.running], 5)
+    three, two = pages[:3], pages[3:]
+
+    async def put_everywhere(side: list[int], line: str, item: str) -> None:
+        urls = [f"{url_of(random.choice(side), it)}/{line}?item={item}" for it in CUSTOMERS]
+        for reply in await asyncio.gather(*map(http.put, urls)):
+            assert reply.is_success, f"{reply.url} failed: {reply.text}"
+
+    await put_everywhere(pages, "1", "bread")
+    instances.network.cut_off([instances.ports[page] for page in two])
+    print("the network is cut between three instances and two")
+    await asyncio.gather(put_everywhere(three, "2", "milk"), put_everywhere(two, "3", "tea"))
+    await asyncio.gather(put_everywhere(three, "4", "eggs"), put_everywhere(two, "3", "coffee"))
+    print(f"{len(CUSTOMERS)} customers add items on both sides, and no request fails")
+    for customer in CUSTOMERS:
+        left, right = [[*(await answer(http, it[0], customer)).values()] for it in (three, two)]
+        assert {*left} - {"bread"} == {"milk", "eggs"}, f"the three show {left}"
+        assert {*right} - {"bread"} == {"coffee"}, f"the two show {right}"
+    print(f"one cart has {', '.join(left)} on one side, and {', '.join(right)} on the other")
+    instances.network.heal()
+    merged = {"1": "bread", "2": "milk", "3": "coffee", "4": "eggs"}
+    for customer in CUSTOMERS:
+        for page in pages:
+            await expect(http, page, customer, merged)
+    print(f"the network is repaired, and all five show {', '.join(merged.values())} in every cart")
+
+
+async def one_day(http: httpx2.AsyncClient, instances: Shop) -> None:
+    """All that happens to the shop."""
+    pages, bought = await instances.add(3), list[str]()
+    await asyncio.gather(*(answer(http, page) for page in pages))
+    await instances.settle()
+    print("three instances serve carts, behind a balancer")
+    balancer = Balancer(pages)
+    async with serving(balancer) as url:
+        async with shopping(url, bought):
             instances.running[pages[1]].kill()
             instances.running[pages[1]].wait()
             print("one is killed while people shop")
             await pause()
             instances.start(pages[1])
             await answer(http, pages[1])
-            instances.running[pages[2]].send_signal(signal.SIGSTOP)
-            print("it is back, and another one is cut off")
-            await pause()
-            instances.running[pages[2]].send_signal(signal.SIGCONT)
-            more = instances.add(2)
-            for page in more:
-                await answer(http, page)
+            more = await instances.add(2)
+            await asyncio.gather(*(answer(http, page) for page in more))
             balancer.instances = pages + more
-            print("it is connected again, and two more have joined")
-            await pause()
-            balancer.instances = pages
-            async with dynamokv.DistributedKVStore(nodes=instances.seeds) as kv:
-                for page in more:
-                    await kv.leave(instances.members[page])
-                    await instances.stop(page)
-            print("the two have given back what they had, and left")
-            closing.set()
-            await shopping
-            for page in pages:
-                lost = set(bought) - (await answer(http, page)).keys()
-                assert not lost, f"{len(lost)} of {len(bought)} items are lost"
-            print(f"all three show all {len(bought)} items")
-    finally:
-        for page in list(instances.running):
-            await instances.stop(page)
+            await instances.settle()
+            print("it is back, and two more have joined")
+        await partition(http, instances)
+        balancer.instances = pages
+        async with shopping(url, bought), dynamokv.DistributedKVStore(nodes=instances.seeds) as kv:
+            for page in more:
+                await kv.leave(instances.members[page])
+                await instances.stop(page)
+        print("two have handed their carts over, and left")
+    for page in pages:
+        await expect(http, page, "ada", dict.fromkeys(bought, "tea"))
+    print(f"all three show all {len(bought)} items")
+
+
+async def run(folder: str) -> None:
+    """Run the shop, and stop its instances in any case."""
+    # The server closes idle connections, which would fail a request that is just using one.
+    limits = httpx2.Limits(max_keepalive_connections=0)
+    async with Network() as network, httpx2.AsyncClient(timeout=30, limits=limits) as http:
+        instances = Shop(folder, network)
+        try:
+            await one_day(http, instances)
+        finally:
+            for page in list(instances.running):
+                await instances.stop(page)
 
 
 def main() -> None:

@@ -2,7 +2,7 @@
 merge.
 
 The six instances are members of a simulated ring, whose links can be cut, with 80 ms between the
-regions. A real instance needs ``DYNAMOKV_REGION=eu`` and ``DYNAMOKV_CONSISTENCY=local_quorum``.
+regions. A real instance needs ``DYNAMOKV_REGION=eu``.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def show(ring: Ring, moment: str) -> None:
 def main() -> None:
     """Shop before, during and after a cut."""
     regions = ["eu"] * 3 + ["us"] * 3
-    with Ring(6, regions=regions, round_trip=0.08, consistency="local_quorum") as ring:
+    with Ring(6, regions=regions, round_trip=0.08, consistency="SLOPPY_QUORUM") as ring:
         visit(ring, "eu", "PUT", "/1?item=bread")
         visit(ring, "eu", "PUT", "/2?item=tea")
         ring.advance(1)

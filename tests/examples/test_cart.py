@@ -9,7 +9,9 @@ import runpy
 import shutil
 import subprocess
 import sys
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final
 
 import pytest
@@ -57,6 +59,40 @@ def test_edits_on_both_sides_of_a_partition_merge(service: Any) -> None:
         assert at(ring[2], service.show, consistency="ALL") == {"2": "milk"}
 
 
+def test_a_line_that_is_put_again_has_the_last_item(service, monkeypatch) -> None:
+    """The line kept both items, and showed the one that is last in the alphabet."""
+    with Ring(1) as ring:
+        service.app.state.carts = ring[0].asynchronous.sets("carts")
+        clock = count(100, -10)  # It runs backwards, as it may from one instance to the next.
+        monkeypatch.setattr(service, "time", SimpleNamespace(time_ns=clock.__next__))
+        for item in ("tea", "coffee", "coffee", "water"):
+            asyncio.run(service.add("ada", "1", item))
+            assert asyncio.run(service.show("ada")) == {"1": item}
+            assert len(ring[0].sets("carts").get("ada")) == 1
+
+
+@pytest.mark.slow
+def test_a_side_without_owners_replaces_a_line_that_it_cannot_read(service) -> None:
+    def at(member, handler, *arguments):
+        service.app.state.carts = member.asynchronous.sets("carts")
+        return asyncio.run(handler("ada", *arguments))
+
+    with Ring(5, consistency="SLOPPY_QUORUM") as ring:
+        owners = ring.owners("ada", bucket="carts")
+        others = [member for member in ring.nodes if member not in owners]
+        at(owners[0], service.add, "1", "tea")
+        at(owners[0], service.add, "2", "milk")
+        ring.partition(owners, others)
+        at(others[0], service.add, "1", "coffee")
+        with pytest.raises(service.HTTPException, match="404"):
+            at(others[0], service.remove, "2")
+        ring.heal()
+        ring.advance(10)
+        assert at(owners[0], service.show) == {"1": "coffee", "2": "milk"}
+        at(owners[0], service.remove, "1")
+        assert at(others[0], service.show) == {"2": "milk"}
+
+
 @pytest.mark.slow
 def test_the_carts_of_two_regions_merge_after_a_cut(service, monkeypatch, capsys) -> None:
     monkeypatch.setitem(sys.modules, "app", service)
@@ -70,12 +106,13 @@ def test_the_carts_of_two_regions_merge_after_a_cut(service, monkeypatch, capsys
 
 @pytest.mark.timeout(180)
 @pytest.mark.program
-def test_no_item_is_lost_when_an_instance_is_killed(tmp_path: Path) -> None:
+def test_no_item_is_lost_when_instances_are_killed_and_partitioned(tmp_path: Path) -> None:
     small = {"DYNAMOKV_PARTITIONS": PARTITIONS}
     run = run_python(str(FOLDER / "demo.py"), cwd=tmp_path, TMPDIR=str(tmp_path), **small)
     assert run.returncode == 0, run.stderr
     # On a busy machine, an instance is away for long enough that the others warn of it.
     assert re.sub(r"member \S+ is (down|slow): .*\n", "", run.stderr) == ""
+    assert "all five show bread, milk, coffee, eggs in every cart" in run.stdout
     assert re.fullmatch(r"all three show all \d{2,} items", run.stdout.splitlines()[-1])
     assert not list(tmp_path.iterdir())
 
