@@ -47,6 +47,11 @@ def pass_time(seconds: float) -> None:
     time.sleep(seconds)
 
 
+async def until_moment(moment: float) -> None:
+    """Wait until ``time.monotonic()`` has this value, for what runs on a schedule."""
+    await asyncio.sleep(moment - time.monotonic())
+
+
 def threads_from_now():
     """A function that lists the names of the live threads that were started after this call.
     Earlier tests of the same process may have left threads that are still ending."""
