@@ -262,7 +262,7 @@ class AsyncStore(BaseStore, Generic[V]):
 
         At ``SLOPPY_QUORUM`` and ``ANY``, a delete without a ``context`` raises ``Unavailable`` if
         the value could show again: it needs an owner, and a strict quorum unless the bucket's
-        resolver is ``latest``.
+        resolver is ``latest``. One whose context has seen only hints needs an owner too.
         """
         options = calls.writing(self._scope, None, consistency, sloppy, timeout)
         return await self._run(calls.delete(options, key, context))

@@ -67,10 +67,12 @@ def test_a_receipt_says_that_a_read_was_sloppy(apart, level):
     assert {*entry.receipt.replicas} == {it.node_id for it in apart.others}
 
 
-def test_each_key_of_a_batch_has_its_own_outcome(apart, level):
-    bucket, keys = apart.kv.bucket("b", consistency=level), apart.keys(3)
+def test_each_key_of_a_batch_has_its_own_outcome(split, level):
+    bucket, keys = split.kv.bucket("b", consistency=level), split.keys(3)
     known, blind, unknown = keys
-    assert bucket.batch_put({known: 1, blind: 2}).ok
+    contexts = {known: bucket.put(known, 0).context, blind: None}
+    split.cut()
+    assert bucket.batch_put({known: 1, blind: 2}, contexts=contexts).ok
     found = bucket.batch_get(keys)
     assert (found, type(found.errors[unknown])) == ({known: 1, blind: 2}, dynamokv.Unavailable)
     contexts = {known: bucket.read(known).context, blind: None}

@@ -35,7 +35,7 @@ from dynamokv.causality.vector_clock import (
 )
 from dynamokv.errors import StorageError
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.replica.identity import new_actor
+from dynamokv.protocol.replica.identity import new_fallback_actor
 from dynamokv.types import Actor
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import PutError, PutRequest
@@ -95,7 +95,7 @@ def make_as_fallback(
     actor id whose writes are all in them (``HintStore.actors``)."""
     partition, actors = partition_of(key), state.hints.actors
     held = state.hints.newest_record(key, state.ring.replicas(partition))
-    actor = actors[partition] = actors.get(partition) or new_actor(state.rng)
+    actor = actors[partition] = actors.get(partition) or new_fallback_actor(state.rng)
     token = token or sealed_context(held, key, _context_key(state))
     return _make_over(state, request, key, value, token, held, actor)
 

@@ -187,6 +187,8 @@ class Quorum:
             for owners, needed in self.groups or [(self.owners, self.needed)]
         ]
         needed, got = max(counts, key=lambda count: count[0] - count[1])
+        if code is FailedCode.NO_COPY:
+            needed, got = 1, 0  # However many fallback replicas have answered, one owner must.
         return Failed(id, code, needed, got, self.failures(), detail)
 
     def why_not(self, state: NodeState) -> tuple[FailedCode, str]:

@@ -39,16 +39,17 @@ from dynamokv.protocol.coordinator.write_path import replicate
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import DEPARTING, HINTS_FULL
+from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
 from dynamokv.ring.record import JointOwners, replicas_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import NOTHING_SEEN, own_dot
+from dynamokv.wire.stored.context import NOTHING_SEEN, open_token, own_dot
 
 UNSAFE_DELETE: Final = (
     "no owner of the key can be reached, so its value could show again after this delete: pass the "
-    "context of a read() that has shown the value, or wait for an owner"
+    "context of a read() that an owner has answered, or wait for an owner"
 )
 
 
@@ -111,11 +112,15 @@ class SloppyPut(PutOp):
 
     def _can_delete(self, state: NodeState, key: bytes, token: bytes) -> bool:
         """Whether a tombstone that is made here replaces all that its writer means."""
-        if dot := own_dot(token):
-            # The token names its own write apart, and only a record that has it can replace it.
-            held = state.hints.newest_record(key, self.owner_sets[0])
-            return covers(records.context_of(held), dot)
-        return token not in (b"", NOTHING_SEEN)
+        try:
+            seen = open_token(token or NOTHING_SEEN, key, state.ring.record.context_key)
+        except ValueError:
+            return True  # This key alone is refused later, with the error for its context.
+        if all(actor.startswith(FALLBACK_PREFIX) for actor in seen):
+            return False  # The writer has seen only hints, and none of what the owners hold.
+        # A token may name its own write apart, and only a record that has it can replace it.
+        dot, held = own_dot(token), state.hints.newest_record(key, self.owner_sets[0])
+        return dot is None or covers(records.context_of(held), dot)
 
     # --- A round with the first reachable members -------------------------------------------------
 

@@ -18,6 +18,10 @@ from dynamokv.wire.declaration import U64_MAX
 
 IDENTITY_VERSION = 1
 
+FALLBACK_PREFIX = b"\xff\xfb"
+"""Begins the actor ids of fallback replicas. If an owner draws such an id, some deletes are refused
+needlessly while no owner can be reached."""
+
 
 class Identity(NamedTuple):
     """The content of the identity row.
@@ -63,6 +67,11 @@ def new_actor(rng: Rng) -> Actor:
     """An actor id that was never used before, by this or any other store."""
     # Random, because a counter could be lost with the data.
     return Actor(rng.randbytes(ACTOR_BYTES))
+
+
+def new_fallback_actor(rng: Rng) -> Actor:
+    """An actor id for writes of keys that this member does not own."""
+    return Actor(FALLBACK_PREFIX + new_actor(rng)[len(FALLBACK_PREFIX) :])
 
 
 def next_identity(stored: bytes | None, *, forgot: bool, rng: Rng) -> Identity:

@@ -178,8 +178,10 @@ def test_a_forged_context_writes_nothing(place):
 def test_without_an_owner_a_delete_needs_a_context_that_replaces_the_value():
     lone, other = Listed(3), Listed(4)
     other.keep(0, OLD)
-    beside = other.write(contexts=[NOTHING_SEEN]).contexts
-    for contexts in ([], [NOTHING_SEEN], beside):
+    beside = other.write(contexts=[other.token(NEW)]).contexts
+    only_hinted = Listed(5).write().contexts
+    assert lone.write(b"", delete=True, contexts=[b"forged"]).errors == [m.PutError.CONTEXT]
+    for contexts in ([], [NOTHING_SEEN], beside, only_hinted):
         assert lone.write(b"", delete=True, contexts=contexts).code == FailedCode.NO_COPY
     assert other.write(b"", delete=True, contexts=beside).sloppy
     assert lone.write(b"", delete=True, contexts=other.write().contexts).sloppy
