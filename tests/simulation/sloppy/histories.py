@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from dynamokv.causality.vector_clock import FLOOR
+from dynamokv.causality.vector_clock import FLOOR, covers
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.wire.stored import keys as row_keys
@@ -40,7 +40,7 @@ class SloppyHistories(Histories):
         super().__init__()
         self.bits, self.by_value, self.owners = {}, defaultdict(int), {}
         self.durable, self.collected = defaultdict(set), defaultdict(set)
-        self._unstored = set()
+        self._unstored, self._hints = set(), defaultdict(dict)
 
     def made(self, dot, held, replaced, value):
         if dot in self.bits:
@@ -50,6 +50,9 @@ class SloppyHistories(Histories):
         self._unstored.add(dot)
 
     def update(self, state, seen, version, own=None):
+        # A receipt that names its write apart replaces it only where the coordinator has it.
+        if own and not covers(state.context, own):
+            self.seen["excused: a coordinator lacks the write of a receipt"] += 1
         self.by_value[version.value] |= 1 << len(self.bits)
         return super().update(state, seen, version, own)
 
@@ -99,6 +102,17 @@ class SloppyHistories(Histories):
             if new := self._unstored.intersection(records.dots_of(record)):
                 self._unstored -= new
                 self.seen[f"coordinated by {'a fallback member' if is_hint else 'an owner'}"] += 1
+                if is_hint:
+                    self._check_base(process, copy_in(key, value)[0], new.pop())
         elif held and not is_hint and not records.live_values(held, process.clock.wall_ms()):
             self.collected[name] |= self.known_to(held)
             self.seen["dead rows deleted"] += 1
+        if is_hint:
+            self._hints[process][key] = copy_in(key, value)
+
+    def _check_base(self, process, name, dot):
+        """A fallback coordinator's write knows all hints that it has stored for the key."""
+        hints = [record for it, record in self._hints[process].values() if it == name]
+        missed = set().union(*map(records.dots_of, hints)) - self.knows[dot]
+        if not all(map(self.is_gone, missed)):
+            self.wrong.append(f"a write of {process.name} ignores its hints of {missed}")

@@ -182,16 +182,18 @@ class SloppyTrial(RegionalRing):
     def delay_hints(self):
         """A partition ends, but its hints are lost on their way while owners want a horizon."""
         network, before = self.network, self.network.on_send
+        owners = {it.address for it in self.owners(NAMES[0])}
 
-        def on_send(_source, frame):
-            network.drop.share = float(m.Replicate in map(type, FrameReader().messages(frame)))
+        def on_send(source, frame):
+            sent = () if source.address in owners else FrameReader().messages(frame)
+            network.drop.share = float(any(type(it) in (m.Replicate, m.Hint) for it in sent))
 
         self.return_all()
         network.on_send = on_send
-        self.cluster.run(0.1)
-        network.on_send, network.drop.share = before, 0.0
-        self.call(4)
+        self.cluster.run(0.2)
+        self.users.start(self.clients[0], self.users.leave_a_tombstone(self.clients[0]))
         self.cluster.run(2.0)
+        network.on_send, network.drop.share = before, 0.0
         return True
 
     # --- members ----------------------------------------------------------------------------------

@@ -11,6 +11,7 @@ Rules:
 from __future__ import annotations
 
 from collections import defaultdict
+from itertools import count
 from typing import Final
 from unittest.mock import patch
 
@@ -118,6 +119,12 @@ class Users:
             self._keep(names, reply.contexts)
         if sloppy and not delete:
             self._check_available(at, level, "put", None if type(reply) is m.PutDone else reply)
+
+    def leave_a_tombstone(self, at):
+        """Make the owners of the busiest key want a horizon, without writing that key."""
+        names = (name_of(b"", b"unused %d" % number) for number in count())
+        name = next(it for it in names if _partition(at, it) == _partition(at, NAMES[0]))
+        yield m.PutRequest(0, 0, BUDGET_MS, Consistency.ONE, False, True, 0, [name], [b""], [])
 
     def change_set(self, at, level):
         items = self.random.sample(ITEMS, self.random.choice((1, 1, 2)))
