@@ -98,9 +98,9 @@ LOST_WRITES = (
         Edit(
             "dynamokv.protocol.replica.hint_store:HintStore._joined",
             "sorted({*owners, *self.by_target})",
-            "sorted({*owners, *self.by_target})[: 1 if read == self._read else None]",
+            "sorted({*owners, *self.by_target})[:1]",
         ),
-        "sloppy",
+        "protocol/coordinator/test_sloppy_levels.py::test_a_write_builds_on_all_hints_of_its_key",
     ),
     Mutant(
         "a fallback coordinator keeps its actor",

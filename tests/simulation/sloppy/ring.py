@@ -10,6 +10,7 @@ from dynamokv.testing.simulation.schedule import MILLISECOND
 from dynamokv.wire import messages as m
 from tests.simulation.campaign.ring_changes import LEASE_TIME_SCALE, NEVER_FOUNDS
 from tests.simulation.collecting_ring import GRACE, Ring
+from tests.simulation.sloppy.histories import SloppyHistories
 
 N: Final = 3
 MEMBERS_MAX: Final = 12
@@ -32,6 +33,8 @@ class RegionalRing(Ring):
         self.random = random = Random(f"{seed} sloppy")
         self.cluster = Cluster(seed, memory=True)
         self.network = self.cluster.network
+        self.histories = SloppyHistories()
+        self.cluster.watchers.append(self.histories.watch)
         self.sizes = dict(zip("ab", random.choice(SIZES), strict=False))
         self.machines, self.clients, self.leaving = [], [], {}
         self._leases = {"lease_reads_min": 1, "lease_time_scale": LEASE_TIME_SCALE}
@@ -108,17 +111,23 @@ class RegionalRing(Ring):
         self._see_off(member.machine, member.state.ring.epoch)
         return True
 
-    def _see_off(self, machine, epoch):
+    def _see_off(self, machine, epoch, was_away=False):
         """Repeat the request to leave, and close the member when the ring has let it go."""
         node_id, process = self.leaving[machine], self.cluster.running.get(machine.name)
+        is_away = not process or len(process.state.peers.up) < len(self.machines)
         records = [it.state.ring.topology for it in self.members() if it.state.ring.epoch > epoch]
         if any(record.member(node_id) is None for record in records):
             del self.leaving[machine]
             self.machines.remove(machine)
             if process:
                 self.cluster.stop(process)
+            if was_away or self.network.cuts or not process:
+                # The ring does not wait for the hints of a member that it cannot reach.
+                self.histories.keep_only(it.disk for it in self.machines)
             return
         if process and process.ready:
-            request = m.ManageRequest(0, 0, 1_000, m.Management.LEAVE, [node_id.hex()])
+            request = m.ManageRequest(0, 0, 250, m.Management.LEAVE, [node_id.hex()])
             process.request(request, together=True)
-        self.cluster.schedule.after(1_000 * MILLISECOND, lambda: self._see_off(machine, epoch))
+        self.cluster.schedule.after(
+            250 * MILLISECOND, lambda: self._see_off(machine, epoch, is_away)
+        )

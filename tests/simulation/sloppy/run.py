@@ -19,7 +19,6 @@ from dynamokv.wire.stored import record as records
 from tests.simulation.campaign.inspection import hints_of
 from tests.simulation.campaign.machines import is_at_rest
 from tests.simulation.collecting_ring import HEAL_SECONDS
-from tests.simulation.sloppy.histories import SloppyHistories
 from tests.simulation.sloppy.ring import RegionalRing
 from tests.simulation.sloppy.users import NAMES, Users
 
@@ -52,9 +51,7 @@ class SloppyTrial(RegionalRing):
 
     def __init__(self, seed):
         super().__init__(seed)
-        self.histories = SloppyHistories()
         self.users = Users(self, self.histories)
-        self.cluster.watchers.append(self.histories.watch)
         self.note = lambda _text: None
 
     def play(self):
@@ -130,7 +127,10 @@ class SloppyTrial(RegionalRing):
         reached = {}
         for side, region in product(sides, self.sizes):
             here = [it for it in self.callers() if it.address in side and it.name[0] == region]
-            reached |= dict.fromkeys(here, tuple(it.name for it in here if it not in self.clients))
+            members = [it for it in here if it not in self.clients]
+            # The cut may have come before all had heard of a new member.
+            if all(it.state.ring.is_member(to.state.node_id) for it, to in product(here, members)):
+                reached |= dict.fromkeys(here, tuple(it.name for it in members))
         self.users.settle(reached)
         self.call(14)
         self.users.settle({})
