@@ -14,6 +14,7 @@ from dynamokv.causality.hlc import HybridClock
 from dynamokv.errors import StorageError
 from dynamokv.ports import Bounded, Clock, CopyTable, Reader, Rng
 from dynamokv.protocol.base.process_state import ProcessState, Settings
+from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.base.rpc import RpcTable
 from dynamokv.protocol.extensions.leases.state.leases import Leases
 from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
@@ -48,6 +49,7 @@ class NodeState(ProcessState):
 
     Attributes:
         reader: the rows of the storage engine. Writes are effects.
+        read_budget: bounds what background work and listings read in one step.
         store, health, dots: the replica's records, its condition, and the stamps of new versions.
         hybrid: the hybrid logical clock.
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
@@ -78,6 +80,7 @@ class NodeState(ProcessState):
         super().__init__(settings, clock, rng, node_id)
         ring, counters = self.ring, self.counters
         self.reader, self.hybrid, self.is_arriving = reader, hybrid, False
+        self.read_budget = ReadBudget(clock, self.load.background_rate, self.deadlines)
         self.dots = dots = DotSource(actor, hybrid, clock, rng)
         self.trees = MerkleTrees(reader)
         self.horizons = HorizonTable(reader, clock, counters)

@@ -145,6 +145,7 @@ class BackgroundRate:
         self._usual_latency: float | None = None
         self._lag = 0.0
         self._queue: dict[Hashable, float] = {}
+        self._rests_until: dict[Hashable, float] = {}
 
     @property
     def bytes_per_second(self) -> float:
@@ -260,14 +261,24 @@ class BackgroundRate:
         """Whether this task may move data now.
 
         If not, the task is queued, and keeps its turn as long as it asks again in time. Tasks
-        before it in the queue go first.
+        before it in the queue go first. A resting task is not queued, so it holds up no other.
         """
+        if self.is_resting(now, task):
+            return False
         queue = self._queue = {other: until for other, until in self._queue.items() if until > now}
         if self.may_work(now) and next(iter(queue), task) == task:
             queue.pop(task, None)
             return True
         queue[task] = now + self.pause(now) + TURN_SECONDS
         return False
+
+    def rest(self, now: float, task: Hashable, until: float) -> None:
+        """Give a task no turn until then, because its reads have waited for the disk."""
+        self._rests_until = {it: end for it, end in self._rests_until.items() if end > now}
+        self._rests_until[task] = until
+
+    def is_resting(self, now: float, task: Hashable) -> bool:
+        return task in self._rests_until and now < self._rests_until[task]
 
     def spend(self, now: float, size_bytes: int, rows: int = 0) -> None:
         """Take tokens for data that is being moved."""

@@ -1,0 +1,143 @@
+"""Time slicing for background work and listings that read the store on the event loop.
+
+Requests wait while the loop reads. So each such task reads through ``ReadBudget.page``, one page
+in a step, and these rules hold for all of them:
+
+    - A page ends at a number of rows, of bytes, or of seconds, whichever comes first. Rows alone
+      are no bound if values are large, and bytes are none if the disk is slow.
+    - A page has at least one row, so every task makes progress.
+    - All tasks together wait for the disk during at most ``DISK_SHARE`` of the time. One that has
+      waited *rests* until that holds again. Later reads of other tasks do not prolong its rest, so
+      none starves. Data in memory causes no rest.
+
+A resting task gets no turn from the background rate. If a peer drives the task, the answer is held
+back instead (``paced``), which delays the peer's next request.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.ports import Clock
+from dynamokv.protocol.base.deadlines import Deadlines
+from dynamokv.protocol.base.effects import Effect
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.overload.background_rate import BackgroundRate
+from dynamokv.util.classes import NamedTuple
+
+STEP_BYTES: Final = 2 * limits.MiB
+STEP_SECONDS: Final = 0.005
+"""The bounds of a page. From memory, that many bytes take about half of that time."""
+
+PAGE_SECONDS: Final = 0.0005
+ROW_SECONDS: Final = 8e-6
+BYTE_SECONDS: Final = 1e-9
+"""What a page, and each of its rows and bytes, may take from memory. Any further time counts as
+waiting for the disk."""
+
+DISK_SHARE: Final = 1 / 5
+"""With the work on the rows, that leaves requests about three quarters of the loop's time."""
+
+BURST_SECONDS: Final = 0.1
+"""The time over which an unused share is saved, so that a single slow read causes no rest."""
+
+REST_SECONDS_MAX: Final = 1.0
+"""The longest rest. It is below the timeouts of peers, and a process that was suspended during a
+read does not rest for several times as long."""
+
+
+class RowPage(NamedTuple):
+    """The rows that one step has read.
+
+    Attributes:
+        is_last: no row follows. If it is false, the next page may still be empty.
+        cost: the number of small rows in memory that take as long. A step that reads several short
+            pages subtracts it from its budget of rows.
+    """
+
+    rows: list[tuple[bytes, bytes]]
+    is_last: bool
+    cost: int
+
+    @property
+    def following(self) -> bytes:
+        """The key at which a scan continues; empty after the last page."""
+        return b"" if self.is_last else self.rows[-1][0] + b"\0"
+
+
+class ReadBudget(Mechanism):
+    """The background reads of one member. A task has the same name as for the background rate."""
+
+    def __init__(self, clock: Clock, rate: BackgroundRate, deadlines: Deadlines) -> None:
+        self.due = inf
+        self._clock, self._rate, self._deadlines = clock, rate, deadlines
+        # The time at which all waits so far are within the share.
+        self._paid_at = -inf
+        self._held: deque[tuple[float, list[Effect]]] = deque()
+
+    def page(
+        self,
+        task: Hashable,
+        rows: Iterable[tuple[bytes, bytes]],
+        count: int,
+        size_bytes: int = STEP_BYTES,
+    ) -> RowPage:
+        """Take up to ``count`` rows. The iterator keeps the others, and its errors pass through."""
+        monotonic, taken = self._clock.monotonic, list[tuple[bytes, bytes]]()
+        began, ends_at, size, is_last = monotonic(), inf, 0, False
+        for row in rows:
+            if not taken:
+                # The time counts from the first row. A scan has read whole blocks for it, and would
+                # otherwise read them again for each of their rows.
+                ends_at = monotonic() + STEP_SECONDS
+            taken.append(row)
+            size += len(row[1])
+            if len(taken) >= count or size >= size_bytes or monotonic() >= ends_at:
+                break
+        else:
+            is_last = True
+        self.charge(task, began, len(taken), size)
+        share = max(size / STEP_BYTES, (monotonic() - began) / STEP_SECONDS)
+        return RowPage(taken, is_last, max(len(taken), int(share * limits.TREE_STEP_ROWS)))
+
+    def look_up(
+        self,
+        task: Hashable,
+        read: Callable[[bytes], bytes | None],
+        keys: Sequence[bytes],
+        size_bytes: int = STEP_BYTES,
+    ) -> RowPage:
+        """A page of the first of these keys, each with its record, or ``b""`` if it has none."""
+        return self.page(task, ((key, read(key) or b"") for key in keys), len(keys), size_bytes)
+
+    def charge(self, task: Hashable, began: float, rows: int, size_bytes: int) -> None:
+        """Account for a page that a task has read since ``began``, and let it rest if it must."""
+        now = self._clock.monotonic()
+        waited = now - began - (PAGE_SECONDS + rows * ROW_SECONDS + size_bytes * BYTE_SECONDS)
+        # A hand-over does not rest, because what it has not copied by its deadline is lost.
+        if waited > 0 and not self._rate.has_deadline:
+            paid_at = max(self._paid_at, began - BURST_SECONDS) + waited / DISK_SHARE
+            self._paid_at = min(paid_at, now + REST_SECONDS_MAX)
+            if self._paid_at > now:
+                self._rate.rest(now, task, self._paid_at)
+
+    def paced(self, task: Hashable, sends: list[Effect]) -> list[Effect]:
+        """Return these messages, or send them after the task's rest. To their receiver, that is
+        the same as a slow network."""
+        if not self._rate.is_resting(self._clock.monotonic(), task):
+            return sends
+        self._held.append((self._paid_at, sends))
+        self.due = self._held[0][0]
+        self._deadlines.report(self.due)
+        return []
+
+    def tick(self, now: float) -> list[Effect]:
+        effects: list[Effect] = []
+        while self.due <= now:
+            effects += self._held.popleft()[1]
+            self.due = self._held[0][0] if self._held else inf
+        return effects
