@@ -22,6 +22,7 @@ from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.disk_loss import Kill, Loss
 from dynamokv.testing.simulation.chance import Delay
 from dynamokv.testing.simulation.clocks import NodeClock
+from dynamokv.testing.simulation.hang import Hang
 from dynamokv.testing.simulation.memory import MemoryDisk
 from dynamokv.testing.simulation.table import DictTable
 from dynamokv.types import Durability
@@ -48,6 +49,7 @@ class Machine:
         disk: a ``SimulatedDisk`` or a ``MemoryDisk``. Set its attributes to make it fail. After a
             process that did not stop cleanly, it is a new object.
         commit_latency: duration of a job of the committer.
+        write_hang, read_hang: hold back the jobs of the committer, and cold reads.
         loop_lag: by how much the rounds of its event loop are late; None if they are punctual.
         settings: the last settings of its processes (``process_state.Settings``).
         bytes_max: the bound on the store of its next member, which needs a ``MemoryDisk``.
@@ -81,6 +83,7 @@ class Machine:
         self.random = Random(f"{seed} machine {name}")
         self.loop_lag: Delay | None = None
         self.commit_latency = Delay(Random(f"{seed} commit {name}"), COMMIT_NS, COMMIT_NS)
+        self.write_hang, self.read_hang = Hang(), Hang()
         self.settings: dict[str, Any] = {}
         self.loss: Loss = Kill()
         self._when = Random(f"{seed} interrupted {name}")

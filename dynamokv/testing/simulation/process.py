@@ -40,6 +40,7 @@ from dynamokv.runtime.executor import Core, Executor
 from dynamokv.runtime.inspection import stored
 from dynamokv.testing.disk_faults import Crash
 from dynamokv.testing.simulation.committer import SimulatedCommitter
+from dynamokv.testing.simulation.hang import Hang
 from dynamokv.testing.simulation.machine import Machine
 from dynamokv.testing.simulation.network import Endpoint, EndpointListener
 from dynamokv.testing.simulation.schedule import Action, Schedule
@@ -116,8 +117,9 @@ class Process:
         self.clock = machine.clock
         self.committer: SimulatedCommitter | None = None
         if durable is not None:
+            later = partial(self.after_disk, machine.write_hang)
             self.committer = SimulatedCommitter(
-                durable, machine.durability, machine.commit_latency, self.later
+                durable, machine.durability, machine.commit_latency, later
             )
             self.committer.release = self._release
             self.committer.run_background_jobs(BACKGROUND_JOBS_SECONDS)
@@ -225,6 +227,10 @@ class Process:
     def later(self, delay_ns: int, action: Action) -> None:
         """Run an action in this process after a delay."""
         self.world.schedule.after(delay_ns, lambda: self._do_soon(action))
+
+    def after_disk(self, hang: Hang, delay_ns: int, action: Action) -> None:
+        """``later`` for the end of a job of the disk, which also waits while that hangs."""
+        self.world.schedule.after(delay_ns, partial(hang.finish, partial(self._do_soon, action)))
 
     def shut_down(self) -> None:
         """Shut down cleanly: write the clean-shutdown mark, and close the store."""
