@@ -8,7 +8,7 @@ port is too large.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol, TypeAlias, runtime_checkable
 
@@ -70,6 +70,12 @@ class Reader(Protocol):
     @property
     def queued_bytes(self) -> int:
         """The size of the rows whose write is queued or under way."""
+
+    def backlog_bytes(self) -> int:
+        """About the memory of the writes that wait for the next batch."""
+
+    def disk_waits(self) -> Sequence[Hashable]:
+        """A token for each job that the disk has yet to finish. No other job gets an equal one."""
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key with start <= key < end, of a store that can stream."""

@@ -42,6 +42,7 @@ from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.fast_path.dispatch import FastPath
 from dynamokv.protocol.membership.agreeing.paxos import AcceptorState
 from dynamokv.protocol.membership.agreeing.ring_level import RingLevel
+from dynamokv.protocol.membership.failure_detector.disk_watch import DiskWatch
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health import readiness
 from dynamokv.protocol.membership.health.health_log import HealthLog
@@ -157,7 +158,8 @@ class MemberNode:
         """The mechanisms, in the order in which they get each event. Who is up, and which
         partitions move, is settled before repair builds on it. A recovery that has ended is
         announced to the peers in the same tick."""
-        ring = self.gate, self.reach, self.reach.vitals, self.builder, self.life, self.health_log
+        detectors = self.reach, self.reach.vitals, DiskWatch(self.reach, self.pending.on_withdrawn)
+        ring = self.gate, *detectors, self.builder, self.life, self.health_log
         repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
         moves = self.stream_source, self.streams, self.streams.catch_up
         recovery = self.catching_up, self.stale_disk

@@ -268,6 +268,8 @@ class RequestRouter:
         if state.round_trips.distances and origin.peer == LOCAL and is_nearer(state, request):
             # A quorum is far away, and a nearby owner may have a leased copy.
             return self._pending.forward(origin, request)
+        if state.health.stalled:
+            return self._pending.forward(origin, request)
         kind = SloppyGet if request.level in SLOPPY else GetOp
         return self._pending.start(kind(state.new_id(), origin, request, now), now)
 
@@ -298,7 +300,7 @@ class RequestRouter:
 
     def _begin_touch(self, origin: Origin, request: m.Touch) -> list[Effect]:
         state, now = self._state, self._state.clock.monotonic()
-        if not state.ring.owns(request.name):
+        if not state.ring.owns(request.name) or state.health.stalled:
             # Only an owner knows who holds read leases.
             return self._pending.forward(origin, request)
         return self._pending.start(TouchOp(state.new_id(), origin, request, now), now)

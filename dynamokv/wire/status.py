@@ -25,6 +25,7 @@ class StatusOfMember(TypedDict):
     membership: str
     durable: bool
     disk_full: bool
+    disk_stalled: bool
     in_doubt: bool
     voter: bool
     filling: bool

@@ -24,6 +24,8 @@ class Peers:
         slow: members of ``up`` that are asked last where there is a choice.
         late: those whose answers were late since the failure detector last checked.
         full: those whose disks refuse writes, this one included. Others count them as slow.
+        stalled: those whose disks do not answer, this one included.
+        withdrawn: those of them that are not asked meanwhile. They also count as ``full``.
         stopping: those that have announced their shutdown, and the time by which it should be over.
         in_doubt: those that have said that they may have lost writes.
         unheard: those that have yet to say how far this member had written before its restart.
@@ -43,6 +45,8 @@ class Peers:
         self.slow: set[NodeId] = set()
         self.late: dict[NodeId, None] = {}
         self.full: set[NodeId] = set()
+        self.stalled: set[NodeId] = set()
+        self.withdrawn: set[NodeId] = set()
         self.stopping: dict[NodeId, float] = {}
         self.in_doubt: set[NodeId] = set()
         self.unheard: set[NodeId] = set()

@@ -96,6 +96,7 @@ class NotAsked(Enum):
     """Why a peer cannot be sent a request now; the value is for error texts."""
 
     DOWN = "down"
+    STALLED = "its disk has stalled"
     NO_CREDIT = "not asked: too many requests to it are unanswered"
     IN_DOUBT = "in doubt: it may have lost writes, and has yet to catch up with the other owners"
 
@@ -273,6 +274,8 @@ class ProcessState:
         """Why this peer cannot be sent a request now; ``None`` if it can."""
         if peer not in self.peers.up:
             return NotAsked.DOWN
+        if peer in self.peers.withdrawn:
+            return NotAsked.STALLED
         # Flow control limits the unanswered requests to a peer. Only those that are ``short`` of
         # credit need the full check.
         credit = self.load.credit

@@ -26,7 +26,7 @@ from typing import Any, Final, Self
 
 from dynamokv import limits
 from dynamokv.protocol.base.effects import Effect, Origin, Requeue, Send, StandIn, answer
-from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.process_state import NotAsked, ProcessState
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.operation import PendingOperation
 from dynamokv.protocol.coordinator.routing import ATOMIC, HEDGED, route
@@ -267,6 +267,12 @@ class ForwardOp(PendingOperation[ProcessState]):
         self.failures += [(owner, "no answer in time") for owner in self.asked]
         # A read has simply failed. For a write, the code says that it may have been applied.
         return self._end(code_without_answer(self.request), "")
+
+    def on_withdrawn(self, state: ProcessState, member: NodeId) -> list[Effect]:
+        """Repeat a request for atomic keys elsewhere. A put is finished by its coordinator."""
+        if type(self.request) not in ATOMIC or member not in self.asked:
+            return []
+        return self._end(FailedCode.REPEAT, NotAsked.STALLED.value)
 
     def waits_for(self, peer: bytes) -> bool:
         """Whether this owner has the request and has not answered."""

@@ -68,6 +68,10 @@ class PendingOperation(Coordinated, Generic[State]):
     def waits_for(self, peer: bytes) -> bool:
         """Whether an answer of this peer is awaited."""
 
+    def on_withdrawn(self, state: State, member: NodeId) -> list[Effect]:
+        """Stop waiting for the stalled disk of this member, which may be the own one."""
+        return []
+
 
 class FastOperation(Coordinated):
     """A read or write on the fast path. It ends with the answers of this node and one other.

@@ -228,6 +228,16 @@ class PendingRequests(Generic[State]):
                 effects += self.fail(operation.id, peer, why, untouched=refused)
         return effects
 
+    def on_withdrawn(self, member: NodeId) -> list[Effect]:
+        """Let the requests that wait for a member's stalled disk go on without it."""
+        effects, now = list[Effect](), self.state.clock.monotonic()
+        for operation in self._all():
+            if operation.waits_for(member):
+                id = operation.id
+                step = operation.on_withdrawn(self.state, member)
+                effects += self._account(id, operation, step, now)
+        return effects
+
     def forget(self, ticket: int) -> list[Effect]:
         """Drop the request that the application no longer waits for."""
         self.retries.forget(ticket)

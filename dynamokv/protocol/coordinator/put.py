@@ -230,6 +230,14 @@ class PutOp(QuorumOperation):
         self.quorum.prefer_owners = False
         return self.fallbacks.take_deferred() + self._advance(state)
 
+    def on_withdrawn(self, state: NodeState, member: NodeId) -> list[Effect]:
+        """If the own disk has stalled, W other owners will do. The local write stays queued, and
+        later ones build on it. Only a crash or a refusal loses it, and both retire the actor id."""
+        if member != state.node_id or self.stage is not REPLICATE:
+            return []
+        self.stored = True
+        return self._advance(state)
+
     def waits_for(self, peer: bytes) -> bool:
         """Whether this replica has neither acknowledged nor failed."""
         return super().waits_for(self.fallbacks.owner_of.get(NodeId(peer), peer))

@@ -123,6 +123,7 @@ def first_reachable(
     listed, replicas = state.preference_list(level, owners), replicas_of(owners)
     # A member that has yet to name its release might not know what a fallback replica is asked.
     unfit = {*passed_over, *state.features.awaited.difference(replicas)}
+    unfit |= state.peers.withdrawn - {state.node_id}
     able = [it for it in listed if it in state.peers.up and it not in unfit]
     # During a move, more than N members take the writes. A region that owns nothing has no N.
     n = min(state.ring.record.n, sum([it in listed for it in owners]))

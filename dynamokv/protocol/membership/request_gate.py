@@ -25,11 +25,13 @@ from dynamokv import limits
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Send
 from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.abstention import abstain
 from dynamokv.protocol.replica import eligibility
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
+from dynamokv.wire.messages.read_leases import Invalidate
 from dynamokv.wire.schema import Trait, having
 from dynamokv.wire.stored.keys import partition_of
 
@@ -41,6 +43,9 @@ Handler: TypeAlias = Callable[[NodeState, bytes, Any], list[Effect]]
 EXPIRED: Final = "the request expired in a queue before this member read it"
 
 NEED_DISK: Final = having(Trait.NEEDS_STORED_TOPOLOGY)
+
+_WRITES: Final = frozenset({m.Replicate, m.Hint, Accept, AcceptAll})
+_NEED_NO_STORE: Final = frozenset({m.CopyReport, m.Poll, m.Publish, Invalidate})
 
 _BY_KEYS: Final = having(Trait.BY_KEYS)
 _BY_NAMES: Final = having(Trait.BY_NAMES)
@@ -89,6 +94,12 @@ def catch_up_soon(state: NodeState, refused: m.Message) -> None:
     decided it, and the coordinator does not wait for this one's answer then."""
     if isinstance(refused, Accept | AcceptAll):
         state.hints.unhinted.update(map(partition_of, refused.keys))
+
+
+def _is_held_off(state: NodeState, message: Any) -> bool:
+    """Whether a member with a stalled disk refuses a request. One that has withdrawn does not read
+    for others either."""
+    return type(message) not in _NEED_NO_STORE if state.health.stalled else type(message) in _WRITES
 
 
 def has_to_wait(state: NodeState, message: Any) -> bool:
@@ -148,6 +159,10 @@ class RequestGate(Mechanism):
                 return [Send(peer, m.Refused(message.id, m.RefusedReason.EXPIRED, EXPIRED))]
             if state.ring.topology is None or state.health.refusal:
                 return [Send(peer, _of_no_member(state, peer, message))]
+            if state.health.holds_off_writes and _is_held_off(state, message):
+                catch_up_soon(state, message)
+                id = getattr(message, "id", 0)
+                return e.refuse(peer, id, m.RefusedReason.NOT_READY, NotAsked.STALLED.value)
             if has_to_wait(state, message):
                 return park(state, self.parked, peer, message)
             if is_outdated(state, message):

@@ -21,6 +21,7 @@ REFUSING: Final = Condition(
 )
 ANY_DOUBT: Final = Condition("this member may have lost writes")
 READ_ONLY: Final = Condition("this member's disk refuses writes")
+STALLED: Final = Condition("this member's disk has stalled")
 
 # Conditions of one partition.
 IN_DOUBT: Final = Condition("this member may have lost writes of the partition")
@@ -31,15 +32,15 @@ DAMAGED: Final = Condition("rows of the partition wait for repair from other own
 
 Use: TypeAlias = tuple[Condition, ...]
 
-READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT, REFUSING)
+READ_ALONE: Final[Use] = (JUST_STARTED, ANY_DOUBT, REFUSING, STALLED)
 """Answer a read at consistency ``ONE`` from this copy. Only this use tests ``JUST_STARTED``: the
 others involve peers, whose messages are held back until they have confirmed this member's data."""
 
-COUNT: Final[Use] = (UNPREPARED, IN_DOUBT)
+COUNT: Final[Use] = (UNPREPARED, IN_DOUBT, STALLED)
 """Count in the quorum of a get, a put or a watch. Damage elsewhere in the partition does no harm. A
 read of a damaged key fails by itself, and a write over one puts the partition ``IN_DOUBT``."""
 
-LIST: Final[Use] = (UNPREPARED, IN_DOUBT, UNREADABLE)
+LIST: Final[Use] = (UNPREPARED, IN_DOUBT, UNREADABLE, STALLED)
 """Count for a listing, which reads whole partitions."""
 
 COORDINATE: Final[Use] = (READ_ONLY, IN_DOUBT)

@@ -2,7 +2,7 @@
 
 A copy that may lack acknowledged writes is *in doubt*, and must not count in a quorum. A full disk,
 unreadable rows or an unfinished move rule out other uses. A ``Use`` is the tuple of the conditions
-that forbid it. For example, counting in a quorum is ``(UNPREPARED, IN_DOUBT)``. A partition is
+that forbid it. For example, counting in a quorum excludes ``UNPREPARED``. A partition is
 *unprepared* if this member is its new owner, and has yet to delete the rows of an earlier copy.
 
 Other parts report what has happened by the ``on_...`` methods, and assign no attribute. Before they
@@ -35,6 +35,8 @@ class ReplicaHealth:
         refusal: why it serves nothing: it is in no ring any more, or a rival ring outranks it.
         closing: a clean shutdown is in progress, and nothing new is accepted.
         writable: its disk takes writes, as far as is known.
+        stalled: its disk does not answer, and the other owners go on without it.
+        holds_off_writes: that, or too many writes wait for a stalled disk. No more are queued.
         memory_full: the error for writes that add data, while the store is at its size limit. Any
             thread may change this, so read it once and use that.
         was_clean: the last run ended cleanly, or there was none. Otherwise its last writes may be
@@ -52,7 +54,8 @@ class ReplicaHealth:
     ) -> None:
         self._reader, self._ring, self._trees, self._on_damage = reader, ring, trees, on_damage
         self.doubt, self.refusal = PartitionsInDoubt(reader), ""
-        self.is_fully_eligible = self.writable = self.was_clean = True
+        self.is_fully_eligible = self.writable = self._takes_writes = self.was_clean = True
+        self.stalled = self.holds_off_writes = False
         self.in_grace = self.closing = self.store_forgot = self.store_damaged = False
         self.memory_full: Refusal | None = None
 
@@ -73,7 +76,7 @@ class ReplicaHealth:
         if self.refusal and eligibility.REFUSING in use:
             return eligibility.REFUSING
         is_damaged = self._trees.unreadable or (DAMAGED in use and self._reader.quarantined())
-        if is_damaged or ring.unprepared or self.doubt.partitions:
+        if is_damaged or ring.unprepared or self.doubt.partitions or self.stalled:
             return self._why_not_these(use, tuple(partitions))
         return None
 
@@ -86,6 +89,9 @@ class ReplicaHealth:
         ):
             if condition in use and not affected.isdisjoint(partitions):
                 return condition
+        # After the others, because a write that is under way has to learn of those.
+        if self.stalled and eligibility.STALLED in use:
+            return eligibility.STALLED
         # Damage counts only if another owner can repair it. A sole owner serves what it can read.
         waiting = (unreadable.has_loss(it) and len(ring.owners[it]) > 1 for it in partitions)
         return DAMAGED if DAMAGED in use and any(waiting) else None
@@ -139,7 +145,13 @@ class ReplicaHealth:
     # --- the store fails and recovers -------------------------------------------------------------
 
     def on_disk(self, *, takes_writes: bool) -> None:
-        self.writable = takes_writes
+        self._takes_writes = takes_writes
+        self.writable = takes_writes and not self.holds_off_writes
+
+    def on_stall(self, *, withdraws: bool, is_backlogged: bool) -> None:
+        self.stalled, self.holds_off_writes = withdraws, withdraws or is_backlogged
+        self.on_disk(takes_writes=self._takes_writes)
+        self._update_eligibility()
 
     def on_bound(self, refusal: Refusal | None) -> None:
         """The store has reached its bound. With ``None``, it has room again."""
@@ -173,6 +185,6 @@ class ReplicaHealth:
         self._update_eligibility()
 
     def _update_eligibility(self) -> None:
-        is_in_service = not (self.in_grace or self.refusal or self.closing)
+        is_in_service = not (self.in_grace or self.refusal or self.closing or self.holds_off_writes)
         may_lack_writes = self.doubt.partitions or self._ring.unprepared
         self.is_fully_eligible = is_in_service and not may_lack_writes

@@ -14,7 +14,7 @@ Rules:
     - Each write releases exactly one effect: ``then`` after its batch was applied, ``otherwise`` if
       the engine refused it.
     - Only one job runs at a time. A batch that needs no fsync is applied directly, if no job is
-      running and the engine is not congested.
+      running, the engine is not congested, and its store is in memory.
     - A task, such as the drop of a range, runs before the next batch. So a drop deletes no row that
       was staged after it.
     - If the engine raises anything, the write has failed, but the node keeps running.
@@ -29,7 +29,7 @@ Rules:
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain
@@ -70,6 +70,8 @@ ERROR_TEXT_MAX = 300
 LONE_BYTES = 32 * 1024
 """A disk syncs a row of this size about as soon as a smaller one."""
 
+QUEUED_WRITE_BYTES = 1024
+"""About the memory of a queued write and its answers, without the rows."""
 
 _ACKNOWLEDGEMENTS = frozenset({Send, Written})
 
@@ -103,12 +105,13 @@ class CommitQueue:
         stream_jobs: carries out the effects of streams; ``None`` if the engine has none.
         guard: refuses all batches once the store has lost its directory.
         last_error: the error of the last batch; empty if it succeeded.
+        may_hang: the store is on a disk, so even a write without an fsync may block.
         answers_first: the owner sends what a job releases, and calls ``commit``, before it handles
             any event but these acknowledgements.
     """
 
     release: Callable[[list[After]], None]
-    answers_first = False
+    answers_first = may_hang = False
 
     def __init__(self, engine: StorageEngine, durability: Durability) -> None:
         self.engine = engine
@@ -119,7 +122,7 @@ class CommitQueue:
         self.watched: Collection[bytes] = ()
         self.on_stage: Callable[[Staged], None] | None = None
         self.guard: DirectoryGuard | None = None
-        self.commits = 0
+        self.commits = self._probes = 0
         self.failures = self._refusals = 0
         self.last_error = ""
         # Rows of staged and queued writes; None for a deleted one.
@@ -156,6 +159,10 @@ class CommitQueue:
     def _start_batch(self, job: Job, *, is_lone: bool) -> None:
         """``_start`` for a batch. ``is_lone``: it is one small write, which the engine has room
         for."""
+        self._start(job)
+
+    def _start_unsynced(self, job: Job) -> None:
+        """``_start`` for a batch that takes microseconds, unless the disk hangs."""
         self._start(job)
 
     def _start_aside(self, job: Job) -> None:
@@ -219,6 +226,15 @@ class CommitQueue:
         """The size of the rows whose write is queued or under way."""
         return sum(map(len, filter(None, self.staged.values())))
 
+    def backlog_bytes(self) -> int:
+        """About the memory of the writes that wait for the next batch."""
+        rows_bytes = sum(len(key) + len(row or b"") for key, row in self._rows)
+        return rows_bytes + QUEUED_WRITE_BYTES * len(self._queue)
+
+    def disk_waits(self) -> list[Hashable]:
+        """A token for each job that the disk has yet to finish."""
+        return [(self.commits, self._probes)] if self._busy else []
+
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key of a range."""
         assert self.stream_jobs is not None
@@ -258,16 +274,16 @@ class CommitQueue:
         self._has_unsynced |= not synced
         self._note_changes(rows)
         self._stored.clear()
-        loss = "" if self.guard is None else self.guard.check()
-        if (is_congested := self.engine.congested) or synced or loss:
+        if (is_congested := self.engine.congested) or synced or self.may_hang:
             self._busy = True
-            apply = partial(_failure, self.engine.apply, rows, sync=synced)
-            if loss:
-                apply = partial(_failure, _refuse, loss)
+            job = partial(self._apply, rows, synced), partial(self._committed, batch)
+            if not (synced or is_congested):
+                self._start_unsynced(job)
+                return
             is_lone = len(rows) == 1 and len(rows[0][1] or b"") <= LONE_BYTES and not is_congested
-            self._start_batch((apply, partial(self._committed, batch)), is_lone=is_lone)
+            self._start_batch(job, is_lone=is_lone)
             return
-        error = _failure(self.engine.apply, rows, sync=False)
+        error = self._apply(rows, False)
         self.staged.clear()
         released = self._done(batch, error)
         self._tell_listener()
@@ -275,6 +291,23 @@ class CommitQueue:
         if self._queue:
             # A released effect has queued further writes.
             self.commit()
+
+    def _apply(self, rows: list[Row], synced: bool) -> str:
+        """Write a batch, which may block, as may the guard. Returns the error text."""
+        try:
+            if self.guard is not None and (loss := self.guard.check()):
+                raise StorageError(loss)
+            self.engine.apply(rows, sync=synced)
+        except Exception as error:  # a foreign engine may raise anything; the node lives
+            return text_of(error)
+        return ""
+
+    def probe(self, look: Callable[[], None]) -> None:
+        """Run a call that may block on the disk as a job, unless another one is running. It counts
+        as no commit, and leaves ``last_error`` as it is."""
+        if self.idle and not self._closed:
+            self._busy, self._probes = True, self._probes + 1
+            self._start((partial(_failure, look), partial(self._committed, None)))
 
     def flush_soon(self) -> None:
         """Fsync the batches that were written without one, as a job of its own. Without such a
@@ -377,15 +410,15 @@ class CommitQueue:
             self._lost_track.append(key)
             return None
 
-    def _committed(self, batch: list[Write], error: str) -> None:
+    def _committed(self, batch: list[Write] | None, error: str) -> None:
         """A job has finished. Rebuild the view of queued writes, release effects, and start the
-        next job."""
+        next job. ``batch`` is None after a probe."""
         self._busy = False
         self.staged = dict(self._rows)
         if not batch:
             # A task may have deleted rows.
             self._stored.clear()
-        released = self._done(batch, error)
+        released = [] if batch is None else self._done(batch, error)
         is_plain = self.answers_first and _ACKNOWLEDGEMENTS.issuperset(map(type, released))
         if not is_plain or self._at_rest or self._tasks or self._flush_wanted:
             self._tell_listener()
@@ -446,10 +479,6 @@ def _failure(action: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> st
     except Exception as error:  # a foreign engine may raise anything; the node lives
         return text_of(error)
     return ""
-
-
-def _refuse(reason: str) -> None:
-    raise StorageError(reason)
 
 
 def text_of(error: Exception) -> EngineFailure:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 WATCHED = (
     "read_repairs", "damaged_reads", "partitions_mended", "amnesia", "doubts", "abstentions",
-    "clock_drift_refused", "wrong_cluster",
+    "clock_drift_refused", "wrong_cluster", "disk_stalls",
     "rate_limited",
     "overloaded", "overloaded_requests", "overloaded_bytes", "overloaded_queue",
     "overloaded_owners", "overloaded_calls", "overloaded_waiting", "overloaded_memory",
@@ -97,6 +97,7 @@ def metrics_of(
         "storage_used_fraction": fraction,
         "replication_lag": _replication_lag(core),
         "loop_lag": loop_lag,
+        "disk_stalled": int(state.node_id in state.peers.stalled),
         "in_flight": len(core.pending.operations),
         "calls_waiting": len(calls),
         "calls_waiting_bytes": calls.bytes,

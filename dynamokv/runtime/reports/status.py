@@ -19,6 +19,7 @@ from dynamokv.causality.hlc import wall_ms_of
 from dynamokv.config import NodeConfig
 from dynamokv.ports import Stat
 from dynamokv.protocol.membership.agreeing.progress import changes, filling
+from dynamokv.protocol.membership.failure_detector.disk_watch import why_stalled
 from dynamokv.protocol.membership.failure_detector.members import MemberVerdict
 from dynamokv.protocol.membership.health import alerts, judgement
 from dynamokv.protocol.membership.health.regions import region_healths, region_title
@@ -85,7 +86,8 @@ def _member(
         "loop_lag": reach.loop_lag_of(node_id),
         "membership": member.state.name.lower(),
         "durable": member.durable,
-        "disk_full": node_id in state.peers.full,
+        "disk_full": node_id in state.peers.full and node_id not in state.peers.withdrawn,
+        "disk_stalled": node_id in state.peers.stalled,
         "in_doubt": in_doubt,
         "voter": state.ring.topology is not None and node_id in state.ring.topology.voters,
         "filling": node_id in moving,
@@ -198,7 +200,7 @@ def status_of(
         "alone": why_alone(state),
         "seeds_gone": core.life.meetings.why_gone(),
         "majority_lost": alerts.why_no_majority(state),
-        "disk_error": str(disk_error),
+        "disk_error": why_stalled(state) or str(disk_error),
         "in_doubt": doubt_status(state),
         "standing": state.health.status(),
         "full": full,
@@ -277,6 +279,8 @@ def _fault(member: StatusOfMember, full: str) -> str:
         return "is lost"
     if member.get("refused"):
         return f"is refused ({member['refused']})"
+    if member.get("disk_stalled") and member["state"] != "down":
+        return "has a stalled disk"
     if member["state"] != "up":
         return f"is {member['state']}"
     if member.get("in_doubt"):

@@ -31,6 +31,12 @@ DISK: Final = bytes(16)
 """The accuser in the update of a member that reports itself as slow because its disk refuses
 writes. Earlier releases pass it on, and only see that the member is slow."""
 
+STALLED_DISK: Final = bytes(15) + b"\1"
+"""The same for a member whose disk has stalled, and that still serves. It is not slow for that."""
+
+WITHDRAWN: Final = bytes(15) + b"\2"
+"""The same for a member that is not to be asked until its stalled disk answers again."""
+
 
 class ProbedState(IntEnum):
     """State of a member in an update. For one incarnation the greater state wins. Append only."""

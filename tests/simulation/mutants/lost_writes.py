@@ -235,7 +235,7 @@ LOST_WRITES = (
     Mutant(
         "a batch does not check its directory",
         Edit(
-            "dynamokv.runtime.commits.commit_queue:CommitQueue.commit",
+            "dynamokv.runtime.commits.commit_queue:CommitQueue._apply",
             "self.guard.check()",
             "self.guard.loss",
         ),

@@ -201,7 +201,7 @@ class ReadLeases(Mechanism):
         now = state.clock.monotonic()
         if not request.epoch == ring.epoch == ring.stored_epoch or not ring.is_member(holder):
             return []
-        if self._answers.is_overdue(holder, now):
+        if self._answers.is_overdue(holder, now) or state.health.holds_off_writes:
             return []
         if holder in self._grants.outdated:
             state.deadlines.report()

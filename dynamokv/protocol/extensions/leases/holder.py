@@ -200,6 +200,8 @@ class LeaseHolder:
         state = self._state
         if peer not in state.peers.up:
             return "is down"
+        if peer in state.peers.withdrawn:
+            return "has a stalled disk"
         is_silent = peer in state.peers.unheard or peer not in state.features.levels
         return "has not answered yet" if is_silent else ""
 

@@ -87,7 +87,8 @@ class AtomicCoordinator:
         refuses it if there is no room."""
         state, pending, is_own = self._state, self._pending, origin.peer == LOCAL
         kind: type[Any] = AtomicBatchOp if type(request) is AtomicBatch else AtomicOp
-        if is_own and only_reads(request) and state.ring.owns(request.names[0]):
+        is_own_read = is_own and only_reads(request)
+        if is_own_read and state.ring.owns(request.names[0]) and not state.health.stalled:
             kind = AtomicReadsOp
         else:
             # A peer has chosen this node as the coordinator, so its request is not forwarded again.

@@ -19,13 +19,14 @@ from itertools import filterfalse
 from typing import Any, Self
 
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin, Send
+from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.quorum import LOST, PENDING, Quorum, QuorumOperation, quorum_of
 from dynamokv.protocol.coordinator.write_path import acknowledge, replicate
 from dynamokv.protocol.extensions.paxos.updater import RegisterUpdater
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.types import Consistency, NodeId
-from dynamokv.wire.messages import Message
+from dynamokv.wire.messages import FailedCode, Message
 from dynamokv.wire.messages.atomic import Accept, AcceptAll
 from dynamokv.wire.schema import is_write
 from dynamokv.wire.stored.keys import is_lock_row
@@ -155,6 +156,11 @@ class PaxosRound(QuorumOperation):
         if peer == state.node_id:
             return self._fail(reason)
         return [*self._send_spare(), *self._advance(state)]
+
+    def on_withdrawn(self, state: NodeState, member: NodeId) -> list[Effect]:
+        """A proposer needs its own disk, so the caller has to repeat the request elsewhere."""
+        is_own = member == state.node_id
+        return self._end(FailedCode.REPEAT, NotAsked.STALLED.value) if is_own else []
 
     def _advance(self, state: NodeState) -> list[Effect]:
         """End the phase if it has a majority, or cannot get one."""

@@ -169,6 +169,13 @@ class FailureDetector:
             self._check(peer, now)
         return self._settle(now)
 
+    def tell_all(self, now: float) -> Outgoing:
+        """Probe all members, so that they get this node's update without the delay of gossip."""
+        self._wake(now)
+        for id in self.member_table.peers:
+            self._check(id, now)
+        return self._settle(now)
+
     # --- outputs ----------------------------------------------------------------------------------
 
     def verdict(self, id: NodeId) -> MemberStatus:

@@ -37,7 +37,7 @@ from dynamokv.protocol.membership.failure_detector.gossip import (
 from dynamokv.protocol.membership.failure_detector.probes import Lateness
 from dynamokv.types import NodeId
 from dynamokv.util.classes import NamedTuple
-from dynamokv.wire.messages.probes import DISK, ProbedState
+from dynamokv.wire.messages.probes import DISK, STALLED_DISK, WITHDRAWN, ProbedState
 
 
 class DetectorSettings(NamedTuple):
@@ -217,6 +217,8 @@ class Peer:
             return MemberVerdict.DOWN, unknown or f"declared down by {by}"
         if update.by == DISK:
             return MemberVerdict.SLOW, "its disk refuses writes"
+        if update.by == WITHDRAWN:
+            return MemberVerdict.SLOW, "its disk has stalled"
         if self.silent_since is not None:
             return MemberVerdict.SLOW, "does not answer in time"
         if self.accused:
@@ -232,7 +234,8 @@ class MemberTable:
     """The status of all members, as this node sees it.
 
     Attributes:
-        full: the members whose disks refuse writes, this node included.
+        full, stalled, withdrawn: the members by the state of their disks, as in ``Peers``.
+        refuses_writes: this node's disk has lately refused a write.
     """
 
     def __init__(
@@ -249,6 +252,9 @@ class MemberTable:
         self.suspects: dict[NodeId, Suspicion] = {}
         self.counters: Counter[str] = Counter() if counters is None else counters
         self.full: set[NodeId] = set()
+        self.stalled: set[NodeId] = set()
+        self.withdrawn: set[NodeId] = set()
+        self.refuses_writes, self._stall = False, b""
         self.touched: dict[NodeId, None] = {}
         self._to_check: list[NodeId] = []
         self._lateness = Lateness()
@@ -260,7 +266,7 @@ class MemberTable:
         kept = dict.fromkeys(id for id in ids if id != self.me)
         for id in [id for id in self.peers if id not in kept]:
             del self.peers[id]
-            self.full.discard(id)
+            self._note_disk(id, b"")
             self.suspects.pop(id, None)
             self._dissemination.forget(id)
         added = [id for id in kept if id not in self.peers]
@@ -343,7 +349,12 @@ class MemberTable:
 
     def record_disk(self, *, full: bool) -> None:
         """Announce that this node's disk refuses writes, or takes them again."""
-        (self.full.add if full else self.full.discard)(self.me)
+        self.refuses_writes = full
+        self._announce(self.own.incarnation.next(), self._lateness.slow)
+
+    def record_stall(self, *, is_stalled: bool, withdraws: bool) -> None:
+        """Announce that this node's disk has stalled, or answers again."""
+        self._stall = WITHDRAWN if withdraws else STALLED_DISK if is_stalled else b""
         self._announce(self.own.incarnation.next(), self._lateness.slow)
 
     def attached(self, to: NodeId, *, full: bool = False) -> Columns:
@@ -389,7 +400,7 @@ class MemberTable:
             self.suspects.pop(id, None)
             peer.suspicion = None
             self.counters["declared_down"] += update.state == ProbedState.DOWN
-        (self.full.add if update.by == DISK else self.full.discard)(id)
+        self._note_disk(id, update.by)
         peer.update = update
         peer.updated_at = now
         self._dissemination.add(id)
@@ -404,8 +415,15 @@ class MemberTable:
         self._announce(update.incarnation.next(), own.state == ProbedState.SLOW)
 
     def _announce(self, incarnation: Incarnation, slow: bool) -> None:
-        full = self.me in self.full
-        state = ProbedState.SLOW if full or slow else ProbedState.ALIVE
-        self.own = Update(
-            self.me, *incarnation, state, self.own.lag_ms, NodeId(DISK) if full else self.me
-        )
+        by = DISK if self.refuses_writes and self._stall != WITHDRAWN else self._stall or self.me
+        self._note_disk(self.me, by)
+        state = ProbedState.SLOW if self.me in self.full or slow else ProbedState.ALIVE
+        self.own = Update(self.me, *incarnation, state, self.own.lag_ms, NodeId(by))
+
+    def _note_disk(self, id: NodeId, accuser: bytes) -> None:
+        for members, accusers in (
+            (self.full, (DISK, WITHDRAWN)),
+            (self.stalled, (STALLED_DISK, WITHDRAWN)),
+            (self.withdrawn, (WITHDRAWN,)),
+        ):
+            (members.add if accuser in accusers else members.discard)(id)

@@ -62,7 +62,8 @@ class Reachability(Mechanism):
         self.missing_since: dict[NodeId, float] = {}
         self._slow_since: dict[NodeId, float] = {}
         self._full_until = -inf
-        state.peers.full = self.detector.member_table.full
+        peers, table = state.peers, self.detector.member_table
+        peers.full, peers.stalled, peers.withdrawn = table.full, table.stalled, table.withdrawn
         self.handlers = dict.fromkeys(PROBES, self.on_message)
 
     def member_status(self, peer: NodeId) -> MemberStatus:
@@ -101,6 +102,12 @@ class Reachability(Mechanism):
         }
         return state.peers.up - late - state.peers.in_doubt - state.peers.displaced
 
+    def is_silent(self, peer: NodeId) -> bool:
+        """Whether a member has left a probe unanswered for a second."""
+        known, now = self.detector.member_table.peers.get(peer), self.state.clock.monotonic()
+        since = None if known is None else known.silent_since
+        return since is not None and now - since >= limits.SLOW_MISSES_SECONDS
+
     def gossiped_state(self, peer: NodeId) -> int | None:
         """The ``ProbedState`` that the ring has for a member; ``None`` if that is not known."""
         known = self.detector.member_table.peers.get(peer) if self.is_probing else None
@@ -130,7 +137,7 @@ class Reachability(Mechanism):
     def on_disk_refused(self) -> list[Effect]:
         """This node's disk has refused a write: tell the other members."""
         self._full_until = self.state.clock.monotonic() + FULL_SECONDS
-        if self.state.node_id in self.state.peers.full:
+        if self.detector.member_table.refuses_writes:
             return []
         self.detector.member_table.record_disk(full=True)
         text = (
@@ -138,6 +145,11 @@ class Reachability(Mechanism):
             "and another voter leads: status() has the cause"
         )
         return [Report("ring", "WARNING", text)]
+
+    def on_stall(self, *, is_stalled: bool, withdraws: bool) -> list[Effect]:
+        """Tell the other members the verdict on this node's disk (``disk_watch.py``)."""
+        self.detector.member_table.record_stall(is_stalled=is_stalled, withdraws=withdraws)
+        return self._route(self.detector.tell_all(self.state.clock.monotonic()))
 
     def set_passed_over(self, is_passed_over: bool) -> list[Effect]:
         """Follow the eviction's verdict (``eviction/budget.py``)."""
@@ -172,7 +184,7 @@ class Reachability(Mechanism):
     def tick(self, now: float) -> list[Effect]:
         """Run the failure detector, and probe the members whose answers to requests are late."""
         late_peers, self.state.peers.late = self.state.peers.late, {}
-        if now >= self._full_until and self.state.node_id in self.state.peers.full:
+        if now >= self._full_until and self.detector.member_table.refuses_writes:
             self.detector.member_table.record_disk(full=False)
         if not self.is_probing:
             return []

@@ -63,7 +63,7 @@ def with_cure(state: NodeState, text: str) -> str:
 
 def write_copies(state: NodeState) -> int:
     """The fewest owners that a write reaches now."""
-    up = state.member_ids_up() - state.peers.displaced
+    up = state.member_ids_up() - state.peers.displaced - state.peers.withdrawn
     return min((len(up.intersection(owners)) for owners in set(state.ring.owners)), default=0)
 
 

@@ -20,6 +20,7 @@ from __future__ import annotations
 from typing import Final
 
 from dynamokv.protocol.membership.agreeing.progress import blocked_by
+from dynamokv.protocol.membership.failure_detector.disk_watch import why_stalled
 from dynamokv.protocol.membership.health.alerts import why_unavailable, with_cure
 from dynamokv.protocol.membership.health.readiness import why_not_ready
 from dynamokv.protocol.membership.health.regions import why_region_unfit
@@ -73,6 +74,7 @@ def judge(
         ready_at = () if fault else _ready_in_doubt_at(life)
         return MemberHealth(reason, level in ready_at, (), ready_at)
     reached, ready_at = levels_served(life.state, life.reach.answering()), _ready_at(life)
+    full_disk = why_stalled(life.state) or full_disk
     outage = "" if level in reached else _why_unserved(life.state, level)
     reason = outage or full_disk or life.meetings.split
     return MemberHealth(reason, level in ready_at, () if full_disk else reached, ready_at)

@@ -229,6 +229,8 @@ class StaleDiskDetection(Mechanism):
         if not 0 < message.mark < counters.heard:
             (state.peers.in_doubt.add if message.in_doubt else state.peers.in_doubt.discard)(peer)
         counters.heard = max(counters.heard, message.mark)
+        if state.health.holds_off_writes:
+            return []  # The answer has to wait for the disk. The peer asks again.
         answer = Send(peer, Marked(message.run, counters.heard, state.ring.epoch))
         if not message.mark:
             # The peer has just started. An empty write delays the answer until all queued writes

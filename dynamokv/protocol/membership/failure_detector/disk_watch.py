@@ -1,0 +1,128 @@
+"""Disk stall detection: a disk that does not answer counts as failed, until it answers again.
+
+A member with a hanging disk answers every probe, so only the member itself can notice. It first
+reports the stall. Then it *withdraws*: as with a disk that refuses writes, it leaves calls, leases
+and leadership to others. Its copy falls behind, so it is not read either, and peers keep hints.
+
+Rules:
+    - The time between two looks counts only up to a limit. So a process that was paused does not
+      blame its disk.
+    - A member withdraws only while the other owners of its partitions are a sound majority. A slow
+      disk is better than none, so a lone member stays, and so do members that are all slow.
+    - It withdraws a moment after its report. By then it has heard of disks that stalled with it.
+    - Calls that already wait for its disk go on without it.
+    - A member that has to stay refuses writes while too many wait for its disk.
+    - The stall ends when the disk has been quick for a while. A withdrawn member tests it by
+      writing its identity every second.
+    - A write that waits for a compaction counts too. For its caller, there is no difference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from math import inf
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.protocol.base.effects import Effect, Report
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.membership.failure_detector.reachability import Reachability
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.ring.record import JointOwners
+from dynamokv.types import NodeId
+
+SLOW_SECONDS: Final = 0.7
+"""A disk is quick while no job is seen to last this long."""
+
+STALL_SECONDS: Final = 1.4
+"""A job that is seen to last this long is a stall. It may have begun a second before the first
+look."""
+
+WITHDRAW_SECONDS: Final = 1.2
+"""From the report to the withdrawal. Other members may take their first look a second later."""
+
+QUICK_SECONDS: Final = 2.5
+"""How long a disk has to be quick to end a stall: enough for a test write to show as slow."""
+
+LOOK_SECONDS: Final = 0.25
+"""Time between two looks at a slow disk. Any other gets one with each upkeep."""
+
+BACKLOG_BYTES_MAX: Final = 16 * limits.MiB
+"""Of the writes that wait for a stalled disk. They stay queued after their calls have timed out."""
+
+_WAITING: Final = "this member's disk has stalled, and writes wait until it answers again"
+_WITHDRAWN: Final = "this member's disk has stalled, so other owners serve until it answers again"
+
+
+def why_stalled(state: NodeState) -> str:
+    """The stall of this member's disk as a text for operators; empty without one."""
+    if state.node_id not in state.peers.stalled:
+        return ""
+    return _WITHDRAWN if state.health.stalled else _WAITING
+
+
+class DiskWatch(Mechanism):
+    """Watches the disk of one member. ``on_withdrawn`` gets each member that withdraws."""
+
+    upkeep_needs_ready = True
+
+    def __init__(self, reach: Reachability, on_withdrawn: Callable[[NodeId], list[Effect]]) -> None:
+        self._state, self._reach, self._on_withdrawn = reach.state, reach, on_withdrawn
+        self._withdrawn: set[NodeId] = set()
+        self._waited: dict[Hashable, float] = {}  # seconds, by unfinished job
+        self._looked_at = self._slow_at = -inf
+        self._stalled_at = inf
+
+    def tick(self, now: float) -> list[Effect]:
+        effects = self.upkeep(now) if now >= self.due else []
+        withdrawn = self._state.peers.withdrawn
+        if withdrawn != self._withdrawn:
+            for member in sorted(withdrawn - self._withdrawn):
+                effects += self._on_withdrawn(member)
+            self._withdrawn = set(withdrawn)
+        return effects
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Look at the disk, and tell this member and its peers what has changed."""
+        state, waited = self._state, self._longest_wait(now)
+        is_slow, was_stalled = waited >= SLOW_SECONDS, self._stalled_at < inf
+        if is_slow:
+            self._slow_at = now
+        if waited >= STALL_SECONDS:
+            self._stalled_at = min(self._stalled_at, now)
+        elif now - self._slow_at >= QUICK_SECONDS:
+            self._stalled_at = inf
+        is_stalled = self._stalled_at < inf
+        self.due = now + LOOK_SECONDS if waited or is_stalled else inf
+        if not (is_stalled or was_stalled):
+            return []
+        had_withdrawn, lasts = state.health.stalled, now - self._stalled_at >= WITHDRAW_SECONDS
+        withdraws = lasts and (is_slow or had_withdrawn) and self._can_be_spared()
+        is_backlogged = is_stalled and state.reader.backlog_bytes() > BACKLOG_BYTES_MAX
+        state.health.on_stall(withdraws=withdraws, is_backlogged=is_backlogged)
+        if (is_stalled, withdraws) == (was_stalled, had_withdrawn):
+            return []
+        state.counters["disk_stalls"] += not was_stalled
+        effects = self._reach.on_stall(is_stalled=is_stalled, withdraws=withdraws)
+        if is_stalled:
+            return [*effects, Report("storage", "WARNING", _WITHDRAWN if withdraws else _WAITING)]
+        return [*effects, Report("storage", "INFO", "this member's disk answers again")]
+
+    def _longest_wait(self, now: float) -> float:
+        """For how many seconds the oldest unfinished job has been seen."""
+        limit = LOOK_SECONDS if self.due < inf else limits.UPKEEP_SECONDS
+        passed, before = min(now - self._looked_at, limit), self._waited
+        jobs, self._looked_at = self._state.reader.disk_waits(), now
+        self._waited = {job: before[job] + passed if job in before else 0.0 for job in jobs}
+        return max(self._waited.values(), default=0.0)
+
+    def _can_be_spared(self) -> bool:
+        """Whether each majority that this member counts for is reached without it."""
+        ring, peers, me = self._state.ring, self._state.peers, self._state.node_id
+        silent = {it for it in peers.slow if self._reach.is_silent(it)}
+        sound = peers.up - silent - peers.full - peers.stalled - peers.in_doubt
+        moving = [it for it in ring.requested if type(it) is JointOwners]
+        groups = {*ring.owners, *(it.next_owners for it in moving)}
+        # With regions, calls may need a majority of the owners in this one.
+        groups |= {tuple([it for it in owners if it not in ring.abroad]) for owners in groups}
+        return all(2 * len(sound.intersection(it)) > len(it) for it in groups if me in it)
