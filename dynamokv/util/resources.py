@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from dynamokv.errors import ResourceExhausted
-from dynamokv.util.system import require_posix
+from dynamokv.util.system import require_posix, resource
 
 NO_DESCRIPTOR: Final = frozenset({errno.EMFILE, errno.ENFILE})
 """The descriptor limit of this process, or of the machine, is reached."""
@@ -30,8 +30,19 @@ START: Final = 32
 """Descriptors to join or to connect: those of an event loop, 10 for ZeroMQ, 5 for an empty store, 4
 for a first link, and some to spare."""
 
+TABLES_MIN: Final = 8
+TABLES_MAX: Final = 4096
+"""Bounds of the default number of open SSTables. The larger one covers 128 GiB."""
 
 _OUT_OF_MEMORY: Final = "out of memory: free some memory, or raise this process's memory limit"
+
+
+def table_descriptors() -> int:
+    """How many SSTables a store keeps open by default: a quarter of this process's descriptor
+    limit. The rest is for connections and for the application."""
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0] if resource else -1
+    # Linux reports "unlimited" as -1.
+    return TABLES_MAX if limit < 0 else min(max(limit // 4, TABLES_MIN), TABLES_MAX)
 
 
 def take(count: int) -> list[int]:

@@ -1,6 +1,6 @@
 """Row cache and block cache: a second-chance cache, bounded by bytes.
 
-One class serves both caches.
+One class serves both, and the cache of index parts and filter pages.
 
 The cache has two generations. New entries, and old entries that are read again, go to the young
 one. When the young one holds half of the budget, it becomes the old one, and the previous old one
@@ -248,6 +248,7 @@ BlockCache: TypeAlias = Cache[int]
 number of an SSTable is never reused."""
 
 
-def block_id(number: int, block: int) -> int:
-    """The cache key of a block. An integer, because a tuple takes twice as long to look up."""
-    return number << 32 | block
+def block_id(number: int, offset: int) -> int:
+    """The cache key of the piece at this offset of a table. An integer, because a tuple takes twice
+    as long to look up."""
+    return number << 44 | offset

@@ -197,6 +197,7 @@ class LSMEngine:
         self.log.sync_ahead(SYNC_AHEAD_BYTES)
         if not self._fenced:
             self.wal.mark_synced()
+        self.store.delete_retired()
         self.space.tick()
         self._fit_options()
         return False
@@ -584,7 +585,7 @@ def statistics(engine: LSMEngine) -> Mapping[str, Stat]:
         "row_cache_hit_rate": _rate(store.rows.hits, store.rows.misses),
         "block_cache_bytes": store.blocks.size_bytes,
         "block_cache_hit_rate": _rate(store.blocks.hits, store.blocks.misses),
-        "index_bytes": sum(table.memory_bytes for table in tables),
+        "index_bytes": sum(table.memory_bytes for table in tables) + store.parts.size_bytes,
         "filter_checks": filter_checks,
         "filter_hit_rate": _rate(filter_negatives, filter_false),
         "stalls": engine.write_stall.stalls,

@@ -48,7 +48,12 @@ class LSMOptions:
     larger one writes less, a smaller one restarts faster."""
 
     cache_bytes: int = 64 * MiB
-    """Row cache and block cache, with the indexes and Bloom filters of open tables."""
+    """Row cache and block cache, with the tables' indexes and Bloom filters, which take up to half.
+    If they need more, they are read in parts."""
+
+    open_tables_max: int = 0
+    """Number of tables that keep a file descriptor; 0: a quarter of the process's limit, up to
+    4,096."""
 
     block_bytes: int = 4 * KiB
     """Block size: the unit of reading and of checksums. Larger blocks compress better, smaller ones
@@ -103,6 +108,7 @@ class LSMOptions:
         _check("block_bytes", self.block_bytes, 64, BLOCK_BYTES_MAX)
         _check("memtable_bytes", self.memtable_bytes, 1, 1 << 40)
         _check("cache_bytes", self.cache_bytes, 0, 1 << 40)
+        _check("open_tables_max", self.open_tables_max, 0, 1 << 30)
         _check("bloom_bits", self.bloom_bits, 0, 64)
         _check("table_bytes", self.table_bytes, 1, 1 << 31)
         _check("level_bytes", self.level_bytes, 1, 1 << 50)

@@ -9,6 +9,7 @@ Invariants:
   the view in which it was found is still current. A flush refreshes the memtable's keys in the
   cache while the memtable still hides them. Only then does the table replace it. The cache's own
   lock keeps the two steps apart.
+- A table that leaves the store stays readable until its last reader is done (``Folder.retire``).
 - After a failure of the manifest, nothing changes until the store is reopened, because it is
   unknown which edits are on the disk.
 
@@ -21,20 +22,24 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
+from weakref import WeakValueDictionary
 
 from dynamokv.errors import CorruptionError, DiskFull, StorageError
 from dynamokv.ports import FileSystem
 from dynamokv.storage.lsm.cache import BlockCache, Cache, RowCache
 from dynamokv.storage.lsm.compaction.jobs import LogPart, Merge
-from dynamokv.storage.lsm.file_names import DAMAGED, FileType, build_name, file_name
+from dynamokv.storage.lsm.file_names import DAMAGED, TEMPORARY, FileType, build_name, file_name
 from dynamokv.storage.lsm.manifest.manifest import Manifest
 from dynamokv.storage.lsm.memtable import Memtable
+from dynamokv.storage.lsm.open_files import OpenFiles
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.quarantine import without_known
 from dynamokv.storage.lsm.record_writer import storage_error
+from dynamokv.storage.lsm.sstable.file import TableFile
 from dynamokv.storage.lsm.sstable.table import Table
 from dynamokv.storage.lsm.tree import (
     LevelTree,
@@ -48,12 +53,10 @@ from dynamokv.storage.lsm.tree import (
 )
 from dynamokv.storage.lsm.view import View
 from dynamokv.util.logs import get_logger
+from dynamokv.util.resources import table_descriptors
 
-INDEX_ENTRY_BYTES: Final = 100
-"""Memory of one block's entry in the index of an open table, with its key."""
-
-CACHE_SHARE_MIN: Final = 8
-"""Indexes and filters take memory from the caches. Each cache keeps one part in this many."""
+BLOCK_SHARE_MIN: Final = 1 / 16
+"""Of ``cache_bytes``: what indexes and filters leave to the block cache at least."""
 
 _logger = get_logger("dynamokv.storage")
 
@@ -78,11 +81,13 @@ class TableStore:
     ) -> None:
         self.files = files
         self.directory = directory
-        self.folder = Folder(files, directory)
+        self.open_files = OpenFiles(files, options.open_tables_max or table_descriptors())
+        self.folder = Folder(files, directory, self.open_files)
         self.options = options
         self.manifest = manifest
         self.rows: RowCache = Cache(options.cache_bytes // 2)
         self.blocks: BlockCache = Cache(options.cache_bytes // 2)
+        self.parts: BlockCache = Cache(0)
         self.lock = threading.Lock()
         self.failure: str | None = None
         self._on_failure = on_failure
@@ -94,12 +99,16 @@ class TableStore:
     def begin(self, tree: LevelTree, tables: dict[int, Table], active: Memtable) -> None:
         """Set the initial state, as recovered by ``Opening``."""
         self.view = View(active, (), tree, tables)
-        self._resize_caches(tree)
+        self._divide_memory(tree, tables)
 
     def open_table(self, meta: TableMeta) -> Table:
         """Open an SSTable. Raises ``TableDamaged``."""
         path = self.folder.path(FileType.TABLE, meta.number)
-        return Table(self.files, path, meta, blocks=self.blocks)
+        table = Table(self.open_files, path, meta, blocks=self.blocks, parts=self.parts)
+        # Until ``_divide_memory`` finds room for them.
+        table.pin(index=False, filter=False)
+        self.folder.in_use[meta.number] = table.file
+        return table
 
     # Changes.
 
@@ -161,7 +170,7 @@ class TableStore:
                 added=tuple((merge.level, meta) for meta in added),
             )
             self._install(edit, self.view.frozen)
-        self.folder.remove([self.folder.path(FileType.TABLE, number) for number in inputs & known])
+        self.folder.retire(inputs & known)
 
     def install_salvage(
         self, table: TableMeta, tag: str, built: Sequence[TableMeta], lost: Sequence[LostRange]
@@ -246,7 +255,13 @@ class TableStore:
                     self.view.frozen,
                 )
             self.rows.clear()
-        self.folder.remove([self.folder.path(FileType.TABLE, number) for number in deleted])
+        self.folder.retire(deleted)
+
+    def delete_retired(self) -> None:
+        """Delete the files of replaced tables whose last reader is done."""
+        # After a failure, the directory may belong to another store.
+        if self.failure is None:
+            self.folder.sweep()
 
     def tidy_manifest(self) -> None:
         """Restore the disk reserve, and rewrite the manifest if it has grown too large. A failed
@@ -281,7 +296,10 @@ class TableStore:
         tree = view.tree.apply(edit)
         new = [meta.number for _, meta in edit.added if meta.number not in view.tables]
         try:
-            tables = self._open_all(tree, view)
+            tables = self._tables_after(edit, view)
+            self._divide_memory(tree, tables)
+            for number in new:
+                tables[number].warm()
             self.manifest.append(edit)
         except (DiskFull, CorruptionError, OSError) as error:
             # ``DiskFull`` and ``CorruptionError`` are also ``StorageError``, so they come first.
@@ -294,17 +312,19 @@ class TableStore:
             self._fail(error)
             raise
         self.view = View(view.active, frozen, tree, tables)
-        self._resize_caches(tree)
+        for number in edit.removed:
+            if tables.get(number) is not view.tables[number]:
+                # Only the store's own tables count against its memory.
+                view.tables[number].pin(index=False, filter=False)
 
-    def _open_all(self, tree: LevelTree, view: View) -> dict[int, Table]:
-        """All tables of a tree. Tables that are open already are reused."""
-        tables: dict[int, Table] = {}
-        for meta in tree.tables():
-            known = view.tables.get(meta.number)
-            if known is None or known.meta is not meta:
-                earlier, known = known, self.open_table(meta)
-                known.warm(earlier)
-            tables[meta.number] = known
+    def _tables_after(self, edit: TreeEdit, view: View) -> dict[int, Table]:
+        """The tables of a view after an edit. Only new files are opened."""
+        tables = dict(view.tables)
+        for number in edit.removed:
+            del tables[number]
+        for _, meta in edit.added:
+            table = view.tables.get(meta.number) or self.open_table(meta)
+            tables[meta.number] = table if table.meta is meta else table.with_meta(meta)
         return tables
 
     def _fail(self, error: StorageError) -> None:
@@ -320,17 +340,25 @@ class TableStore:
         """Add a row to the row cache, if the view in which it was found is still current."""
         self.rows.offer(key, value, lambda: self.view is view)
 
-    def _resize_caches(self, tree: LevelTree) -> None:
-        """Resize the caches: indexes and filters of open tables count against their budget."""
-        options = self.options
-        metadata = sum(
-            meta.rows * options.bloom_bits // 8
-            + meta.size_bytes // options.block_bytes * INDEX_ENTRY_BYTES
-            for meta in tree.tables()
-        )
-        half = options.cache_bytes // 2
-        self.blocks.resize(max(half - metadata, half // CACHE_SHARE_MIN))
-        self.rows.resize(max(half - max(metadata - half, 0), half // CACHE_SHARE_MIN))
+    def _divide_memory(self, tree: LevelTree, tables: dict[int, Table]) -> None:
+        """Divide ``cache_bytes``. Indexes and filters get up to half, at the block cache's expense.
+
+        They are all pinned while they fit. Otherwise half of their share pins the filters that a
+        read checks first, and the rest caches parts.
+        """
+        total = self.options.cache_bytes
+        half = total // 2
+        needed = sum(table.index_bytes + table.file.filter_bytes for table in tables.values())
+        all_fit, pinned = needed <= half, 0
+        for meta in tree.tables():
+            table = tables[meta.number]
+            filter_fits = all_fit or pinned + table.file.filter_bytes <= half // 2
+            pinned += filter_fits * table.file.filter_bytes
+            table.pin(index=all_fit, filter=filter_fits)
+        metadata = min(needed, half)
+        self.parts.resize(0 if all_fit else half - pinned)
+        self.blocks.resize(max(half - metadata, int(total * BLOCK_SHARE_MIN)))
+        self.rows.resize(total - metadata - self.blocks.budget_bytes)
 
     def close(self) -> None:
         """Release tables and caches. Running scans keep the tables that they need until they
@@ -339,6 +367,8 @@ class TableStore:
             self.view = View(Memtable(), (), LevelTree(), {})
             self.rows.clear()
             self.blocks.clear()
+            self.parts.clear()
+        self.delete_retired()
 
 
 def level_of(tree: LevelTree, number: int) -> int | None:
@@ -355,10 +385,14 @@ class Folder:
     Attributes:
         next_number: the next unused file number.
         removal_failures: number of files that could not be deleted or renamed.
+        in_use: the table files that a view or a reader refers to, by their numbers.
     """
 
-    def __init__(self, files: FileSystem, directory: Path) -> None:
+    def __init__(self, files: FileSystem, directory: Path, open_files: OpenFiles) -> None:
         self.files = files
+        self.in_use: WeakValueDictionary[int, TableFile] = WeakValueDictionary()
+        self._open_files = open_files
+        self._retired: dict[int, Path] = {}
         self.directory = directory
         self.next_number = 1
         self.removal_failures = 0
@@ -408,6 +442,31 @@ class Folder:
             except OSError as error:
                 self.removal_failures += 1
                 _logger.warning("cannot delete the obsolete file %s: %s", path, error)
+
+    def retire(self, numbers: Iterable[int]) -> None:
+        """Delete tables that have left the store, without taking them from their readers.
+
+        A file that can stay open is deleted at once. Any other waits for ``sweep`` under a
+        temporary name, because recovery takes a compaction whose inputs exist for unfinished.
+        """
+        for number in numbers:
+            path = self.path(FileType.TABLE, number)
+            # This reference keeps the last reader from releasing the file before it is held.
+            file = self.in_use.get(number)
+            if file is None or self._open_files.hold(number):
+                self.remove([path])
+                continue
+            with suppress(OSError):  # then it waits under its own name
+                self.files.replace(path, renamed := path.with_name(path.name + TEMPORARY))
+                path = renamed
+            self._retired[number] = path
+        self.sweep()
+
+    def sweep(self) -> None:
+        """Delete the retired tables that have no reader."""
+        for number in self._retired.copy():
+            if number not in self.in_use and (path := self._retired.pop(number, None)):
+                self.remove([path])
 
     def discard(self, tag: str, count: int) -> None:
         """Delete finished SSTables that are no longer needed."""

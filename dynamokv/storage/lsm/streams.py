@@ -16,7 +16,6 @@ process, and any thread may call them.
 from __future__ import annotations
 
 import threading
-from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -139,9 +138,10 @@ class Streams:
         boundaries = {start}
         for run in self._store.view.runs(start, end):
             for table in run:
-                last_keys = table.last_keys()
-                if at := bisect_left(last_keys, end):
-                    boundaries.add(max(start, last_keys[at - 1]))
+                last_key = table.meta.last_key
+                # The range of a block begins with the last key before it, and one byte more.
+                boundary = last_key if last_key < end else table.block_keys(end)[0][:-1]
+                boundaries.add(max(start, boundary))
         for boundary in sorted(boundaries, reverse=True):
             for key, _ in deque(self._scan(boundary, end), maxlen=1):
                 return key

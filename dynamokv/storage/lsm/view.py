@@ -120,9 +120,9 @@ class View:
     def runs(self, start: bytes, end: bytes) -> list[list[Table]]:
         """Sorted runs of tables that may hold keys of a range, newest first."""
         runs = [[table] for table in self._level0 if _overlaps(table, start, end)]
-        for _, tables in self._levels:
-            run = [table for table in tables if _overlaps(table, start, end)]
-            if run:
+        for last_keys, tables in self._levels:
+            near = tables[bisect_left(last_keys, start) : bisect_left(last_keys, end) + 1]
+            if run := [table for table in near if _overlaps(table, start, end)]:
                 runs.append(run)
         return runs
 

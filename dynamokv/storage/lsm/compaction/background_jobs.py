@@ -207,6 +207,7 @@ class BackgroundJobs:
             pick(tree, self._store.options, frozenset(self._damaged))
             or self._next_purge(view, purge)
             or self._next_scrub(tree)
+            or self._next_upgrade(view)
         )
 
     def begin_purge(self, share: float) -> None:
@@ -234,6 +235,15 @@ class BackgroundJobs:
             purge.tries[table.number] += 1
             return garbage.purge_of(view.tree, table)
         purge.is_done = True
+        return None
+
+    def _next_upgrade(self, view: View) -> Merge | None:
+        """Rewrite a table that is slow to read, because its index has no parts and is not pinned.
+        No compaction may ever reach it."""
+        for level, tables in enumerate(view.tree.levels):
+            for meta in tables:
+                if view.tables[meta.number].parts.is_slow:
+                    return Merge(((meta,),), level, keep_deletions=True, table_bytes=0)
         return None
 
     def _next_scrub(self, tree: LevelTree) -> Scrub | None:

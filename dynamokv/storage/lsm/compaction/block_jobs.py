@@ -9,14 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final
 
 from dynamokv.limits import KiB
 from dynamokv.merkle.tree import Tree
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.compaction.jobs import Export, Ingest
 from dynamokv.storage.lsm.compaction.merge import merge
-from dynamokv.storage.lsm.sstable.format import Index
 from dynamokv.storage.lsm.sstable.table import Table
 from dynamokv.storage.lsm.tree import TableMeta
 from dynamokv.wire.messages.blocks import Block, BlockSummary, decode_block, encode_block
@@ -25,23 +24,13 @@ from dynamokv.wire.stored import record as records
 SLICE_BYTES: Final = 128 * KiB
 """Memory for read-ahead. What is read beyond the end of a block is read again for the next one."""
 
-INDEXES_MAX: Final = 32
-"""Indexes that a worker keeps between exports: of a full table, each takes about 1 MB."""
 
-Indexes: TypeAlias = dict[bytes, Index]
-"""Decoded indexes by the digests of their tables, least recently used first. Consecutive blocks
-come from the same tables, and decoding their indexes takes longer than reading a block."""
-
-
-def export(job: Export, open_table: Callable[[TableMeta], Table], indexes: Indexes) -> Block:
+def export(job: Export, open_table: Callable[[TableMeta], Table]) -> Block:
     """The block of an ``Export``. Raises as a ``Table`` does."""
 
     def rows_of(run: Sequence[TableMeta]) -> Iterator[list[Row]]:
         for meta in run:
             with closing(open_table(meta)) as table:
-                indexes[meta.digest] = table.index(known=indexes.pop(meta.digest, None))
-                if len(indexes) > INDEXES_MAX:
-                    del indexes[next(iter(indexes))]
                 yield from table.rows(job.start, job.end)
 
     deleted = dict.fromkeys(job.deleted)

@@ -23,9 +23,10 @@ from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import CorruptionError
-from dynamokv.limits import KiB
+from dynamokv.limits import KiB, MiB
 from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.files import FULL
+from dynamokv.storage.lsm.cache import BlockCache, Cache
 from dynamokv.storage.lsm.compaction import block_jobs
 from dynamokv.storage.lsm.compaction.jobs import (
     INGESTED,
@@ -50,10 +51,12 @@ from dynamokv.storage.lsm.faults import damage_of
 from dynamokv.storage.lsm.file_names import FileType, build_name, build_prefix, file_name
 from dynamokv.storage.lsm.framing import SALT_BYTES
 from dynamokv.storage.lsm.garbage import is_garbage
+from dynamokv.storage.lsm.open_files import OpenFiles
 from dynamokv.storage.lsm.sstable.builder import TableBuilder
 from dynamokv.storage.lsm.sstable.table import Table, TableDamaged
 from dynamokv.storage.lsm.tree import LostRange, TableMeta
 from dynamokv.storage.lsm.wal.replay import replay
+from dynamokv.util.resources import table_descriptors
 from dynamokv.wire.messages.blocks import Block, BlockSummary
 
 REASONS_MAX: Final = 3
@@ -68,6 +71,9 @@ ROWS_AT_ONCE: Final = 4096
 
 SLICE_BYTES_MIN: Final = 64 * KiB
 """A compaction reads this much ahead, however small its tables are."""
+
+PURGE_CACHE_BYTES: Final = 2 * MiB
+"""For the index parts of the tables in which a purge looks keys up. It does so in key order."""
 
 SAMPLED_ROWS: Final = 100
 """Rows whose average size stands for all rows of a memtable."""
@@ -84,16 +90,13 @@ def run(
     directory: Path,
     salt: Callable[[], bytes] = random_salt,
     throttle: Throttle = UNLIMITED,
-    indexes: block_jobs.Indexes | None = None,
     *,
     open_tables: Mapping[int, Table] | None = None,
 ) -> Outcome:
     """Run a job. File errors and damage become an ``Outcome``, not an exception. A purge looks keys
     up in ``open_tables``, by their numbers, instead of opening them again."""
     job_run = _JobRun(task, files, directory, salt, throttle)
-    return job_run.outcome(
-        lambda: job_run.run({} if indexes is None else indexes, open_tables or {})
-    )
+    return job_run.outcome(lambda: job_run.run(open_tables or {}))
 
 
 def write_memtable(
@@ -127,6 +130,8 @@ class _JobRun:
     ) -> None:
         self._task = task
         self._files = MeteredFiles(files, throttle)
+        self._open_files = OpenFiles(self._files, table_descriptors())
+        self._parts: BlockCache = Cache(PURGE_CACHE_BYTES if isinstance(task.job, Purge) else 0)
         self._directory = directory
         self._salt = salt
         self._output: OutputTables | None = None
@@ -158,7 +163,7 @@ class _JobRun:
         self._abandon()
         return found
 
-    def run(self, indexes: block_jobs.Indexes, open_tables: Mapping[int, Table]) -> None:
+    def run(self, open_tables: Mapping[int, Table]) -> None:
         match self._task.job:
             case Flush(logs):
                 self._flush(logs)
@@ -171,7 +176,7 @@ class _JobRun:
             case Salvage(table):
                 self._salvage(table)
             case Export() as job:
-                self._blocks.append(block_jobs.export(job, self._open, indexes))
+                self._blocks.append(block_jobs.export(job, self._open))
             case Ingest() as job:
                 self._ingest(job)
 
@@ -236,7 +241,9 @@ class _JobRun:
                 # Keys come in order, and a table of level 0 may overlap thousands of others.
                 for passed in [it for it in others.values() if it.meta.last_key < meta.first_key]:
                     others.pop(passed.meta.number).close()
-                others[meta.number] = self._open(meta)
+                other = others[meta.number] = self._open(meta)
+                # Each row is looked up, so an index that has no parts must not be read each time.
+                other.pin(index=not other.parts.layout(), filter=True)
             return others[meta.number]
 
         new = self._begin([job.table], (job.table.first_sequence, job.table.last_sequence))
@@ -305,7 +312,9 @@ class _JobRun:
 
     def _open(self, meta: TableMeta, *, damaged_ok: bool = False) -> Table:
         path = self._directory / file_name(FileType.TABLE, meta.number)
-        return Table(self._files, path, meta, damaged_ok=damaged_ok)
+        table = Table(self._open_files, path, meta, parts=self._parts, damaged_ok=damaged_ok)
+        table.pin(index=False, filter=False)
+        return table
 
     def _begin(
         self, inputs: Sequence[TableMeta], sequences: tuple[int, int], table_bytes: int = 0

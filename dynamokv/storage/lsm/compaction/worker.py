@@ -29,7 +29,6 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from dynamokv.storage.files import RealFiles
-from dynamokv.storage.lsm.compaction.block_jobs import Indexes
 from dynamokv.storage.lsm.compaction.channel import (
     Garbage,
     encode_outcome,
@@ -56,14 +55,13 @@ def main(arguments: Sequence[str]) -> NoReturn:
     channel = socket.socket(fileno=0)
     files = RealFiles()
     tasks: queue.SimpleQueue[CompactionTask] = queue.SimpleQueue()
-    indexes: Indexes = {}
     try:
         send_message(channel, greeting())
         threading.Thread(target=_listen, args=(channel, parent, tasks), daemon=True).start()
         while True:
             task = tasks.get()
             throttle = Throttle(task.bytes_per_second, clock=time.monotonic, pause=_pause)
-            outcome = run(task, files, directory, random_salt, throttle, indexes)
+            outcome = run(task, files, directory, random_salt, throttle)
             send_message(channel, encode_outcome(outcome))
             del task, outcome  # they may hold megabytes of a stream
             gc.collect(0)

@@ -26,9 +26,10 @@ from dynamokv.ports import FileSystem, Row
 from dynamokv.storage.lsm.compaction.jobs import Format
 from dynamokv.storage.lsm.framing import FileKind, encode_header, salt_seed
 from dynamokv.storage.lsm.options import Compression
-from dynamokv.storage.lsm.sstable import bloom_filter
+from dynamokv.storage.lsm.sstable import bloom_filter, parts
 from dynamokv.storage.lsm.sstable.block import ROW_BYTES, encode_block
 from dynamokv.storage.lsm.sstable.format import (
+    PIECE_BYTES,
     Footer,
     Index,
     PieceKind,
@@ -37,6 +38,7 @@ from dynamokv.storage.lsm.sstable.format import (
     encode_index,
     encode_piece,
     encode_properties,
+    with_parts,
 )
 from dynamokv.storage.lsm.tree import TableMeta
 
@@ -145,16 +147,7 @@ class TableBuilder:
             bloom_bits=self._format.bloom_bits,
             inputs=self._inputs,
         )
-        index = encode_index(Index(self._last_keys, [*self._offsets, self._offset]))
-        index_offset = self._append_piece(PieceKind.INDEX, index, self._format.compression)
-        # The bits of a Bloom filter are nearly random, so they do not compress.
-        filter_offset = self._append_piece(
-            PieceKind.FILTER, bloom_filter.encode(self._filter()), Compression.NONE
-        )
-        properties_offset = self._append_piece(
-            PieceKind.PROPERTIES, encode_properties(properties), Compression.NONE
-        )
-        footer = Footer(index_offset, filter_offset, properties_offset, self._salt)
+        footer = self._append_metadata(encode_properties(properties))
         self._append(encode_footer(footer, self._offset))
         self._write()
         self._file.sync()
@@ -226,6 +219,21 @@ class TableBuilder:
         self._offsets.append(offset := self._append_piece(PieceKind.BLOCK, raw, compression))
         self._uncompressed = self._uncompressed + 1 if self._offset - offset > len(raw) else 0
         self._cut = self._ends[end - 1]
+
+    def _append_metadata(self, properties: bytes) -> Footer:
+        """Append index, filter and properties, and return where they are."""
+        compression = self._format.compression
+        index = Index(self._last_keys, [*self._offsets, self._offset])
+        whole, filter = encode_index(index), bloom_filter.encode(self._filter())
+        index_offset = self._append_piece(PieceKind.INDEX, whole, compression)
+        # The bits of a Bloom filter are nearly random, so they do not compress.
+        filter_offset = self._append_piece(PieceKind.FILTER, filter, Compression.NONE)
+        if max(len(whole), len(filter)) > parts.WHOLE_BYTES_MAX:
+            offset = self._offset + PIECE_BYTES + len(with_parts(properties, b""))
+            encoded = parts.encode_parts(self._seed, offset, index, filter, compression)
+            properties = with_parts(properties, encoded)
+        properties_offset = self._append_piece(PieceKind.PROPERTIES, properties, Compression.NONE)
+        return Footer(index_offset, filter_offset, properties_offset, self._salt)
 
     def _filter(self) -> array[int]:
         hashes = bloom_filter.decode(b"".join(self._hashes))

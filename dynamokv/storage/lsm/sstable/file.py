@@ -7,8 +7,11 @@ through unchanged.
 
 from __future__ import annotations
 
+import errno
+import os
 from array import array
 from bisect import bisect_right
+from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -17,6 +20,7 @@ from dynamokv.errors import CorruptionError
 from dynamokv.limits import KiB
 from dynamokv.ports import FileSystem, ReadFile
 from dynamokv.storage.lsm.faults import UNREADABLE
+from dynamokv.storage.lsm.file_names import DAMAGED, TEMPORARY
 from dynamokv.storage.lsm.framing import (
     HEADER_BYTES,
     SALT_BYTES,
@@ -25,9 +29,12 @@ from dynamokv.storage.lsm.framing import (
     decode_header,
     salt_seed,
 )
+from dynamokv.storage.lsm.open_files import OpenFiles
 from dynamokv.storage.lsm.sstable import bloom_filter
 from dynamokv.storage.lsm.sstable.format import (
     FOOTER_BYTES,
+    PEEK_BYTES,
+    PIECE_BYTES,
     Footer,
     Index,
     PieceKind,
@@ -36,6 +43,7 @@ from dynamokv.storage.lsm.sstable.format import (
     decode_index,
     decode_piece,
     decode_properties,
+    payload_bytes,
 )
 from dynamokv.storage.lsm.tree import Range, TableMeta
 
@@ -69,46 +77,59 @@ class TableDamaged(CorruptionError):
 
 
 class TableFile:
-    """The file of one open SSTable.
+    """The file of one SSTable. If ``files`` is a table cache, it has a descriptor only while that
+    has room.
 
     Attributes:
         keys: range from the first key to just behind the last one.
         fault: what is wrong with header, footer or length. If set, only ``read_piece`` is usable.
         salt: salt from the header, or from the footer if the header is damaged.
+        filter_bytes: size of the Bloom filter.
 
     Raises:
         CorruptionError: the file is of a newer version.
         TableDamaged: the file is missing or cannot be opened.
     """
 
-    def __init__(self, files: FileSystem, path: Path, meta: TableMeta) -> None:
+    def __init__(self, files: FileSystem | OpenFiles, path: Path, meta: TableMeta) -> None:
+        self._files = files if isinstance(files, OpenFiles) else OpenFiles(files, 1)
+        self._cached = self._files.cached
+        self._path = path
+        self._is_closed = self._was_open = False
         self.name = path.name
         self.number = meta.number
         self.last_key = meta.last_key
         self.keys: Range = (meta.first_key, meta.last_key + b"\0")
         self.fault: str | None = None
-        self._file = self._open(files, path)
-        self._read_at = self._file.read_at
         try:
-            self.size_bytes = self._file.size()
+            self.size_bytes = self._open().size()
+            self._was_open = True
             self._read_ends(meta.size_bytes)
         except BaseException:
-            self._file.close()
+            self.close()
             raise
         self._seed = salt_seed(self.salt)
+        self.filter_bytes = self._footer.properties - self._footer.filter - PIECE_BYTES
 
     def close(self) -> None:
-        """Close the file."""
-        self._file.close()
+        """Close the file. No thread may be reading it."""
+        was_closed, self._is_closed = self._is_closed, True
+        if not was_closed and (file := self._files.forget(self.number)) is not None:
+            file.close()
+
+    def __del__(self) -> None:
+        if not self._is_closed:
+            self._files.forget(self.number)
 
     def damaged(self, reason: str, keys: Range | None = None) -> TableDamaged:
         """Create the error for damage to these keys; by default, to all keys of the table."""
         return TableDamaged(self.number, self.name, keys or self.keys, reason)
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
-        """Up to ``size_bytes`` bytes; fewer at the end of the file."""
+        """Up to ``size_bytes`` bytes; fewer at the end of the file. Every read ends here."""
+        file = self._cached.get(self.number) or self._open()
         try:
-            return self._read_at(offset, size_bytes)
+            return file.read_at(offset, size_bytes)
         except OSError as error:
             if error.errno not in UNREADABLE:
                 raise
@@ -124,19 +145,10 @@ class TableFile:
 
     def read_block(self, index: Index, block: int) -> bytes:
         """A block, decompressed."""
-        offset, end = index.offsets[block], index.offsets[block + 1]
         try:
-            # ``read_piece`` inlined: every read that misses the cache waits for this.
-            data = self._read_at(offset, end - offset)
-            return decode_piece(data, self._seed, offset, _BLOCK)
-        except OSError as error:
-            if error.errno not in UNREADABLE:
-                raise
-            reason = f"the disk cannot read the SSTable: {error.strerror}"
-            raise self.damaged(reason, self.block_keys(index, block)) from error
-        except CorruptionError as error:
-            reason = f"block at {offset}: {error}"
-            raise self.damaged(reason, self.block_keys(index, block)) from error
+            return self.read_piece(index.offsets[block], index.offsets[block + 1], PieceKind.BLOCK)
+        except TableDamaged as error:
+            raise self.damaged(error.reason, self.block_keys(index, block)) from error
 
     def read_blocks(self, index: Index, first: int, stop: int) -> list[bytes]:
         """The block ``first``, and some of those that follow it before ``stop``, by one read.
@@ -148,42 +160,49 @@ class TableFile:
         start, blocks, room = offsets[0], list[bytes](), READ_BYTES
         offsets = offsets[: bisect_right(offsets, start + READ_BYTES)]
         if len(offsets) > 2:
-            try:
-                data = self._read_at(start, offsets[-1] - start)
+            with suppress(CorruptionError):
+                data = self.read_at(start, offsets[-1] - start)
                 for offset, end in pairwise(offsets):
                     piece = data[offset - start : end - start]
                     blocks.append(block := decode_piece(piece, self._seed, offset, _BLOCK))
                     if (room := room - len(block)) <= 0:
                         break
-            except OSError as error:
-                if error.errno not in UNREADABLE:
-                    raise
-            except CorruptionError:
-                pass
         return blocks or [self.read_block(index, first)]
 
     def block_keys(self, index: Index, block: int) -> Range:
         """The range of keys that a block can hold."""
-        start = index.last_keys[block - 1] + b"\0" if block else self.keys[0]
+        before = index.last_keys[block - 1] if block else index.before
+        start = self.keys[0] if before is None else before + b"\0"
         return start, index.last_keys[block] + b"\0"
 
     def read_index(self) -> Index:
         """The index. Also checks that its blocks fill the file from the header on, without gaps."""
-        footer = self._sound_footer()
+        footer = self.footer()
         payload = self.read_piece(footer.index, footer.filter, PieceKind.INDEX)
         try:
             index = decode_index(payload)
             if index.offsets[0] != HEADER_BYTES or index.offsets[-1] != footer.index:
                 raise CorruptionError("the SSTable's index does not match its data blocks")
-            if index.last_keys[-1] != self.last_key:
-                raise CorruptionError("the SSTable's index belongs to another SSTable")
         except CorruptionError as error:
             raise self.damaged(str(error)) from error
+        self.check_last_key(index)
         return index
+
+    def check_last_key(self, index: Index) -> None:
+        """Raise ``TableDamaged`` unless an index ends with the key that the manifest names."""
+        if index.last_keys[-1] != self.last_key:
+            raise self.damaged("the SSTable's index belongs to another SSTable")
+
+    def peek_index_bytes(self) -> int:
+        """The size of the encoded index, without reading it. Damage makes it wrong."""
+        try:
+            return payload_bytes(self.read_at(self.footer().index, PEEK_BYTES))
+        except TableDamaged:
+            return 0  # the first read of the index reports it
 
     def read_filter(self) -> array[int]:
         """The words of the Bloom filter."""
-        footer = self._sound_footer()
+        footer = self.footer()
         payload = self.read_piece(footer.filter, footer.properties, PieceKind.FILTER)
         try:
             return bloom_filter.decode(payload)
@@ -192,7 +211,7 @@ class TableFile:
 
     def read_properties(self) -> Properties:
         """The properties that the table holds about itself."""
-        start = self._sound_footer().properties
+        start = self.footer().properties
         end = self.size_bytes - FOOTER_BYTES
         payload = self.read_piece(start, end, PieceKind.PROPERTIES)
         try:
@@ -200,15 +219,28 @@ class TableFile:
         except CorruptionError as error:
             raise self.damaged(str(error)) from error
 
-    def _open(self, files: FileSystem, path: Path) -> ReadFile:
-        try:
-            return files.open_read(path)
-        except FileNotFoundError as error:
-            raise self.damaged("the file is missing") from error
-        except OSError as error:
-            if error.errno not in UNREADABLE:
-                raise
-            raise self.damaged(f"the disk cannot open the SSTable: {error.strerror}") from error
+    def footer(self) -> Footer:
+        """The footer. Raises ``TableDamaged`` if the file has a ``fault``."""
+        if self.fault:
+            raise self.damaged(self.fault)
+        return self._footer
+
+    def _open(self) -> ReadFile:
+        if self._is_closed:
+            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+        # A table that has left the store under a reader is held open, or has another name. That may
+        # happen between two of these attempts.
+        for suffix in ("", TEMPORARY, DAMAGED) if self._was_open else ("",):
+            path = self._path.with_name(self.name + suffix) if suffix else self._path
+            try:
+                return self._files.held.get(self.number) or self._files.open(self.number, path)
+            except FileNotFoundError:
+                continue
+            except OSError as error:
+                if error.errno not in UNREADABLE:
+                    raise
+                raise self.damaged(f"the disk cannot open the SSTable: {error.strerror}") from error
+        raise self.damaged("the file is missing")
 
     def _read_ends(self, size_bytes: int) -> None:
         """Read header and footer. Both hold the salt, and either is enough."""
@@ -235,8 +267,3 @@ class TableFile:
             return decode_header(data, FileKind.TABLE)
         except CorruptionError as error:
             raise CorruptionError(f"{self.name}: {error}") from error
-
-    def _sound_footer(self) -> Footer:
-        if self.fault:
-            raise self.damaged(self.fault)
-        return self._footer

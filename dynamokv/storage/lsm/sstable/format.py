@@ -19,17 +19,18 @@ context must not be shared between threads, and takes 20 us to create, so each t
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import accumulate, pairwise
-from struct import Struct
+from struct import Struct, unpack_from
 from struct import error as StructError
 from threading import local
 from typing import Any, Final
 
 import cbor2
 from xxhash import xxh3_64_intdigest
-from zstandard import ZstdCompressor, ZstdDecompressor, ZstdError
+from zstandard import ZstdCompressor, ZstdDecompressor, ZstdError, frame_content_size
 
 from dynamokv.errors import CorruptionError
 from dynamokv.storage.lsm.framing import SALT_BYTES, salt_seed
@@ -99,11 +100,19 @@ _CHECKSUM = Struct(">Q")
 _COVERED = Struct(">IBB")
 _FOOTER = Struct(f">QQQ{SALT_BYTES}s")
 _U32 = Struct(">I")
+_two_offsets = Struct(">QQ").unpack_from
+_two_key_offsets = Struct(">II").unpack_from
 
 _CHECKSUM_BYTES: Final = _CHECKSUM.size
 
 PIECE_BYTES: Final = _HEAD.size
 """Size of a piece besides its payload."""
+
+PEEK_BYTES: Final = PIECE_BYTES + 18
+"""The start of a piece, with the longest header of a zstd frame."""
+
+INDEX_ENTRY_BYTES: Final = 12
+"""Size of an index entry besides its key."""
 
 FOOTER_BYTES: Final = _FOOTER.size + _CHECKSUM.size
 
@@ -115,6 +124,10 @@ class PieceKind(IntEnum):
     INDEX = 2
     FILTER = 3
     PROPERTIES = 4
+    INDEX_PART = 5
+    TOP_INDEX = 6
+    PAGE_CHECKSUMS = 7
+    LAYOUT = 8
 
 
 def encode_piece(
@@ -149,14 +162,30 @@ def piece_bytes(head: bytes) -> int:
     return PIECE_BYTES + int(length)
 
 
+def payload_bytes(head: bytes) -> int:
+    """The size of a payload before compression, from the first ``PEEK_BYTES`` bytes of its piece.
+    Not verified; 0 if they make no sense."""
+    with suppress(StructError, ZstdError):
+        _, length, _, codec = _HEAD.unpack_from(head)
+        return max(frame_content_size(head[PIECE_BYTES:]), 0) if codec == _ZSTD else int(length)
+    return 0
+
+
 @dataclass(frozen=True, slots=True)
 class Index:
-    """The sparse index: offset and last key of each block."""
+    """The sparse index, or a slice of it: offset and last key of each block."""
 
     last_keys: list[bytes]
     """The last key of each block."""
     offsets: Sequence[int]
     """The start of each block, and the end of the last one."""
+    before: bytes | None = None
+    """The last key of the block before these, if there is one."""
+
+    @property
+    def encoded_bytes(self) -> int:
+        """The size of the encoded entries."""
+        return INDEX_ENTRY_BYTES * len(self.last_keys) + sum(map(len, self.last_keys))
 
 
 def encode_index(index: Index) -> bytes:
@@ -192,6 +221,41 @@ def decode_index(payload: bytes) -> Index:
     return index
 
 
+def index_count(payload: bytes) -> int:
+    """The number of entries of an encoded index."""
+    return int(_U32.unpack_from(payload)[0])
+
+
+def search_index(payload: bytes, key: bytes) -> tuple[int, int, int]:
+    """Position, start and end of the first entry of an encoded index whose key is not below
+    ``key``; of the last entry if there is none."""
+    (count,) = _U32.unpack_from(payload)
+    key_offsets = 12 + 8 * count
+    low, high = 0, count - 1
+    while low < high:
+        middle = (low + high) >> 1
+        start, end = _two_key_offsets(payload, key_offsets + 4 * middle)
+        if payload[start:end] < key:
+            low = middle + 1
+        else:
+            high = middle
+    start, end = _two_offsets(payload, 4 + 8 * low)
+    return low, start, end
+
+
+def index_slice(payload: bytes, first: int, count: int, before: bytes | None = None) -> Index:
+    """Decode up to ``count`` entries of an index, from position ``first`` on. ``before``: the key
+    that precedes the whole payload."""
+    total = index_count(payload)
+    count = min(count, total - first)
+    key_offsets = 12 + 8 * total + 4 * first
+    if first:
+        before = payload[slice(*_two_key_offsets(payload, key_offsets - 4))]
+    bounds = unpack_from(f">{count + 1}I", payload, key_offsets)
+    keys = [payload[start:end] for start, end in pairwise(bounds)]
+    return Index(keys, unpack_from(f">{count + 1}Q", payload, 4 + 8 * first), before)
+
+
 @dataclass(frozen=True, slots=True)
 class Properties:
     """What a table stores about itself: enough to use it after the manifest has lost it."""
@@ -217,6 +281,14 @@ def encode_properties(properties: Properties) -> bytes:
     """Encode as a CBOR map with names as keys, so that later versions can add fields."""
     fields: dict[str, Any] = {name: getattr(properties, name) for name in _PROPERTIES}
     return cbor2.dumps(fields | {"inputs": list(properties.inputs)})
+
+
+def with_parts(properties: bytes, parts: bytes) -> bytes:
+    """Add ``parts`` to encoded properties, as their last entry. Its length always has four bytes,
+    so that its offset is known before its content."""
+    # The first byte of a small CBOR map counts its entries; 0x5a begins a byte string.
+    entry = cbor2.dumps("parts") + b"\x5a" + _U32.pack(len(parts)) + parts
+    return bytes([properties[0] + 1]) + properties[1:] + entry
 
 
 def decode_properties(payload: bytes) -> Properties:

@@ -5,15 +5,19 @@ Invariants:
 - Damage raises an error. It never results in a wrong value, or in ``MISSING``, which would make an
   older value appear. Only a damaged Bloom filter is rebuilt, because the blocks hold the same keys.
 - Keys in ``meta.dropped`` are not in the table, whatever the file holds.
-- Any thread may read at any time, without a lock. Index and filter are loaded by ``warm`` or on
-  first use. If two threads load them at once, both results are valid.
+- Any thread may read at any time, without a lock. If two threads load the same piece at once, both
+  results are valid.
+
+Index and filter are each either pinned or read in parts (``parts``). A pinned one is loaded whole,
+by ``warm`` or on first use, and stays in memory.
 """
 
 from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
 from itertools import accumulate
 from operator import itemgetter
 from pathlib import Path
@@ -21,11 +25,14 @@ from sys import getsizeof
 from typing import Final
 
 from dynamokv.ports import FileSystem, Row
-from dynamokv.storage.lsm.cache import BlockCache, block_id
+from dynamokv.storage.lsm.cache import BlockCache, Cache, block_id
+from dynamokv.storage.lsm.framing import HEADER_BYTES
+from dynamokv.storage.lsm.open_files import OpenFiles
 from dynamokv.storage.lsm.sstable import bloom_filter
 from dynamokv.storage.lsm.sstable.block import MISSING, Found, decode_block, decode_blocks, find
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
-from dynamokv.storage.lsm.sstable.format import Index
+from dynamokv.storage.lsm.sstable.format import INDEX_ENTRY_BYTES, Index, PieceKind
+from dynamokv.storage.lsm.sstable.parts import TableParts
 from dynamokv.storage.lsm.sstable.salvage import salvage
 from dynamokv.storage.lsm.sstable.verify import BadPiece, verify
 from dynamokv.storage.lsm.tree import LostRange, Range, TableMeta
@@ -33,13 +40,21 @@ from dynamokv.storage.lsm.tree import LostRange, Range, TableMeta
 __all__ = ["MISSING", "BadPiece", "Found", "Table", "TableDamaged"]
 
 FEW_BLOCKS: Final = 256
-"""A table of this size remembers the first keys of the blocks that scans have read. The index has
-only last keys, so a short scan would read a block of every table, mostly in vain."""
+"""A pinned index of this size also keeps the first keys of the blocks that scans have read. With
+only last keys, a short scan would read a block of every table, mostly in vain."""
 
 REBUILT_BITS: Final = 12
 """Bits per key of a rebuilt Bloom filter. It is kept in memory only, so it need not equal the
 damaged one."""
 
+DECODED_ENTRY_BYTES: Final = 69
+"""What an index entry takes more when it is decoded: two objects, and the pointers to them."""
+
+FEW_SAMPLES: Final = 4
+"""Results of ``key_at`` that a table remembers if its index is not pinned."""
+
+_BLOCK: Final = PieceKind.BLOCK
+_NO_CACHE: Final[BlockCache] = Cache(0)
 _key_of = itemgetter(0)
 
 
@@ -47,11 +62,13 @@ class Table:
     """One open SSTable.
 
     Attributes:
-        meta: the table's entry in the manifest. If its dropped ranges change, ``TableStore`` opens
-            the table again.
-        words: words of the Bloom filter, once loaded. ``View.find`` checks them itself, which saves
-            most calls of ``get``.
-        memory_bytes: memory of index and filter, once loaded.
+        meta: the table's entry in the manifest.
+        file: its file, which all results of ``with_meta`` share.
+        parts: reads what is not pinned.
+        words: words of a pinned Bloom filter, once loaded. ``View.find`` checks them itself, which
+            saves most calls of ``get``.
+        index_bytes: about the memory that the index takes if it is pinned.
+        memory_bytes: memory of what is pinned and loaded.
         filter_negatives: look-ups that the filter answered with "absent".
         filter_passes: look-ups that the filter let through.
         filter_false: false positives among these.
@@ -68,27 +85,33 @@ class Table:
 
     __slots__ = (
         "_blocks",
-        "_file",
         "_first_keys",
+        "_id",
         "_index",
         "_keys_at",
         "_masks",
+        "_pins_filter",
+        "_pins_index",
+        "file",
         "filter_false",
         "filter_negatives",
         "filter_passes",
         "filter_rebuilt",
+        "index_bytes",
         "memory_bytes",
         "meta",
+        "parts",
         "words",
     )
 
     def __init__(
         self,
-        files: FileSystem,
+        files: FileSystem | OpenFiles,
         path: Path,
         meta: TableMeta,
         *,
         blocks: BlockCache | None = None,
+        parts: BlockCache = _NO_CACHE,
         damaged_ok: bool = False,
     ) -> None:
         self.meta = meta
@@ -97,16 +120,39 @@ class Table:
         self.filter_passes = 0
         self.filter_false = 0
         self.filter_rebuilt = False
-        self._blocks = blocks
+        self._blocks = _NO_CACHE if blocks is None else blocks
         self._keys_at: dict[float, Row] = {}
         self._first_keys: dict[int, bytes] = {}
         self._index: Index | None = None
         self.words: array[int] | None = None
         self._masks = bloom_filter.masks()
-        self._file = TableFile(files, path, meta)
-        if self._file.fault and not damaged_ok:
-            self._file.close()
-            raise self._file.damaged(self._file.fault)
+        self.file = TableFile(files, path, meta)
+        if self.file.fault and not damaged_ok:
+            self.file.close()
+            raise self.file.damaged(self.file.fault)
+        self.parts = TableParts(self.file, parts)
+        self._id = block_id(meta.number, 0)
+        self._pins_index = self._pins_filter = True
+        encoded_bytes = self.file.peek_index_bytes()
+        entry_bytes = INDEX_ENTRY_BYTES + min(len(meta.first_key), len(meta.last_key))
+        entries = min(encoded_bytes // entry_bytes, meta.rows)
+        self.index_bytes = encoded_bytes + DECODED_ENTRY_BYTES * entries
+
+    def with_meta(self, meta: TableMeta) -> Table:
+        """The same table with other dropped ranges. Readers of this one keep the earlier ranges."""
+        table = copy(self)
+        table.meta = meta
+        return table
+
+    def pin(self, *, index: bool, filter: bool) -> None:
+        """Choose what stays in memory, and release the rest. At first, both do."""
+        self._pins_index, self._pins_filter = index, filter
+        if self._index and not index:
+            self._index, self._first_keys, self._keys_at = None, {}, {}
+            self._count_memory()
+        if self.words and not filter:
+            self.words = None
+            self._count_memory()
 
     @property
     def filter_checks(self) -> int:
@@ -119,48 +165,62 @@ class Table:
         meta = self.meta
         if key < meta.first_key or key > meta.last_key:
             return MISSING
-        words = self.words or self._read_filter()
-        if words[hash % len(words)] & self._masks[hash >> bloom_filter.MASK_SHIFT]:
+        words = self.words or self._pinned_filter()
+        word = words[hash % len(words)] if words else self.parts.filter_word(hash)
+        if word & self._masks[hash >> bloom_filter.MASK_SHIFT]:
             self.filter_negatives += 1
             return MISSING
         self.filter_passes += 1
         if meta.dropped and _is_dropped(key, meta.dropped):
             return MISSING
-        index = self._index or self._read_index()
-        found = find(self._block(index, bisect_left(index.last_keys, key)), key, hash & 0xFF)
+        if index := self._index or self._pinned_index():
+            at = bisect_left(index.last_keys, key)
+            offset, end = index.offsets[at : at + 2]
+        else:
+            offset, end = self.parts.locate(key)
+        block = self._blocks.get(self._id | offset)
+        if block is None:
+            try:
+                block = self.file.read_piece(offset, end, _BLOCK)
+            except TableDamaged as error:
+                raise self.file.damaged(error.reason, self.block_keys(key)) from error
+            self._blocks.offer(self._id | offset, block)
+        found = find(block, key, hash & 0xFF)
         if found is MISSING:
             self.filter_false += 1
         return found
 
-    def warm(self, earlier: Table | None = None) -> None:
-        """Load index and filter, so that the first reader need not wait for them. Those of an
-        ``earlier`` opening of the same file are used again."""
-        if earlier is not None:
-            self._index, self.words = earlier._index, earlier.words
-            self.memory_bytes, self.filter_rebuilt = earlier.memory_bytes, earlier.filter_rebuilt
+    def warm(self) -> None:
+        """Load what is pinned, so that the first reader need not wait for it."""
         if self.words is None:
-            self._read_filter()
+            self._pinned_filter()
 
     def rows(self, start: bytes, end: bytes | None) -> Iterator[list[Row]]:
         """Rows with start <= key < end, with deletion markers, in non-empty lists of a few blocks.
         ``end=None`` reads to the last key."""
-        index = self._index or self._read_index()
+        for index in self._slices(start):
+            yield from self._rows_of(index, start, end)
+            if end is not None and index.last_keys[-1] >= end:
+                return
+
+    def _rows_of(self, index: Index, start: bytes, end: bytes | None) -> Iterator[list[Row]]:
+        first_keys = self._first_keys if index is self._index else {}
         dropped = self.meta.dropped
         last_keys = index.last_keys
         block, stop = bisect_left(last_keys, start), len(last_keys)
         if end is not None:
             stop = min(stop, bisect_left(last_keys, end) + 1)
         while block < stop:
-            low, high = self._file.block_keys(index, block)
-            if end is not None and self._first_keys.get(block, low) >= end:
+            low, high = self.file.block_keys(index, block)
+            if end is not None and first_keys.get(block, low) >= end:
                 return
             if dropped and any(a <= low and high <= b for a, b in dropped):
                 block += 1
                 continue
-            blocks = self._file.read_blocks(index, block, stop)
+            blocks = self.file.read_blocks(index, block, stop)
             rows = decode_blocks(blocks)
             if len(last_keys) <= FEW_BLOCKS:
-                self._first_keys[block] = rows[0][0]
+                first_keys[block] = rows[0][0]
             block += len(blocks)
             high = last_keys[block - 1] + b"\0"
             if low < start:
@@ -172,22 +232,22 @@ class Table:
             if rows:
                 yield rows
 
-    def index(self, known: Index | None) -> Index:
-        """The index. ``known``: that of an earlier opening of the same file, to be used again."""
-        self._index = index = self._index or known or self._read_index()
-        return index
+    def block_keys(self, key: bytes) -> Range:
+        """The key range of the block for a key, which must not lie behind the table's last one."""
+        index = next(iter(self._slices(key)))
+        return self.file.block_keys(index, bisect_left(index.last_keys, key))
 
     def last_keys(self) -> Sequence[bytes]:
         """The last key of each block."""
-        return (self._index or self._read_index()).last_keys
+        return [key for index in self._slices(b"") for key in index.last_keys]
 
     def row_at(self, share: float) -> Row:
         """The row that lies this far into the table's bytes, from 0 to 1. It may be dropped."""
-        index = self._index or self._read_index()
+        at = HEADER_BYTES + share * (self.file.footer().index - HEADER_BYTES)
+        index = self._index or self._pinned_index() or self.parts.slice_at(at)
         offsets = index.offsets
-        at = offsets[0] + share * (offsets[-1] - offsets[0])
         block = bisect_right(offsets, at, 1, len(offsets) - 1) - 1
-        rows = decode_block(self._file.read_block(index, block))
+        rows = decode_block(self.file.read_block(index, block))
         ends = list(accumulate(len(key) + len(value or b"") for key, value in rows))
         within = (at - offsets[block]) / (offsets[block + 1] - offsets[block])
         return rows[bisect_right(ends, within * ends[-1], 0, len(rows) - 1)]
@@ -196,18 +256,20 @@ class Table:
         """``row_at`` with an empty value. It is remembered, so ask for few different shares."""
         if (row := self._keys_at.get(share)) is None:
             key, value = self.row_at(share)
-            row = self._keys_at[share] = key, value and b""
+            row = key, value and b""
+            if self._pins_index or len(self._keys_at) < FEW_SAMPLES:
+                self._keys_at[share] = row
         return row
 
     def verify(self) -> list[BadPiece]:
         """Check every byte, and the consistency of all pieces. Empty if the table is valid."""
-        return verify(self._file, self.meta)
+        return verify(self.file, self.meta)
 
     def salvage_rows(self) -> Iterator[list[Row] | LostRange]:
         """Rows of all valid blocks, and key ranges of the damaged ones, in key order. Dropped rows
         are left out."""
         dropped = self.meta.dropped
-        for found in salvage(self._file):
+        for found in salvage(self.file):
             if isinstance(found, LostRange):
                 yield found
             elif rows := [row for row in found if not _is_dropped(row[0], dropped)]:
@@ -216,32 +278,30 @@ class Table:
     def close(self) -> None:
         """Close the file. No reader may use the table any more. Releasing the last reference has
         the same effect. A second call does nothing."""
-        self._file.close()
+        self.file.close()
 
-    def _block(self, index: Index, number: int) -> bytes:
-        blocks = self._blocks
-        if blocks is None:
-            return self._file.read_block(index, number)
-        id = block_id(self.meta.number, number)
-        block = blocks.get(id)
-        if block is None:
-            block = self._file.read_block(index, number)
-            blocks.offer(id, block)
-        return block
+    def _slices(self, start: bytes) -> Iterable[Index]:
+        index = self._index or self._pinned_index()
+        return (index,) if index else self.parts.slices(start)
 
-    def _read_index(self) -> Index:
-        self._index = index = self._file.read_index()
+    def _pinned_index(self) -> Index | None:
+        if not self._pins_index:
+            return None
+        self._index = index = self.file.read_index()
         self._count_memory()
         return index
 
-    def _read_filter(self) -> array[int]:
-        # The index proves that this is the file that the manifest lists, so it is loaded first.
-        index = self._index or self._read_index()
+    def _pinned_filter(self) -> array[int] | None:
+        if not self._pins_filter:
+            return None
+        # The index proves that this is the file that the manifest lists, so it is read first.
+        if not (self._index or self._pinned_index()):
+            self.parts.check()
         try:
-            words = self._file.read_filter()
+            words = self.file.read_filter()
         except TableDamaged:
             self.filter_rebuilt = True
-            words = self._rebuild_filter(index)
+            words = self._rebuild_filter(self._index or self.file.read_index())
         self.words = words
         self._count_memory()
         return words
@@ -250,7 +310,7 @@ class Table:
         hashes: list[int] = []
         try:
             for block in range(len(index.last_keys)):
-                rows = decode_block(self._file.read_block(index, block))
+                rows = decode_block(self.file.read_block(index, block))
                 hashes += map(bloom_filter.key_hash, map(_key_of, rows))
         except TableDamaged:
             # The keys of that block are unknown, so the filter must not exclude any key.
@@ -258,12 +318,11 @@ class Table:
         return bloom_filter.build(hashes, len(hashes), REBUILT_BITS)
 
     def _count_memory(self) -> None:
-        size = getsizeof(self.words) if self.words is not None else 0
-        if self._index is not None:
-            size += getsizeof(self._index.last_keys) + getsizeof(self._index.offsets)
-            size += sum(map(getsizeof, self._index.last_keys))
-            # Each offset is an integer object of 32 bytes.
-            size += 32 * len(self._index.offsets)
+        words, index = self.words, self._index
+        size = getsizeof(words) if words else 0
+        if index:
+            self.index_bytes = index.encoded_bytes + DECODED_ENTRY_BYTES * len(index.last_keys)
+            size += self.index_bytes
         self.memory_bytes = size
 
 

@@ -12,10 +12,12 @@ from xxhash import xxh3_128
 
 from dynamokv.errors import CorruptionError
 from dynamokv.limits import MiB
+from dynamokv.storage.lsm.cache import Cache
 from dynamokv.storage.lsm.sstable import bloom_filter
 from dynamokv.storage.lsm.sstable.block import check_block
 from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
 from dynamokv.storage.lsm.sstable.format import Index, Properties
+from dynamokv.storage.lsm.sstable.parts import TableParts
 from dynamokv.storage.lsm.tree import Range, TableMeta
 
 READ_BYTES: Final = 1 * MiB
@@ -55,6 +57,8 @@ def _findings(file: TableFile, meta: TableMeta) -> Iterator[tuple[Range, str]]:
     except TableDamaged as damage:
         yield file.keys, damage.reason
         return
+    if not _parts_agree(file, index):
+        yield file.keys, "the parts of the SSTable's index do not match the whole index"
     words: Sequence[int] = bloom_filter.OPEN
     try:
         words = file.read_filter()
@@ -87,6 +91,17 @@ def _digest(file: TableFile) -> bytes:
     for offset in range(0, file.size_bytes, READ_BYTES):
         digest.update(file.read_at(offset, READ_BYTES))
     return digest.digest()
+
+
+def _parts_agree(file: TableFile, index: Index) -> bool:
+    """Compare the two copies of the index. The checksum of the properties covers the parts."""
+    at = 0
+    for part in TableParts(file, Cache(0)).slices(b""):
+        end = at + len(part.last_keys)
+        if part.last_keys != index.last_keys[at:end] or part.offsets != index.offsets[at : end + 1]:
+            return False
+        at = end
+    return True
 
 
 def _check_block(

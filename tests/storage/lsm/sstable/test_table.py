@@ -12,6 +12,7 @@ import pytest
 from dynamokv.ports import Row
 from dynamokv.storage.lsm.cache import BlockCache, Cache, block_id
 from dynamokv.storage.lsm.compaction.jobs import Format
+from dynamokv.storage.lsm.framing import HEADER_BYTES
 from dynamokv.storage.lsm.options import Compression
 from dynamokv.storage.lsm.sstable import file
 from dynamokv.storage.lsm.sstable.block import MISSING
@@ -152,16 +153,16 @@ def test_index_and_filter_are_read_when_they_are_needed(tmp_path: Path) -> None:
 
     meta = build(tmp_path / "table", ROWS)
     table = open_table(tmp_path / "table", meta, files=ReadChanges(change))
-    assert len(read) == 2, "header and footer"
+    assert len(read) == 3, "header, footer, the size of the index"
     assert table.memory_bytes == 0
     table.last_keys()
     index_bytes = table.memory_bytes
     assert index_bytes > 0
     get(table, b"apple")
     assert table.memory_bytes > index_bytes
-    assert len(read) == 5, "index, filter, one block"
+    assert len(read) == 6, "index, filter, one block"
     get(table, b"apple")
-    assert len(read) == 6, "no cache: the block"
+    assert len(read) == 7, "no cache: the block"
 
 
 def test_blocks_are_kept_by_get_and_not_by_rows(tmp_path: Path) -> None:
@@ -171,7 +172,7 @@ def test_blocks_are_kept_by_get_and_not_by_rows(tmp_path: Path) -> None:
     assert all_rows(table) == ROWS
     assert len(cache) == 0
     assert get(table, b"") == b"an empty key"
-    assert cache.get(block_id(4, 0)) is not None
+    assert cache.get(block_id(4, HEADER_BYTES)) is not None
     hits = cache.hits
     assert get(table, b"apple") == b"red"
     assert cache.hits == hits + 1

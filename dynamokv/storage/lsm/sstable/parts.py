@@ -1,0 +1,226 @@
+"""Partitioned index and filter: a look-up reads a few KiB of each, through a bounded cache.
+
+After RocksDB's two-level index. A large table holds its index a second time, cut into parts, with a
+top-level index of these parts. It also holds a checksum for each page of its Bloom filter. All of
+this is the value of one property, which earlier releases ignore (``docs/formats/table.md``).
+
+Rules:
+
+- The cache holds encoded parts, and a look-up searches their bytes. Decoding a part would take
+  longer than reading it, and three times the memory.
+- A table without parts is read the same way: its whole index is one part, its filter one page.
+- Parts repeat what the whole index says. If one is damaged, the table is read without parts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterator
+from struct import Struct
+from typing import Final
+
+from xxhash import xxh3_64_digest
+
+from dynamokv.limits import KiB
+from dynamokv.storage.lsm.cache import BlockCache, block_id
+from dynamokv.storage.lsm.options import Compression
+from dynamokv.storage.lsm.sstable.file import TableDamaged, TableFile
+from dynamokv.storage.lsm.sstable.format import (
+    FOOTER_BYTES,
+    PIECE_BYTES,
+    Index,
+    PieceKind,
+    encode_index,
+    encode_piece,
+    index_count,
+    index_slice,
+    search_index,
+)
+
+WHOLE_BYTES_MAX: Final = 16 * KiB
+"""A table gets parts if its index or its filter is larger than this."""
+
+PART_BYTES: Final = 2 * KiB
+PART_BLOCKS_MIN: Final = 16
+"""The size of an index part. With long keys it is larger, so that the top level stays small."""
+
+PAGE_BYTES: Final = 4 * KiB
+"""The size of a filter page. Part of the format."""
+
+SLICE_BLOCKS: Final = 64
+"""Index entries that a scan decodes at once."""
+
+READ_AHEAD_BYTES: Final = 256 * KiB
+"""The first look-up in a table reads this much of its parts at once. That brings them into the
+kernel's page cache, for the price of a few of the hundred random reads that it saves."""
+
+_LAYOUT: Final = Struct(">QQ")
+_LAYOUT_BYTES: Final = PIECE_BYTES + _LAYOUT.size
+_CHECKSUM_BYTES: Final = 8
+_WORD_BYTES: Final = 8
+_ENDS_WITH_LAST_KEY: Final = (PieceKind.INDEX, PieceKind.TOP_INDEX)
+_word_at = Struct(">Q").unpack_from
+
+
+def encode_parts(
+    seed: int, offset: int, index: Index, filter: bytes, compression: Compression
+) -> bytes:
+    """The parts of this index and filter, for this offset of the file with this seed."""
+    pieces: list[bytes] = []
+    offsets = [offset]
+
+    def append(kind: PieceKind, payload: bytes, how: Compression = Compression.NONE) -> None:
+        pieces.append(encode_piece(seed, offsets[-1], kind, payload, how))
+        offsets.append(offsets[-1] + len(pieces[-1]))
+
+    keys, top_keys = index.last_keys, []
+    step = max(PART_BYTES * len(keys) // index.encoded_bytes, PART_BLOCKS_MIN)
+    for at in range(0, len(keys), step):
+        part = Index(keys[at : at + step], index.offsets[at : at + step + 1])
+        append(PieceKind.INDEX_PART, encode_index(part), compression)
+        top_keys.append(part.last_keys[-1])
+    append(PieceKind.TOP_INDEX, encode_index(Index(top_keys, offsets)))
+    append(PieceKind.PAGE_CHECKSUMS, _page_checksums(filter))
+    append(PieceKind.LAYOUT, _LAYOUT.pack(*offsets[-3:-1]))
+    return b"".join(pieces)
+
+
+def _page_checksums(filter: bytes) -> bytes:
+    starts = range(0, len(filter), PAGE_BYTES)
+    return b"".join(xxh3_64_digest(filter[at : at + PAGE_BYTES]) for at in starts)
+
+
+def _slice_at(offset: float, count: int, read: Callable[[int], Index]) -> Index:
+    """Binary search among ``count`` slices of an index, for the one that covers an offset."""
+    return read(bisect_right(range(count - 1), offset, key=lambda at: read(at).offsets[-1]))
+
+
+class TableParts:
+    """Reads the index and the filter of one table in parts. Any thread may call, without a lock.
+    The methods raise as those of a ``Table`` do.
+
+    Attributes:
+        is_slow: a large index or filter had to be read whole, because the table has no parts.
+    """
+
+    __slots__ = ("_cache", "_file", "_id", "_is_checked", "_layout", "is_slow")
+
+    def __init__(self, file: TableFile, cache: BlockCache) -> None:
+        self._file = file
+        self._cache = cache
+        self._id = block_id(file.number, 0)
+        self._is_checked = self.is_slow = False
+        # Offsets of top-level index, page checksums and layout. Empty: no parts; ``None``: unknown.
+        self._layout: tuple[int, ...] | None = None
+
+    def layout(self) -> tuple[int, ...]:
+        """Where the parts are; empty if the table has none."""
+        if self._layout is None:
+            self._layout = self._read_layout()
+        return self._layout
+
+    def check(self) -> None:
+        """Prove that this is the file that the manifest lists, before its filter is believed."""
+        if not self._is_checked:
+            self.locate(self._file.last_key)
+            self._is_checked = True
+
+    def locate(self, key: bytes) -> tuple[int, int]:
+        """Start and end of the block for a key, which must not lie behind the table's last one."""
+        if layout := self._layout or self.layout():
+            try:
+                top = self._piece(layout[0], layout[1], PieceKind.TOP_INDEX)
+                _, offset, end = search_index(top, key)
+                return search_index(self._piece(offset, end, PieceKind.INDEX_PART), key)[1:]
+            except TableDamaged:
+                self._layout = ()
+        return search_index(self._whole_index(), key)[1:]
+
+    def slices(self, start: bytes) -> Iterator[Index]:
+        """The index in consecutive slices, of which the first has the block for ``start``."""
+        if start > self._file.last_key:
+            return
+        if layout := self.layout():
+            try:
+                top = self._piece(layout[0], layout[1], PieceKind.TOP_INDEX)
+                for at in range(search_index(top, start)[0], index_count(top)):
+                    yield (index := self._part(top, at))
+                    start = index.last_keys[-1] + b"\0"
+            except TableDamaged:
+                self._layout = ()
+            else:
+                return
+        whole = self._whole_index()
+        for at in range(search_index(whole, start)[0], index_count(whole), SLICE_BLOCKS):
+            yield index_slice(whole, at, SLICE_BLOCKS)
+
+    def slice_at(self, offset: float) -> Index:
+        """A slice of the index with the block that lies at this offset of the file."""
+        if layout := self.layout():
+            try:
+                top = self._piece(layout[0], layout[1], PieceKind.TOP_INDEX)
+                return _slice_at(offset, index_count(top), lambda at: self._part(top, at))
+            except TableDamaged:
+                self._layout = ()
+        whole = self._whole_index()
+        return _slice_at(offset, index_count(whole), lambda at: index_slice(whole, at, 1))
+
+    def filter_word(self, hash: int) -> int:
+        """The word of the Bloom filter for a hash. If it is damaged: 0, which excludes no key."""
+        self.check()
+        file, layout = self._file, self._layout
+        footer = file.footer()
+        at = hash % (file.filter_bytes // _WORD_BYTES) * _WORD_BYTES
+        try:
+            if layout:
+                number, at = divmod(at, PAGE_BYTES)
+                offset = footer.filter + PIECE_BYTES + number * PAGE_BYTES
+                page = self._cache.get(self._id | offset) or self._read_page(layout, number, offset)
+            else:
+                page = self._piece(footer.filter, footer.properties, PieceKind.FILTER)
+        except TableDamaged:
+            return 0
+        word: int = _word_at(page, at)[0]
+        return word
+
+    def _part(self, top: bytes, at: int) -> Index:
+        entry = index_slice(top, at, 1)
+        part = self._piece(entry.offsets[0], entry.offsets[1], PieceKind.INDEX_PART)
+        return index_slice(part, 0, index_count(part), entry.before)
+
+    def _whole_index(self) -> bytes:
+        footer = self._file.footer()
+        return self._piece(footer.index, footer.filter, PieceKind.INDEX)
+
+    def _piece(self, offset: int, end: int, kind: PieceKind) -> bytes:
+        payload = self._cache.get(self._id | offset)
+        if payload is None:
+            payload = self._file.read_piece(offset, end, kind)
+            if kind in _ENDS_WITH_LAST_KEY:
+                self._file.check_last_key(index_slice(payload, index_count(payload) - 1, 1))
+            if len(payload) > WHOLE_BYTES_MAX and not self._layout:
+                self.is_slow = True
+            self._cache.offer(self._id | offset, payload)
+        return payload
+
+    def _read_page(self, layout: tuple[int, ...], number: int, offset: int) -> bytes:
+        file = self._file
+        checksums = self._piece(layout[1], layout[2], PieceKind.PAGE_CHECKSUMS)
+        page = file.read_at(offset, min(PAGE_BYTES, file.filter_bytes - number * PAGE_BYTES))
+        if not checksums.startswith(xxh3_64_digest(page), number * _CHECKSUM_BYTES):
+            raise file.damaged(f"checksum mismatch in the filter page at {offset}")
+        self._cache.offer(self._id | offset, page)
+        return page
+
+    def _read_layout(self) -> tuple[int, ...]:
+        file = self._file
+        end = file.size_bytes - FOOTER_BYTES
+        start = max(file.footer().properties, end - READ_AHEAD_BYTES)
+        try:
+            if self._cache.budget_bytes:
+                file.read_at(start, end - start)
+            payload = file.read_piece(end - _LAYOUT_BYTES, end, PieceKind.LAYOUT)
+        except TableDamaged:
+            # Without parts, these bytes are other properties, and fail the checksum.
+            return ()
+        return (*_LAYOUT.unpack(payload), end - _LAYOUT_BYTES)
