@@ -21,10 +21,12 @@ import errno
 import os
 import sys
 from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
 from dynamokv.errors import DataDirLocked, DiskFull, StorageError
+from dynamokv.storage.page_cache import PageCache
 from dynamokv.util import forks
 from dynamokv.util.libc import write_through
 from dynamokv.util.resources import NO_DESCRIPTOR
@@ -70,6 +72,11 @@ class RealFiles:
     def __init__(self) -> None:
         self._last_synced: _Directory | None = None
 
+    @cached_property
+    def page_cache(self) -> PageCache:
+        """Finds out which reads of these files would wait for the disk."""
+        return PageCache()
+
     def make_dir(self, path: Path) -> None:
         """Create a private directory and its parents, each synced into its own parent."""
         path = path.absolute()
@@ -102,7 +109,8 @@ class RealFiles:
 
     def open_read(self, path: Path) -> RealReadFile:
         """Open for reading at any offset."""
-        return RealReadFile(path)
+        self.page_cache.check_assumption()
+        return RealReadFile(path, self.page_cache)
 
     def open_append(self, path: Path) -> RealAppendFile:
         """Open for appending at the end, created when absent."""
@@ -165,11 +173,14 @@ class RealReadFile:
 
     _descriptor = -1
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, page_cache: PageCache) -> None:
+        self._page_cache = page_cache
         self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """Up to ``size_bytes`` bytes; fewer at the end of the file."""
+        if self._page_cache.on_loop():
+            return self._page_cache.read(self._descriptor, offset, size_bytes)
         return os.pread(self._descriptor, size_bytes, offset)
 
     def size(self) -> int:

@@ -238,7 +238,7 @@ class ProcessSession(BlockingAccess):
         if runtime is None or self._origin.is_parent:
             runtime = self.running()
         began = monotonic()
-        if (record := runtime.state.read_here(name)) is not None:
+        if (record := runtime.replica.read_here(name)) is not None:
             runtime.latencies.reads.add(monotonic() - began)
         return record
 

@@ -89,6 +89,8 @@ class Batcher:
 
     Attributes:
         kind_of: by ticket, the kind of each unanswered request that was sent from here.
+        is_cold: if set, whether a name has to be read from this member's disk. Such calls have
+            batches of their own, so that they keep no others waiting.
     """
 
     def __init__(
@@ -102,6 +104,7 @@ class Batcher:
         self._begin = begin
         self._answer = answer
         self._flush_within = flush_within
+        self.is_cold: Callable[[bytes], bool] | None = None
         self._open: dict[Any, _Batch] = {}
         # Keys written in this round, or by puts that wait.
         self._written: set[bytes] = set()
@@ -142,6 +145,8 @@ class Batcher:
         batch_key = options
         if not self._state.ring.owns_all:
             batch_key = common_owners(self._state, name, writes=writes), options
+        if self.is_cold and self.is_cold(name):
+            batch_key = batch_key, "cold"
         batch = self._open.get(batch_key)
         if batch is not None and batch.bytes + size > BYTES_MAX:
             self._send(batch)

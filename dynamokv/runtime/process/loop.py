@@ -32,6 +32,7 @@ from dynamokv.wire.messages import JoinReason
 
 if TYPE_CHECKING:
     from dynamokv.protocol.node import MemberNode
+    from dynamokv.runtime.cold_reads.fetcher import RowFetcher
     from dynamokv.runtime.commits.committer import Committer
     from dynamokv.runtime.read_table.files import MemberCopyTable
 
@@ -50,6 +51,13 @@ class BeforeClose(Protocol):
 
     async def run(self) -> None:
         """Hand over if the application ends."""
+
+
+class OwnReplica(Protocol):
+    """Answers reads at ``ONE`` on the caller's thread."""
+
+    def read_here(self, name: bytes) -> bytes | None:
+        """The record, ``b""`` for none; ``None`` if the caller has to make a request."""
 
 
 class Runtime:
@@ -81,6 +89,8 @@ class Runtime:
         self.core = core
         self.state: ProcessState = core.state
         self.committer = committer
+        self.replica: OwnReplica = core.state
+        self.fetcher: RowFetcher | None = None
         self.background = Background(loop)
         self.closed = False
         self.table: CopyReader | None = None
@@ -235,6 +245,8 @@ class Runtime:
             self.member_table.close()
 
     def _end(self) -> None:
+        if self.fetcher is not None:
+            self.fetcher.close()
         self.transport.end()
         if self.committer is not None:
             self.committer.close()

@@ -1,0 +1,109 @@
+"""Non-blocking file reads: finds out whether a read would wait for the disk.
+
+On Linux, a read with ``RWF_NOWAIT`` fails unless its bytes are in the page cache, and the kernel
+begins to fetch them. Other systems, and many file systems, lack that flag or ignore it. So reads
+are also timed. Once several have been slow, every read is assumed to wait.
+
+Only the reads of event loops are examined. Any other thread delays nobody but itself.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable
+from time import perf_counter
+from typing import Final
+
+SLOW_SECONDS: Final = 0.0005
+"""A quicker read costs an event loop little more than to pass it to a thread."""
+
+BYTES_PER_SECOND: Final = 500e6
+"""The page cache is at least this fast, so a large read is not slow because of its size."""
+
+SLOW_READS: Final = 3
+"""The score at which the disk counts as slow. A single slow read may have been preempted."""
+
+QUICK_READ: Final = 1 / 32
+BUSY_PROCESS: Final = 4
+"""What is taken off the score for a quick read, and for one that other threads have delayed."""
+
+ASSUMED_READS: Final = 8192
+"""Reads that are assumed to wait, before an event loop tries one again."""
+
+
+class WouldBlock(Exception):
+    """A read would wait for the disk. It is no ``OSError``, because nothing has failed."""
+
+
+class _ReadingThread(threading.local):
+    may_wait = True
+
+
+class PageCache:
+    """What one store knows of the page cache. Races between threads only shift an estimate.
+
+    Attributes:
+        thread: while a thread clears its ``may_wait``, its cold reads raise ``WouldBlock``.
+        on_loop: returns something true on the thread of an event loop.
+        on_wait: called on that thread, if it has to wait for the disk.
+        assumed_cold: how many more reads are assumed to wait, without asking the kernel.
+    """
+
+    def __init__(self) -> None:
+        self.thread = _ReadingThread()
+        self.on_loop: Callable[[], object] = bool
+        self.on_wait: Callable[[], object] = bool
+        self.assumed_cold = 0
+        self._no_wait: int = getattr(os, "RWF_NOWAIT", 0)
+        self._score = 0.0
+
+    def check_assumption(self) -> None:
+        """Raise ``WouldBlock`` if all file access is assumed to wait, and this thread may not."""
+        if self.assumed_cold > 0 and not self.thread.may_wait:
+            self.assumed_cold -= 1
+            raise WouldBlock
+
+    def read(self, descriptor: int, offset: int, size_bytes: int) -> bytes:
+        """``os.pread`` for an event loop. Raises ``WouldBlock`` or ``OSError``."""
+        if self.assumed_cold:
+            self.check_assumption()
+        began = perf_counter()
+        data = self._read_cached(descriptor, offset, size_bytes)
+        if data is None:
+            if not self.thread.may_wait:
+                raise WouldBlock
+            self.on_wait()
+            return os.pread(descriptor, size_bytes, offset)
+        if (seconds := perf_counter() - began) > SLOW_SECONDS + size_bytes / BYTES_PER_SECOND:
+            self._on_slow_read(descriptor, seconds)
+        elif self._score > 0:
+            self._score -= QUICK_READ
+        return data
+
+    def _read_cached(self, descriptor: int, offset: int, size_bytes: int) -> bytes | None:
+        """The bytes, or ``None`` if the kernel says that some are not in the page cache."""
+        if self._no_wait:
+            buffer = bytearray(size_bytes)
+            try:
+                count = os.preadv(descriptor, (buffer,), offset, self._no_wait)
+            except BlockingIOError:
+                return None
+            except (OSError, NotImplementedError):
+                # If a plain read succeeds, the flag was the cause, and not the disk.
+                data, self._no_wait = os.pread(descriptor, size_bytes, offset), 0
+                return data
+            return bytes(buffer) if count == size_bytes else None
+        return os.pread(descriptor, size_bytes, offset)
+
+    def _on_slow_read(self, descriptor: int, seconds: float) -> None:
+        # The time may have gone into waiting for the GIL. Then a call without I/O is slow too.
+        began = perf_counter()
+        os.lseek(descriptor, 0, os.SEEK_CUR)
+        if perf_counter() - began > seconds / 4:
+            self._score = max(self._score - BUSY_PROCESS, -BUSY_PROCESS)
+            return
+        self._score = min(self._score + 1, SLOW_READS)
+        if self._score == SLOW_READS:
+            self.assumed_cold = ASSUMED_READS
+            self.on_wait()
