@@ -51,7 +51,8 @@ def main(given: Sequence[str]) -> int:
     notes = [f"skipped: {reason}" for reason in skipped.values()]
     for workload in workloads:
         counts = _counts(workload, options)
-        if options.revision and hasattr(counts, "revision"):  # It gives both their turns itself.
+        compares = getattr(counts, "compares_revisions", hasattr(counts, "revision"))
+        if options.revision and compares:  # It gives both their turns itself.
             notes.append(f"the other revision is {options.revision}")
         elif options.against:
             ratios, remarks = (
@@ -122,6 +123,8 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
             if type(value) in (int, float):
                 default = f"default: {value:,}"
                 counts.add_argument(option, type=type(value), metavar="N", help=default)
+            elif name == "folder":
+                counts.add_argument(option, type=Path, metavar="PATH")
             elif value is False:
                 counts.add_argument(option, action="store_true", default=None)
             elif isinstance(value, tuple) and {type(item) for item in value} == {str}:

@@ -3,6 +3,10 @@
 There is no member and no network. Each engine runs in its own process, with the same rows, memory
 and durability, and the two take turns. Each round starts with empty stores. A step lasts until the
 engine's background work is done, so that this work does not disturb the next measurement.
+
+With --large, a whole member is measured instead, with --rows rows of 1 KB and with ten times as
+many: its memory, its restart after a kill, the repair of one key, and gets that miss the page
+cache. That needs Linux, and 12 GB of disk for each of lsm, rocksdb and --against REVISION.
 """
 
 from __future__ import annotations
@@ -19,6 +23,7 @@ from benchmarks.harness.child import Processes
 from benchmarks.harness.figures import PERCENTILES, Figure, Results, Rows, Target, progress, rounds
 from benchmarks.harness.machine import HAS_PROC, resident_bytes, with_peak_memory
 from benchmarks.harness.report import shown
+from benchmarks.workloads.storage import large
 from benchmarks.workloads.storage.engines import ENGINES, Budget
 from benchmarks.workloads.storage.steps import Steps, key_of
 from dynamokv.limits import KiB, MiB
@@ -78,7 +83,7 @@ def _figures() -> dict[str, Figure]:
     return figures
 
 
-FIGURES: Final = _figures()
+FIGURES: Final = _figures() | large.FIGURES
 TARGETS: Final = {
     f"storage.{size}.{name}": target
     for size in SIZES
@@ -96,7 +101,10 @@ TARGETS: Final = {
         ),
         "overwritten.lsm.open": Target("opening reads no table", at_most=2000.0),
     }.items()
-} | {"storage.memory.lsm.over_bound": Target("the memory settings are a promise", at_most=1.2)}
+} | {
+    "storage.memory.lsm.over_bound": Target("the memory settings are a promise", at_most=1.2),
+    **large.TARGETS,
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +114,10 @@ class Counts:
     scans: partitions that are scanned, of 512.
     groups: synced puts of 64 rows.
     steady: puts at a steady rate, before all rows are overwritten `overwrites` times.
+    large: measure a large member. The remaining options are for that.
+    folder: keeps the stores for the next run. By default they are temporary.
+    repeats: kills and repairs. Each store has three times as many turns of cold gets.
+    turn: the seconds of a turn.
     """
 
     rounds: int = 1
@@ -115,14 +127,28 @@ class Counts:
     groups: int = 500
     steady: int = 400_000
     overwrites: int = 5
+    large: bool = False
+    folder: Path | None = None
+    repeats: int = 3
+    turn: float = 0.5
+    revision: str = ""
+
+    @property
+    def compares_revisions(self) -> bool:
+        return self.large
 
 
 FULL: Final = Counts()
-QUICK: Final = Counts(rows=1000, calls=200, scans=10, groups=4, steady=200, overwrites=2)
+QUICK: Final = Counts(
+    rows=1000, calls=200, scans=10, groups=4, steady=200, overwrites=2, repeats=1, turn=0.02
+)
 
 
 async def measure(counts: Counts, results: Results) -> None:
     results.details["stores"] = {"rocksdict": metadata.version("rocksdict")}
+    if counts.large:
+        await large.measure(counts, results)
+        return
     for number in rounds(counts.rounds):
         for size in SIZES:
             progress(f"values of {size}")
@@ -193,6 +219,8 @@ async def _memory(engine: str, rows: int, results: Results) -> None:
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
+    if rows.keys() <= large.FIGURES.keys():
+        return {}
     labels = {
         "put": "put, rows/s",
         "synced": "put of 64 rows, synced, rows/s",
