@@ -46,6 +46,7 @@ class Noted:
         self.is_changing = reader.is_changing
         self.quarantined = reader.quarantined
         self.at_rest = reader.at_rest
+        self.disk_waits, self.backlog_bytes = reader.disk_waits, reader.backlog_bytes
         self.can_stream, self.last_key = reader.can_stream, reader.last_key
 
     @property
