@@ -186,7 +186,7 @@ class Process:
         if reply is not None:
             self.executor.listener.on_reply(self._tickets, reply)
         elif self.direct is None or not self.direct.call(self._tickets, message):
-            self.feed(e.Request(self._tickets, message))
+            self.do(partial(self._ask_core, self._tickets, message))
         return self._tickets
 
     def read_table(self, request: Message) -> Message | None:
@@ -287,6 +287,12 @@ class Process:
         self._arrive(action, self.do)
 
     # --- inside -----------------------------------------------------------------------------------
+
+    def _ask_core(self, ticket: int, message: Message) -> None:
+        if self.executor.gated:  # it may have to wait for a cold read
+            self.executor.request(ticket, message)
+        else:
+            self.executor.step(e.Request(ticket, message))
 
     def _inspect(self, asked: e.Observe) -> None:
         topics = stored.topics(cast("MemberNode", self.core))
