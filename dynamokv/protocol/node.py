@@ -166,7 +166,7 @@ class MemberNode:
         calls = self.scans, self.feeds, self.retransmission, self.read_leases
         caches = self.eviction, self.clearing
         to_leader = self.life.changes.hint_reports, self.ring_level
-        return *ring, *repair, *moves, *recovery, *calls, *caches, *to_leader
+        return *ring, *repair, *moves, *recovery, *calls, *caches, *to_leader, self.state.read_budget
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
         state, parts = self.state, self.mechanisms

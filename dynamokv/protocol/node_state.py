@@ -96,6 +96,7 @@ class NodeState(ProcessState):
             reader,
             clock,
             self.counters,
+            self.read_budget,
             target_bytes=settings.hint_bytes_per_target,
             all_bytes=settings.hint_bytes,
             owns=lambda partition: self.node_id in self.ring.replicas(partition),

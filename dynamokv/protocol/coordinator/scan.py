@@ -43,7 +43,7 @@ from dynamokv.protocol.coordinator.retries import next_attempt, with_advice
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.admission import Refusal
 from dynamokv.protocol.replica import eligibility
-from dynamokv.protocol.replica.requests import SKIPPED_PER_ROW, read_rows, serve_scan
+from dynamokv.protocol.replica.requests import LISTINGS, SKIPPED_PER_ROW, read_rows, serve_scan
 from dynamokv.types import Consistency, NodeId
 from dynamokv.wire.messages import FailedCode, Message, Page, ReadPage, Scan, Scanned, scan_of
 from dynamokv.wire.messages.pages import UNKNOWN, Content
@@ -211,6 +211,8 @@ class Scans(Mechanism):
             # still return them from a copy that some process has cached under a read lease.
             return False
         rate = self._state.load.background_rate
+        if rate.is_resting(now, LISTINGS):
+            return False
         # Pages with values queue for the rate, and pages of keys have a share beside them.
         # Otherwise an application's listing would time out behind the large pages of a backup.
         if page.content != Content.RECORDS:

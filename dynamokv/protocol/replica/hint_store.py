@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from struct import Struct
@@ -30,6 +30,7 @@ from struct import Struct
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Clock, Reader, Row
+from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.types import Actor, NodeId
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.stored import keys as row_keys
@@ -105,6 +106,9 @@ STRAY_ITEMS = 8
 _DIGEST_BYTES = 8
 _END = row_keys.END_OF_HINTS
 
+HINT_READS = "hints"
+"""The name of counts and deliveries in the read budget."""
+
 
 class HintPage(NamedTuple):
     """Hints to deliver to one target in one message.
@@ -159,6 +163,7 @@ class HintStore:
         reader: Reader,
         clock: Clock,
         counters: Counter[str],
+        budget: ReadBudget,
         *,
         target_bytes: int,
         all_bytes: int,
@@ -171,7 +176,7 @@ class HintStore:
         self.missed_ms: dict[NodeId, int] = {}
         self.arriving_until = -math.inf
         self.actors: dict[int, Actor] = {}
-        self._reader = reader
+        self._reader, self._budget = reader, budget
         self._clock = clock
         self._counters = counters
         self._target_bytes = target_bytes
@@ -389,19 +394,21 @@ class HintStore:
         return page._replace(next=max(seen) + b"\x00") if seen else page
 
     def _fill(self, page: HintPage, found: Iterable[tuple[bytes, bytes]], items: int) -> None:
-        size = 0
-        for hint_key, value in found:
-            hint = StoredHint.read(hint_key, value)
-            record = self.record_of(hint)
-            if record is None:
-                page.gone.append((hint_key, value))
-                continue
+        """Add hints to a page, one by one, so that it keeps those before an unreadable row."""
+        added = (self._add_to(page, *row) for row in found)
+        self._budget.page(HINT_READS, added, items, limits.HINT_PAGE_BYTES)
+
+    def _add_to(self, page: HintPage, hint_key: bytes, value: bytes) -> tuple[bytes, bytes]:
+        """Add a hint to a page. Returns the row that was read for it."""
+        hint = StoredHint.read(hint_key, value)
+        record = self.record_of(hint)
+        if record is None:
+            page.gone.append((hint_key, value))
+        else:
             page.rows.append((hint_key, value))
             page.keys.append(hint.key)
             page.records.append(record)
-            size += len(record)
-            if len(page.rows) == items or size >= limits.HINT_PAGE_BYTES:
-                break
+        return hint.key, record or b""
 
     def record_of(self, hint: StoredHint) -> bytes | None:
         """The record that a hint stands for: its content, or the current one in the local store."""
@@ -463,21 +470,25 @@ class HintStore:
         found: Iterable[tuple[bytes, bytes]],
         owners: Sequence[Sequence[NodeId]],
         strays: list[tuple[bytes, bytes]],
-        items: float = math.inf,
+        items: int = limits.HINT_COUNT_ITEMS,
     ) -> bool:
-        """Add these hints to the totals. Returns whether the iterator was exhausted."""
-        for hint_key, value in found:
-            self._cursor = hint_key + b"\x00"
-            self._update_totals(hint_key, value, 1)
-            hint = StoredHint.read(hint_key, value)
-            has_moved = hint.kind is HintKind.REFERENCE and not self._owns(hint.partition)
-            if has_moved or hint.target not in owners[hint.partition]:
-                strays.append((hint_key, value))
-                items -= STRAY_ITEMS
-            items -= 1
-            if items <= 0:
-                return False
-        return True
+        """Add a page of these hints to the totals. Returns whether it was the last."""
+
+        def counted() -> Iterator[tuple[bytes, bytes]]:
+            for hint_key, value in found:
+                self._cursor = hint_key + b"\x00"
+                self._update_totals(hint_key, value, 1)
+                hint = StoredHint.read(hint_key, value)
+                has_moved = hint.kind is HintKind.REFERENCE and not self._owns(hint.partition)
+                if has_moved or hint.target not in owners[hint.partition]:
+                    strays.append((hint_key, value))
+                    # Reassigning it may copy its record, and costs as much as several rows.
+                    yield hint_key, self.record_of(hint) or b""
+                    yield from [(hint_key, b"")] * STRAY_ITEMS
+                else:
+                    yield hint_key, value
+
+        return self._budget.page(HINT_READS, counted(), items).is_last
 
     def _skip_unreadable(
         self, owners: Sequence[Sequence[NodeId]], strays: list[tuple[bytes, bytes]]
@@ -492,8 +503,9 @@ class HintStore:
             partitions = list(range(len(owners)))
             begins = {row_keys.HINTS + owner + bytes(2) for row in owners for owner in row}
             end = min((begin for begin in begins if begin > self._cursor), default=_END)
+        is_done = True
         try:
-            self._count(self._reader.scan(self._cursor, end), owners, strays)
+            is_done = self._count(self._reader.scan(self._cursor, end), owners, strays)
         except StorageError:
             self._counters["damaged_reads"] += 1
             # These count as having hints, until a later count can read every row.
@@ -501,8 +513,8 @@ class HintStore:
             self._unreadable_targets.add(row_keys.split_hint_row(self._cursor)[0])
             self.unhinted.update(partitions)
             with suppress(StorageError):
-                self._count(self._reader.scan_readable(self._cursor, end), owners, strays)
-        self._cursor = end
+                is_done = self._count(self._reader.scan_readable(self._cursor, end), owners, strays)
+        self._cursor = end if is_done else self._cursor
 
     def _update_totals(self, hint_key: bytes, value: bytes, sign: int) -> None:
         hint = StoredHint.read(hint_key, value)

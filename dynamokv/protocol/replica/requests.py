@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from itertools import repeat
+from math import inf
 from operator import attrgetter
 from typing import Any, Final
 
@@ -27,6 +28,7 @@ from dynamokv.protocol.base.cleared import as_listed
 from dynamokv.protocol.base.effects import Effect, Send, Write, Written, refuse
 from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.base.read_budget import STEP_SECONDS
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.memory import any_grows, atomic_grows, put_grows
@@ -58,6 +60,9 @@ _new: Final = tuple.__new__  # makes a named tuple without the cost of calling i
 _STORAGE: Final = RefusedReason.STORAGE
 
 DISK_REFUSED = "the disk refused the write"
+
+LISTINGS: Final = "listings"
+"""The name, in the read budget, of the listings that this member coordinates."""
 
 SKIPPED_PER_ROW: Final = 4
 """To leave out this many dead rows of a listing takes about as long as to send one row."""
@@ -218,6 +223,8 @@ def _has_replaced(held: bytes, incoming: bytes) -> bool:
 def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     """Return the records, or ``DigestMatch`` if they match the coordinator's digests."""
     try:
+        if message.purpose is REPAIR and not message.digests:
+            return _fetch_page(state, peer, message)
         found = [*map(state.reader.visible, message.keys)]
     except StorageError as error:
         state.health.on_failed_read(map(partition_of, message.keys))
@@ -229,18 +236,26 @@ def serve_fetch(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
     return [Send(peer, Fetched(message.id, shown))]
 
 
+def _fetch_page(state: NodeState, peer: bytes, message: Fetch) -> list[Effect]:
+    """Answer anti-entropy with the records that one step reads. It asks again for the others."""
+    page = state.read_budget.look_up("fetches", state.reader.visible, message.keys)
+    shown = records.fitting([record for _, record in page.rows])
+    return state.read_budget.paced("fetches", [Send(peer, Fetched(message.id, shown))])
+
+
 def serve_scan(state: NodeState, peer: bytes, message: Scan) -> list[Effect]:
     """Answer with one page of a listing."""
     if state.ring.clears and state.leases.has_outdated_copies:
         text = "a holder of a read lease may still show keys that were cleared"
         return refuse(peer, message.id, RefusedReason.NOT_READY, text)
     try:
-        return [Send(peer, read_rows(state, message))]
+        page = read_rows(state, message, "listings of peers")
+        return state.read_budget.paced("listings of peers", [Send(peer, page)])
     except StorageError as error:
         return refuse(peer, message.id, RefusedReason.STORAGE, str(error))
 
 
-def read_rows(state: NodeState, message: Scan) -> Scanned:
+def read_rows(state: NodeState, message: Scan, task: str = LISTINGS) -> Scanned:
     """One page of the requested rows that this node has a copy of, without their values: as many as
     it reads in a millisecond or two.
 
@@ -248,7 +263,7 @@ def read_rows(state: NodeState, message: Scan) -> Scanned:
         StorageError: a partition cannot be read.
     """
     held = (it for it in message.partitions if state.node_id in state.ring.replicas(it))
-    return read_partitions(state, message, held, pages=1, shown=records.without_values)[0]
+    return read_partitions(state, message, held, 1, records.without_values, task=task)[0]
 
 
 def read_partitions(
@@ -259,6 +274,7 @@ def read_partitions(
     shown: Callable[[bytes], bytes],
     *,
     skips_deleted: bool = False,
+    task: str = LISTINGS,
 ) -> tuple[Scanned, int]:
     """Read rows of these partitions. Returns them, with the key at which the listing goes on, and
     the number of skipped rows.
@@ -267,21 +283,28 @@ def read_partitions(
         pages: how much to read, in pages of the usual size.
         shown: returns the part of a record that is sent.
         skips_deleted: leave out the rows that have no value, whatever the reader's clock says.
+        task: who is charged in the read budget.
     """
-    ring = state.ring
+    ring, monotonic = state.ring, state.clock.monotonic
     # The budgets of this answer: ``left`` in rows, and ``room`` in bytes.
     left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
     keys, found = list[bytes](), list[bytes]()
-    skipped = 0
+    # ``ReadBudget.page``, inlined: this loop sets the speed of listings and backups.
+    began, ends_at, all_rows, all_bytes = monotonic(), inf, left, room
+    skipped, following = 0, b""
     for partition in partitions:
-        if left <= 0 or room < 0:
-            return Scanned(message.id, partition_range(partition)[0], keys, found), skipped
+        if following or left <= 0 or room < 0 or monotonic() >= ends_at:
+            following = following or partition_range(partition)[0]
+            break
         left -= limits.TREE_BEGIN_ROWS  # the cost of beginning a scan, in rows
         first, end = prefix_range(partition, message.prefix)
         try:
             for key, record in state.reader.scan_visible(max(first, message.start), end):
-                if (left <= 0 or room < 0) and (keys or skipped):
-                    return Scanned(message.id, key, keys, found), skipped
+                if not (keys or skipped):
+                    ends_at = monotonic() + STEP_SECONDS
+                elif left <= 0 or room < 0 or monotonic() >= ends_at:
+                    following = key
+                    break
                 room -= len(record)
                 if is_passing(record):  # a tombstone, or values that expire
                     record = _with_tombstone(key, record)
@@ -296,7 +319,9 @@ def read_partitions(
         except StorageError:
             state.health.on_failed_read([partition])
             raise
-    return Scanned(message.id, partition_range(message.until)[0], keys, found), skipped
+        ends_at = min(ends_at, monotonic() + STEP_SECONDS)  # an empty partition is progress too
+    state.read_budget.charge(task, began, all_rows - left + skipped, all_bytes - room)
+    return Scanned(message.id, following or partition_range(message.until)[0], keys, found), skipped
 
 
 def _with_tombstone(key: bytes, record: bytes) -> bytes:

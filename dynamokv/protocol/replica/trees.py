@@ -21,7 +21,7 @@ tombstone collection, which compares the owners' copies while writes go on (the 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain
 from struct import Struct
 from typing import Final
 
@@ -435,20 +435,12 @@ class MerkleTrees:
         self._reader.at_rest(take)
         return build
 
-    def grow(self, build: TreeBuild, count: int) -> int:
-        """Add up to ``count`` rows of the snapshot. Returns how many; fewer at the end of the
-        partition.
-
-        Raises:
-            StorageError: the rows cannot be read.
-        """
-        assert build.rows is not None
-        take, taken = build.tree.take, 0
-        for key, record in islice(build.rows, count):
+    def grow(self, build: TreeBuild, rows: Iterable[tuple[bytes, bytes]]) -> None:
+        """Add rows that were read from the build's snapshot."""
+        take = build.tree.take
+        for key, record in rows:
             if is_data_row(key):
                 take(key, record)
-            taken += 1
-        return taken
 
     def finish(self) -> PartitionTree | None:
         """Replace the known tree with the one that was built. Returns the old one."""

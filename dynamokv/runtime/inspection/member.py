@@ -100,8 +100,9 @@ class MemberObserver(CallObserver):
     def _on_message(self, effect: Observe) -> None:
         origin, message = effect
         if type(message) is wire.Inspect:
-            reply = stored.reply_to(self._runtime.member.state, self._topics, origin.id, message)
-            self._runtime.executor.perform([answer(origin, reply)])
+            state = self._runtime.member.state
+            reply = answer(origin, stored.reply_to(state, self._topics, origin.id, message))
+            self._runtime.executor.perform(state.read_budget.paced(message.topic, [reply]))
         else:
             self.on_report(origin.peer, message, self._send, of_client=True)
 

@@ -134,15 +134,14 @@ def _sizes(state: NodeState, request: Inspect) -> dict[str, Any]:
         raise ValueError("does not own the partition any more")
     if unfit := state.health.why_not(eligibility.LIST, (partition,)):
         raise ValueError(unfit)
-    rows, room, now_ms = list[tuple[bytes, int, int]](), PAGE_BYTES, state.clock.wall_ms()
-    for key, record in state.reader.scan_visible(max(first, request.subject), end):
+    rows, now_ms = list[tuple[bytes, int, int]](), state.clock.wall_ms()
+    scan = state.reader.scan_visible(max(first, request.subject), end)
+    page = state.read_budget.page(InspectTopic.SIZES, scan, PAGE_ROWS, PAGE_BYTES)
+    for key, record in page.rows:
         kind, in_parts = _kind_of(state, key, record, now_ms)
         size = len(key) + len(record) + in_parts
         rows.append((key[row_keys.ROW_PREFIX_BYTES :], size, int(kind)))
-        room -= len(record)
-        if len(rows) == PAGE_ROWS or room <= 0:
-            return {"rows": rows, "following": key + b"\0"}
-    return {"rows": rows, "following": b""}
+    return {"rows": rows, "following": page.following}
 
 
 def _kind_of(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple[RowKind, int]:

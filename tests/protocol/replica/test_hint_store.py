@@ -11,6 +11,9 @@ from dynamokv import limits
 from dynamokv.errors import CorruptionError
 from dynamokv.limits import HINT_COUNT_ITEMS
 from dynamokv.ports import Range, Row
+from dynamokv.protocol.base.deadlines import Deadlines
+from dynamokv.protocol.base.read_budget import ReadBudget
+from dynamokv.protocol.overload.background_rate import BackgroundRate
 from dynamokv.protocol.replica.hint_store import (
     STRAY_ITEMS,
     WINDOW_PARTITIONS,
@@ -102,6 +105,7 @@ class Shelf:
             self.store,
             NodeClock(self.schedule),
             self.counters,
+            ReadBudget(NodeClock(self.schedule), BackgroundRate(None), Deadlines()),
             target_bytes=self.target_bytes,
             all_bytes=self.all_bytes,
         )

@@ -53,8 +53,7 @@ def built(store: Store, *, owned: range = OWNED) -> MerkleTrees:
 def build_all(trees: MerkleTrees) -> None:
     while trees.unknown:
         build = trees.begin(next(iter(trees.unknown)))
-        while trees.grow(build, 3) == 3:
-            pass
+        trees.grow(build, build.rows or ())
         trees.finish()
 
 
@@ -121,7 +120,9 @@ def test_a_tree_is_the_one_that_is_built_from_the_store(seed: int) -> None:
             case 4:
                 if trees.build is None:
                     trees.begin(random.choice(OWNED))
-                elif trees.build.rows is not None and trees.grow(trees.build, 2) < 2:
+                elif row := next(trees.build.rows or iter(()), None):
+                    trees.grow(trees.build, [row])
+                elif trees.build.rows is not None:
                     built_now = trees.build.tree
                     before = trees.finish()
                     assert before is None or before == built_now
@@ -166,7 +167,7 @@ def test_a_snapshot_waits_for_the_batch_under_way_and_is_taken_before_the_next()
     store.finish()
     assert build.rows is not None
     assert store._job is not None, "the next batch is on its way"
-    assert trees.grow(build, 10) == 1
+    trees.grow(build, build.rows)
     store.finish()
     trees.finish()
     assert trees.rows(0) == 2

@@ -147,15 +147,12 @@ class ClearSweep:
 
     def _read(self, start: bytes, end: bytes) -> list[bytes]:
         """The cleared ones among the first rows of a range. The rest of it is read next."""
-        keys, size_bytes = list[bytes](), 0
-        for count, (key, record) in enumerate(self._state.reader.scan_visible(start, end)):
-            if count == ROWS_AT_ONCE or size_bytes > limits.SCAN_PAGE_BYTES:
-                self._ranges.append((key, end))
-                break
-            size_bytes += len(record)
-            if has_cleared_value(self._state.ring.clears, key, record):
-                keys.append(key)
-        return keys
+        state = self._state
+        scan = state.reader.scan_visible(start, end)
+        page = state.read_budget.page("clearing", scan, ROWS_AT_ONCE, limits.SCAN_PAGE_BYTES)
+        if not page.is_last:
+            self._ranges.append((page.following, end))
+        return [key for key, row in page.rows if has_cleared_value(state.ring.clears, key, row)]
 
     def _victims(self, keys: list[bytes]) -> list[bytes]:
         """Those of these rows that this member has yet to delete."""

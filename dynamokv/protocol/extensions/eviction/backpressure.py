@@ -89,7 +89,7 @@ class WaitingWrites:
         self.writes: list[_Waiting] = []
         self.due = inf
         self._state, self._store, self._evictor, self._pending = state, store, evictor, pending
-        self._oversize = Oversize(state.ring, state.reader, state.clock, store)
+        self._oversize = Oversize(state.ring, state.reader, state.read_budget, state.clock, store)
         self._released: set[Origin] = set()
         self._share, self._admitted_bytes, self._counts_until = 0.0, 0, -inf
 

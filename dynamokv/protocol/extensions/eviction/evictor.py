@@ -84,7 +84,7 @@ class Evictor:
         self._state, self._store, self._uses = state, store, uses
         self._remover = remover
         self.start_share = self._draw_start()
-        self._scanner = RowScanner(state.ring, state.reader)
+        self._scanner = RowScanner(state.ring, state.reader, state.read_budget)
         self._sample: Sample | None = None
         self._question: _Question | None = None
         self._samples_in_vain = 0
@@ -125,6 +125,10 @@ class Evictor:
             self._samples_in_vain, self.has_hope = 0, True
         sample = self._sample
         if sample is not None and not sample.is_complete:
+            # A rest is for the sake of requests, so there is none while writes wait for room.
+            if not waiting_bytes and self._state.load.background_rate.is_resting(now, "sampling"):
+                self.due = now + POLL_SECONDS
+                return []
             return self._scan(sample, now)
         return self._next_round(now, waiting_bytes)
 

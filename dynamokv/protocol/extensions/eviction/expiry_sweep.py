@@ -25,7 +25,6 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.evictor import REST_SCANS
 from dynamokv.protocol.extensions.eviction.removal import VICTIMS_MAX, Remover
-from dynamokv.protocol.extensions.eviction.sampling import STEP_BYTES
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.keys import partition_of
@@ -92,15 +91,13 @@ class ExpirySweep:
 
     def _read(self, rows: Rows) -> None:
         """Find the values to free among the next rows."""
-        room = STEP_BYTES
-        for count, (key, record) in enumerate(rows, 1):
+        page = self._state.read_budget.page("freeing", rows, limits.COLLECT_STEP_ROWS)
+        for key, record in page.rows:
             it = candidate_of(key, record) if records.is_passing(record) else None
             if it is not None and it.has_expired(self._before_ms) and not it.is_small:
                 self._expired.append(it)
-            room -= len(record)
-            if count == limits.COLLECT_STEP_ROWS or room <= 0:
-                return
-        self._rows = None
+        if page.is_last:
+            self._rows = None
 
     def _dead_rows(self, horizon: int) -> Rows:
         """The rows that this member frees, as far as they may have died below this horizon."""

@@ -17,6 +17,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv.ports import Bounded, Clock, Reader
+from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.protocol.extensions.eviction.evictor import START, TARGET
@@ -40,6 +41,9 @@ SURVEY_BYTES: Final = 32 * PART_BYTES
 SURVEY_SECONDS: Final = 1.0
 """The most that one survey reads, and how long its result is used."""
 
+READ_SECONDS_MAX: Final = 0.1
+"""A write waits for the survey, which is therefore one step. On a slow disk it ends early."""
+
 PACKED_BYTES: Final = 65_536
 """This much of the data that stays is compressed, to learn how small a store may make it."""
 
@@ -47,7 +51,10 @@ PACKED_BYTES: Final = 65_536
 class Oversize:
     """Finds the entries that cannot fit into one member's store."""
 
-    def __init__(self, ring: RingMap, reader: Reader, clock: Clock, store: Bounded) -> None:
+    def __init__(
+        self, ring: RingMap, reader: Reader, budget: ReadBudget, clock: Clock, store: Bounded
+    ) -> None:
+        self._budget = budget
         self._ring, self._reader, self._clock, self._store = ring, reader, clock, store
         self._surveyed_at = -inf
         self._staying_bytes = self._removable_bytes = 0.0
@@ -79,10 +86,12 @@ class Oversize:
         return is_stored or not self._removable_bytes
 
     def _survey(self) -> None:
-        scanner, wall_ms = RowScanner(self._ring, self._reader), self._clock.wall_ms()
+        scanner, wall_ms = RowScanner(self._ring, self._reader, self._budget), self._clock.wall_ms()
         rows = read = staying = removable = 0
-        self._staying, sample = set(), bytearray()
+        self._staying, sample, is_late = set(), bytearray(), False
         while not scanner.turns and rows < SURVEY_ROWS and read < SURVEY_BYTES:
+            if is_late := self._clock.monotonic() > self._surveyed_at + READ_SECONDS_MAX:
+                break
             for key, record in scanner.page():
                 rows, read = rows + 1, read + len(key) + len(record)
                 it = candidate_of(key, record)
@@ -96,7 +105,8 @@ class Oversize:
         # ``used`` may count garbage, and compressed rows by less than their length.
         least = staying * len(zlib.compress(sample)) / max(1, len(sample))
         of_all = min(staying, max(least, used - (read - staying)))
-        self._staying_bytes = of_all if scanner.turns else used * staying / read
+        # A survey that has ended early is too small a sample, so only what it has seen counts.
+        self._staying_bytes = of_all if scanner.turns or is_late else used * staying / read
         self._removable_bytes = removable
 
 

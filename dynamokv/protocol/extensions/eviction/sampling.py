@@ -20,6 +20,7 @@ from dynamokv.errors import StorageError
 from dynamokv.limits import MiB
 from dynamokv.ports import Clock, Reader
 from dynamokv.protocol.base.cleared import has_cleared_value
+from dynamokv.protocol.base.read_budget import ReadBudget
 from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.extensions.eviction import policy
 from dynamokv.protocol.extensions.eviction.candidates import SMALL_BYTES, Candidate, candidate_of
@@ -31,7 +32,6 @@ from dynamokv.wire.stored.keys import partition_of, partition_range
 from dynamokv.wire.stored.part_names import parts_of
 
 STEP_ROWS: Final = 512
-STEP_BYTES: Final = 2 * MiB
 
 SAMPLE_CANDIDATES: Final = 4096
 SAMPLE_BYTES: Final = 64 * MiB
@@ -57,9 +57,9 @@ class RowScanner:
         turns: how often it has come to the end.
     """
 
-    def __init__(self, ring: RingMap, reader: Reader) -> None:
+    def __init__(self, ring: RingMap, reader: Reader, budget: ReadBudget) -> None:
         self.turns = 0
-        self._ring, self._reader = ring, reader
+        self._ring, self._reader, self._budget = ring, reader, budget
         self._cursor = partition_range(0)[0]
         # Partitions in one scan of the store. Each has a price, and some engines copy its range.
         self._span = 1
@@ -71,27 +71,23 @@ class RowScanner:
 
     def page(self) -> list[tuple[bytes, bytes]]:
         """The next rows. It may be empty."""
-        rows = list[tuple[bytes, bytes]]()
         first, count = partition_of(self._cursor), len(self._ring.owners) or 1
         last = min(first + self._span, count) - 1
-        room = STEP_BYTES
         try:
-            for key, record in self._reader.scan(self._cursor, partition_range(last)[1]):
-                if len(rows) == STEP_ROWS or room <= 0:
-                    self._cursor, self._span = key, max(1, self._span // 2)
-                    break
-                rows.append((key, record))
-                room -= len(record)
-            else:
-                self._span = min(2 * self._span, count)
-                self._pass(last)
+            scan = self._reader.scan(self._cursor, partition_range(last)[1])
+            page = self._budget.page("sampling", scan, STEP_ROWS)
         except StorageError:
             # Reads and repair deal with the damage.
             self._span = 1
             if first == last:
                 self._pass(last)
             return []
-        return [row for row in rows if self._ring.is_owner_of(partition_of(row[0]))]
+        if page.is_last:
+            self._span = min(2 * self._span, count)
+            self._pass(last)
+        else:
+            self._cursor, self._span = page.following, max(1, self._span // 2)
+        return [row for row in page.rows if self._ring.is_owner_of(partition_of(row[0]))]
 
     def _pass(self, partition: int) -> None:
         is_last = partition + 1 >= len(self._ring.owners)

@@ -14,6 +14,7 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import islice
 from math import inf
 from typing import Final
 
@@ -22,7 +23,7 @@ from dynamokv.limits import KiB
 from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.extensions.eviction.candidates import Candidate, candidate_of
 from dynamokv.protocol.extensions.eviction.removal import POLL_SECONDS, VICTIMS_MAX, Remover
-from dynamokv.protocol.extensions.eviction.sampling import STEP_BYTES, STEP_ROWS
+from dynamokv.protocol.extensions.eviction.sampling import STEP_ROWS
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, MovePhase
 from dynamokv.wire.stored.keys import partition_of, partition_range
@@ -100,17 +101,14 @@ class Shedding:
     def _next_victims(self) -> list[Candidate]:
         """The large cache entries among the next rows of the partition."""
         start, self._cursor = self._cursor, b""
-        victims, room = list[Candidate](), STEP_BYTES
         try:
             rows = self._state.reader.scan(start, partition_range(partition_of(start))[1])
-            for count, (key, record) in enumerate(rows):
-                if count == STEP_ROWS or room <= 0 or len(victims) == VICTIMS_MAX:
-                    self._cursor = key
-                    break
-                room -= len(record)
-                found = candidate_of(key, record) if len(record) >= ENTRY_BYTES_MIN else None
-                if found is not None and found.is_marked:
-                    victims.append(found)
+            page = self._state.read_budget.page("shedding", rows, STEP_ROWS)
         except StorageError:
             self._state.health.on_failed_read([partition_of(start)])
+            return []
+        large = (candidate_of(key, row) for key, row in page.rows if len(row) >= ENTRY_BYTES_MIN)
+        marked = (it for it in large if it is not None and it.is_marked)
+        victims, spared = [*islice(marked, VICTIMS_MAX)], next(marked, None)
+        self._cursor = page.following if spared is None else spared.key
         return victims

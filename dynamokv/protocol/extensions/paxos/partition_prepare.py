@@ -152,7 +152,8 @@ class PartitionPrepares:
         # The call has no timeout: on a slow link, the pages of many partitions queue up. A late
         # answer counts until another attempt replaces this one.
         progress.retry_at = self._state.clock.monotonic() + RETRY_SECONDS
-        return self._calls.send(progress.partition, progress.owners[0], request)
+        sends = self._calls.send(progress.partition, progress.owners[0], request)
+        return self._state.read_budget.paced("prepares", sends)
 
     def _on_outcome(self, call: Rpc[int], answer: RpcResult) -> list[Effect]:
         progress = self._latest[call.subject]
@@ -168,13 +169,16 @@ class PartitionPrepares:
         # ``PAGE_BYTES`` were charged in advance. Correct that by the real size.
         cost = len(page.keys) * ROW_BYTES
         state.load.background_rate.spend(state.clock.monotonic(), cost - PAGE_BYTES)
-        for key, record in zip(page.keys, page.records, strict=True):
-            if not self._covers(key, record):
+        own = state.read_budget.look_up("prepares", self._durable, page.keys).rows
+        for (key, held), listed in zip(own, page.records, strict=False):
+            if not _covers(held, listed):
                 progress.missed.add(key)
         if len(progress.missed) > MISSED_MAX:
             return []
-        if page.following < partition_range(progress.partition)[1]:
-            self._queue(progress, page.following)
+        # The keys that this step had no time to compare are listed again.
+        following = min([page.following, *page.keys[len(own) :]])
+        if following < partition_range(progress.partition)[1]:
+            self._queue(progress, following)
             return []
         head = state.new_id(), state.ring.version, BUDGET_MS
         # Ask whether the ballot is still promised. An owner that has lost data may have listed too
@@ -199,15 +203,21 @@ class PartitionPrepares:
         progress.start, progress.retry_at = start, inf
         self._queued[progress.partition] = progress
 
-    def _covers(self, key: bytes, listed: bytes) -> bool:
-        """Whether this node durably holds all versions of a listed record, or their successors.
-
-        Having the key is not enough: the own record may be a tombstone that is older than the
-        listed value. A tombstone that is newer is safe even if it is collected later, because the
-        key then really has no value.
-        """
+    def _durable(self, key: bytes) -> bytes | None:
         try:
-            own = self._state.reader.visible(key)
-            return own is not None and dominates(records.context_of(own), records.check(listed))
-        except (StorageError, ValueError):
-            return False
+            return self._state.reader.visible(key)
+        except StorageError:
+            return None
+
+
+def _covers(own: bytes, listed: bytes) -> bool:
+    """Whether this node's record has all versions of a listed record, or their successors.
+
+    Having the key is not enough: the own record may be a tombstone that is older than the listed
+    value. A tombstone that is newer is safe even if it is collected later, because the key then
+    really has no value.
+    """
+    try:
+        return bool(own) and dominates(records.context_of(own), records.check(listed))
+    except ValueError:
+        return False

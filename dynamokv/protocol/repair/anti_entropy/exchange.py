@@ -17,14 +17,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from itertools import islice
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.exchange import Ask, Exchange, Read, Repair, Settle
 from dynamokv.merkle.messages import EDGE, Branches, Compared, CompareRoot, Differing, Question
 from dynamokv.merkle.tree import Sums
-from dynamokv.ports import Reader
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, Write
 from dynamokv.protocol.base.nearby import pass_on
 from dynamokv.protocol.base.rpc import RpcCaller, RpcResult
@@ -58,9 +56,14 @@ first such page, when the size of the records is not known yet."""
 
 
 class PartitionReader:
-    """Reads the rows of one partition in bounded pieces."""
+    """Reads the rows of one partition in pieces, which the read budget charges to ``task``.
 
-    def __init__(self, reader: Reader, partition: int, *, damaged: bool = False) -> None:
+    Attributes:
+        cost: of the last piece, in rows.
+    """
+
+    def __init__(self, state: NodeState, task: str, partition: int, *, damaged: bool) -> None:
+        reader, self._budget, self._task, self.cost = state.reader, state.read_budget, task, 0
         self._scan = reader.scan_readable if damaged else reader.scan_visible
         self.partition = partition
         self._first, self._end = row_keys.partition_range(partition)
@@ -74,13 +77,13 @@ class PartitionReader:
         Raises:
             StorageError: the rows cannot be read.
         """
-        if self._ahead is None or self._ahead[0] != start:
+        ahead = [self._ahead] if self._ahead is not None and self._ahead[0] == start else []
+        if not ahead:
             self._rows = self._scan(start or self._first, self._end)
-            self._ahead = next(self._rows, None)
-        if self._ahead is None:
-            return [], EDGE
-        rows = [self._ahead, *islice(self._rows, count - 1)]
-        self._ahead = next(self._rows, None)
+        # One row more is read, whose key is the one that follows.
+        page = self._budget.page(self._task, self._rows, count + 1 - len(ahead))
+        rows, self.cost = ahead + page.rows, page.cost
+        self._ahead = None if page.is_last else rows.pop()
         following = EDGE if self._ahead is None else self._ahead[0]
         return [row for row in rows if row_keys.is_data_row(row[0])], following
 
@@ -134,7 +137,7 @@ class ExchangeSession:
             or (state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)),
         )
         self.salt = self._exchange.salt
-        self._reader = PartitionReader(state.reader, partition, damaged=damage is not None)
+        self._reader = PartitionReader(state, "exchanges", partition, damaged=damage is not None)
         # The keys that are left to fetch and to push, and the most in one message.
         self._fetch: list[bytes] = []
         self._push: list[bytes] = []
@@ -155,6 +158,11 @@ class ExchangeSession:
     def reads(self) -> bool:
         """Whether the next step reads rows from the store."""
         return type(self._exchange.next) is Read
+
+    @property
+    def read_cost(self) -> int:
+        """The cost of the last such step, in rows."""
+        return self._reader.cost
 
     def step(self, now: float) -> list[Effect]:
         """Perform the next step. None is due while an answer or the disk is awaited."""
@@ -242,6 +250,10 @@ class ExchangeSession:
         state, store, found = self._state, self._state.store, message.records
         if not 0 < len(found) <= len(sent.keys):
             return self.give_up()
+        # Each merge reads the own record. Those that this step has no time for are fetched again.
+        own = state.read_budget.look_up("exchanges", store.peek, sent.keys[: len(found)]).rows
+        if len(own) < len(found):
+            found, self._chunk = found[: len(own)], len(own)
         rows: list[tuple[bytes, bytes]] = []
         self._taken, self._new = len(found), 0
         for key, record in zip(sent.keys, found, strict=False):
@@ -323,37 +335,34 @@ class ExchangeSession:
             background_rate.spend(now, 0, len(keys))
             # The list of digests is empty, so that the peer always sends its records.
             return self._send(m.Fetch(self._state.new_id(), version, BUDGET_MS, keys, [], m.REPAIR))
-        keys, shown = self._to_push()
-        if keys:
-            message = m.Replicate(self._state.new_id(), version, BUDGET_MS, keys, shown, m.REPAIR)
+        if shown := self._to_push():
+            keys, found = [*shown], [*shown.values()]
+            message = m.Replicate(self._state.new_id(), version, BUDGET_MS, keys, found, m.REPAIR)
             background_rate.spend(now, message_bytes(message), len(message.keys))
             return self._send(message)
+        del self._push[: self._taken]  # none of these has a record to push
+        if self._push:
+            self.due = now
+            return []
         self._exchange.on_repaired()
         return self._prepare_next(now)
 
-    def _to_push(self) -> tuple[list[bytes], list[bytes]]:
+    def _to_push(self) -> dict[bytes, bytes]:
         """The next keys to push, without those that the peer already holds, and their records. Only
         visible records are read. They are durable, and a peer must not learn of a write that this
         store may still lose."""
-        keys: list[bytes] = []
-        shown: list[bytes] = []
-        size = self._taken = 0
-        for key in self._push:
-            if len(keys) == self._chunk or size > limits.SCAN_PAGE_BYTES:
-                break
-            self._taken += 1
-            if key in self._equal:
-                continue
-            try:
-                record = self._state.reader.visible(key)
-            except StorageError:
-                self._state.health.on_failed_read([self.partition])
-                continue
-            if record is not None:
-                keys.append(key)
-                shown.append(record)
-                size += len(record)
-        return keys, shown
+        self._push = [key for key in self._push if key not in self._equal]
+        keys, budget = self._push[: self._chunk], self._state.read_budget
+        page = budget.look_up("exchanges", self._visible, keys, limits.SCAN_PAGE_BYTES)
+        self._taken = len(page.rows)
+        return {key: record for key, record in page.rows if record}
+
+    def _visible(self, key: bytes) -> bytes | None:
+        try:
+            return self._state.reader.visible(key)
+        except StorageError:
+            self._state.health.on_failed_read([self.partition])
+            return None
 
     def _grow_batch(self, now: float) -> list[Effect]:
         self._chunk = min(limits.EXCHANGE_KEYS, self._chunk * 2)

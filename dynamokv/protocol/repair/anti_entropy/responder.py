@@ -29,6 +29,8 @@ from dynamokv.wire.stored import record as records
 
 ALL_DIFFER: Final = b"\xff" * BRANCH_BYTES
 
+_TASK: Final = "exchanges of peers"
+
 
 class _Job(NamedTuple):
     """A listing in progress."""
@@ -77,7 +79,7 @@ class ExchangeResponder:
             state.counters["poison_questions"] += 1
             return []
         if len(self._jobs) < limits.EXCHANGE_LISTINGS_MAX:
-            job = _Job(listing, PartitionReader(state.reader, partition, damaged=damaged))
+            job = _Job(listing, PartitionReader(state, _TASK, partition, damaged=damaged))
             self._jobs.setdefault((peer, question.id), job)
             self.due = min(self.due, state.clock.monotonic())
         return []
@@ -97,10 +99,11 @@ class ExchangeResponder:
         """Drop the listings for a peer that no longer waits for them."""
         self._jobs = {at: job for at, job in self._jobs.items() if at[0] != peer}
 
-    def step(self) -> list[Effect]:
+    def step(self, now: float) -> list[Effect]:
         """Read the next rows for the listings, the oldest one first."""
         effects, left = list[Effect](), limits.TREE_STEP_ROWS
-        while left > 0 and self._jobs:
+        rate = self.state.load.background_rate
+        while left > 0 and self._jobs and not rate.is_resting(now, _TASK):
             left -= limits.TREE_BEGIN_ROWS
             (peer, id), (listing, reading) = at, _ = next(iter(self._jobs.items()))
             try:
@@ -110,7 +113,7 @@ class ExchangeResponder:
                 self.state.health.on_failed_read([reading.partition])
                 del self._jobs[at]
                 return effects + refuse(peer, id, RefusedReason.STORAGE, str(error))
-            left -= len(rows)
+            left -= reading.cost
             if found is not None:
                 del self._jobs[at]
                 effects.append(Send(peer, found))

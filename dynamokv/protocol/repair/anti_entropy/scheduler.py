@@ -292,14 +292,15 @@ class AntiEntropyScheduler(Mechanism):
             del self._later[at]
             self._schedule(*at)
         self._later_at = min(self._later.values(), default=math.inf)
-        effects = self.responder.step() if self.responder.due <= now else []
+        effects = self.responder.step(now) if self.responder.due <= now else []
         left = limits.TREE_STEP_ROWS
         for session in list(self.sessions.values()):
             if session.due > now or (session.reads and left <= 0):
                 continue
-            if session.reads:
-                left -= limits.TREE_BEGIN_ROWS + state.trees.rows(session.partition)
+            reads = session.reads
             effects += self._after(session, session.step(now))
+            if reads:
+                left -= limits.TREE_BEGIN_ROWS + session.read_cost
         return effects + self._start(now)
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:

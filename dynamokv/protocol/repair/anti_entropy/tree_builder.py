@@ -51,7 +51,8 @@ class TreeBuilder(Mechanism):
         self._step_at = now + limits.TREE_STEP_SECONDS
         trees, effects = self.state.trees, list[Effect]()
         # Nothing is read while background work has to yield to client requests.
-        if not self.state.load.background_rate.may_work(now):
+        rate = self.state.load.background_rate
+        if not rate.may_work(now) or rate.is_resting(now, "trees"):
             self._check_at = max(self._check_at, self._step_at)
             return effects
         left = limits.TREE_STEP_ROWS
@@ -81,10 +82,9 @@ class TreeBuilder(Mechanism):
         """Read the next rows into the tree. Returns how many rows this step may still read."""
         trees = self.state.trees
         try:
-            if build.error:
+            if build.rows is None:
                 raise StorageError(build.error)
-            count = max(1, left)
-            taken = trees.grow(build, count)
+            page = self.state.read_budget.page("trees", build.rows, left)
         except StorageError as error:
             # An unreadable partition has no tree, which would promise rows that cannot be served.
             # Anti-entropy restores them from the other owners.
@@ -104,9 +104,10 @@ class TreeBuilder(Mechanism):
             pause = min(pause * 2, limits.TREE_RETRY_SECONDS_MAX)
             self._again[build.partition] = now + pause, pause
             return 0
-        if taken < count:
+        trees.grow(build, page.rows)
+        if page.is_last:
             self._finish(build, effects, now)
-        return left - taken
+        return left - page.cost
 
     def _finish(self, build: TreeBuild, effects: list[Effect], now: float) -> None:
         """Put the new tree in place. If an earlier one differs from it, that one was wrong."""

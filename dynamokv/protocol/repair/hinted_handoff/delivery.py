@@ -31,7 +31,7 @@ from dynamokv.protocol.base.effects import Effect, HintsRefused, Send, Write, re
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.protocol.replica.hint_store import HintKind, HintPage, StoredHint
+from dynamokv.protocol.replica.hint_store import HINT_READS, HintKind, HintPage, StoredHint
 from dynamokv.protocol.replica.requests import serve_replicate
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.ring.preference_list import fallback_order
@@ -241,11 +241,14 @@ class HintDelivery(Mechanism):
         if now >= self._look_again_at:
             self.recount()
         if not hints.counted:
-            effects += self._count_hints()
+            rests = state.load.background_rate.is_resting(now, HINT_READS)
+            effects += [] if rests else self._count_hints()
             if effects or not hints.counted:
                 # Continue in a later tick, so that requests are served in between, and no page has
                 # hints that this step reassigns.
-                self.due = now + (state.load.background_rate.pause(now) if effects else 0.0)
+                self.due = now + (
+                    state.load.background_rate.pause(now) if effects or rests else 0.0
+                )
                 return effects
             self._look_again_at = now + LOOK_AGAIN_SECONDS if hints.doubtful else math.inf
         for target in list(hints.by_target):
@@ -270,7 +273,8 @@ class HintDelivery(Mechanism):
         if target in self.calls.open or now < progress.wait_until or not receivers:
             return []
         background_rate = state.load.background_rate
-        if not background_rate.turn(now, ("hints", target)):
+        rests = background_rate.is_resting(now, HINT_READS)
+        if rests or not background_rate.turn(now, ("hints", target)):
             self.due = min(self.due, now + background_rate.pause(now))
             return []
         try:
@@ -281,7 +285,12 @@ class HintDelivery(Mechanism):
             return []
         effects = self._give_up(page) if page.gone else []
         if not page.rows:
-            self.recount()
+            if page.gone and state.health.writable:
+                # The page has ended among hints without a record, and others may follow.
+                progress.cursor = page.next
+                self.due = min(self.due, now + background_rate.pause(now))
+            else:
+                self.recount()
             return effects
         progress.page = page
         # The id, the topology's version, and a time budget that is set below, from the size.

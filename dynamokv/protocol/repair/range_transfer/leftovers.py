@@ -17,7 +17,6 @@ leaves as many rows as it copies.
 
 from __future__ import annotations
 
-from itertools import islice
 from struct import Struct
 from typing import Final
 
@@ -25,6 +24,7 @@ from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import NO_ROWS, DropRange, Effect, Write
+from dynamokv.protocol.base.read_budget import RowPage
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.overload.background_rate import Pace
 from dynamokv.ring.record import RingRecord
@@ -131,10 +131,11 @@ class Leftovers:
             # Forget the partition's *horizon*, the time below which unknown versions count as
             # deleted. Without the rows, it would refuse these same rows when they come back.
             state.horizons.doubt(partition)
-            if page:
-                deletions = self._delete(partition, page)
+            if page.rows:
+                deletions = self._delete(partition, [key for key, _ in page.rows])
                 break
             # The partition is empty. Charge the step for finding that out, and begin any copy.
+            left -= page.cost
             if partition in began and state.load.background_rate.pace is Pace.URGENT:
                 left -= URGENT_BEGIN_ROWS
             else:
@@ -181,13 +182,16 @@ class Leftovers:
         state.load.background_rate.spend(now, 0, DROP_ROWS)
         return [DropRange(*row_keys.partition_range(partition))]
 
-    def _page(self, partition: int, count: int) -> list[bytes]:
-        """The next keys to delete; none only if the whole partition is empty."""
+    def _page(self, partition: int, count: int) -> RowPage:
+        """The next rows to delete; none only if the whole partition is empty."""
         first, end = row_keys.partition_range(partition)
         # Resume at the cursor, because a scan from the first key passes over all deleted rows
         # again. Only if that finds nothing, check the whole partition.
         for start in (self._cursor, first) if first < self._cursor < end else (first,):
-            if page := [key for key, _ in islice(self.state.reader.scan(start, end), count)]:
-                self._cursor = page[-1]
+            page = self.state.read_budget.page(
+                "leftovers", self.state.reader.scan(start, end), count
+            )
+            if page.rows:
+                self._cursor = page.rows[-1][0]
                 break
         return page

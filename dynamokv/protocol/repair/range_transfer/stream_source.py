@@ -100,16 +100,17 @@ class StreamSource(Mechanism):
     ) -> list[Effect]:
         """Send a page of the noted rows, with the key at which the next page begins, or ``b""``
         after the last one."""
-        keys, found, size_bytes = list[bytes](), list[bytes](), 0
-        for key in self._written(peer, ask):
-            if len(keys) >= state.settings.scan_page_items or size_bytes > limits.SCAN_PAGE_BYTES:
-                return [Send(peer, blocks.ChangesFetched(ask.id, key, keys, found))]
-            with suppress(StorageError):  # anti-entropy meets the damage again, and has it repaired
-                if record := state.reader.visible(key):
-                    keys.append(key)
-                    found.append(record)
-                    size_bytes += len(record)
-        return [Send(peer, blocks.ChangesFetched(ask.id, b"", keys, found))]
+        written, budget = self._written(peer, ask), state.read_budget
+        rows = ((key, self._record_of(key)) for key in written)
+        page = budget.page("changes", rows, state.settings.scan_page_items, limits.SCAN_PAGE_BYTES)
+        found = {key: record for key, record in page.rows if record}
+        answer = blocks.ChangesFetched(ask.id, next(written, b""), [*found], [*found.values()])
+        return budget.paced("changes", [Send(peer, answer)])
+
+    def _record_of(self, key: bytes) -> bytes:
+        with suppress(StorageError):  # anti-entropy meets the damage again, and has it repaired
+            return self.state.reader.visible(key) or b""
+        return b""
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         """Stop noting the keys of partitions whose moves have ended."""

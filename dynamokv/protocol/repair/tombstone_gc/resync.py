@@ -16,7 +16,6 @@ members are equal, the horizon is adopted (``horizon_gossip``).
 from __future__ import annotations
 
 import math
-from itertools import islice
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
@@ -109,10 +108,11 @@ class Resync:
         end = row_keys.partition_range(self._partition)[1]
         if not self._cursor:
             return []
-        rows = list(islice(self.state.reader.scan(self._cursor, end), limits.CATCH_UP_ROWS))
-        self._cursor = rows[-1][0] + b"\0" if len(rows) == limits.CATCH_UP_ROWS else b""
+        scan = self.state.reader.scan(self._cursor, end)
+        page = self.state.read_budget.page("catching up", scan, limits.CATCH_UP_ROWS)
+        self._cursor = page.following
         # An empty vector clock knows nothing, so this finds any version below the horizon.
-        return [row for row in rows if horizon_rules.unknown_below(row[1], {}, self._horizon)]
+        return [row for row in page.rows if horizon_rules.unknown_below(row[1], {}, self._horizon)]
 
     def _ask(self, message: Fetch | Round) -> list[Effect]:
         self.due = math.inf

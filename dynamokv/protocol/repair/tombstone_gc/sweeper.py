@@ -12,7 +12,6 @@ between and be lost.
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Final
 
 from dynamokv import limits
@@ -97,29 +96,30 @@ class TombstoneSweeper:
         return self.state.horizons.collected.get(partition, 0)
 
     def _sweep(self, partition: int, count: int, effects: list[Effect]) -> int:
-        """Read up to ``count`` rows, and delete the dead ones. Returns how many were read."""
+        """Read up to ``count`` rows, and delete the dead ones. Returns the cost, in rows."""
         index, horizon = self.state.trees.expiry_index(partition), self._horizon(partition)
         # The index is built with the Merkle tree. The partition is swept when it has one again.
         if index is None:
             del self._sweeps[partition]
             return 0
-        keys = self._sweeps[partition]
+        keys, reader, budget = self._sweeps[partition], self.state.reader, self.state.read_budget
         if keys is None and (span := index.to_scan(horizon)):
-            page = list(islice(self.state.reader.scan_visible(*span.within(partition)), count))
+            page = budget.page("sweeping", reader.scan_visible(*span.within(partition)), count)
             # Tell the index where the scan continues; ``None`` if it has finished the span.
-            index.scanned(page[-1][0] + b"\0" if len(page) == count else None)
-            if dead := self._dead_in_page(index, page, horizon):
+            index.scanned(page.following or None)
+            if dead := self._dead_in_page(index, page.rows, horizon):
                 effects.append(self._delete(dead, SweepRefused(dead[0], dead[-1] + b"\0")))
-            return len(page)
+            return page.cost
         if keys is None:
             keys = index.dead(horizon)
-        keys, self._sweeps[partition] = keys[:count], keys[count:]
-        if dead := [key for key in keys if self._is_dead(index, key, horizon)]:
+        page = budget.look_up("sweeping", reader.newest, keys[:count])
+        self._sweeps[partition] = keys[len(page.rows) :]
+        if dead := [key for key, record in page.rows if self._is_dead(index, key, record, horizon)]:
             # A refusal needs no handling: a row stays listed until the store has deleted it.
             effects.append(self._delete(dead, None))
         if not self._sweeps[partition]:
             del self._sweeps[partition]
-        return len(keys)
+        return page.cost
 
     def _dead_in_page(
         self, index: ExpiryIndex, page: list[tuple[bytes, bytes]], horizon: int
@@ -135,15 +135,13 @@ class TombstoneSweeper:
                 index.add(key, at)
         return dead
 
-    def _is_dead(self, index: ExpiryIndex, key: bytes, horizon: int) -> bool:
+    def _is_dead(self, index: ExpiryIndex, key: bytes, record: bytes, horizon: int) -> bool:
         """Whether a listed row is dead. If it was listed too early, the index is corrected."""
-        reader = self.state.reader
-        record = reader.newest(key)
-        at = None if record is None else collectable_at(record)
+        at = collectable_at(record) if record else None
         if at is not None and at <= horizon:
             return True
         # A staged write corrects the index when it is applied, and must not if it is refused.
-        if key not in reader.staged:
+        if key not in self.state.reader.staged:
             index.remove(key)
             if at is not None:
                 index.add(key, at)

@@ -83,7 +83,7 @@ def test_eviction_takes_cleared_values_and_no_live_one_beside_them() -> None:
             state.ring,
             state.store,
             state.clock,
-            RowScanner(state.ring, state.reader),
+            RowScanner(state.ring, state.reader, state.read_budget),
             UseTimes(state.clock, None, 64),
         )
         while not sample.is_complete:

@@ -29,7 +29,8 @@ def one_turn(scanner):
 @pytest.mark.parametrize(("name", "limit"), [("STEP_ROWS", 3), ("STEP_BYTES", 3 * PAGE_BYTES)])
 def test_a_turn_has_each_row_once_in_bounded_pages(cache, monkeypatch, name, limit):
     monkeypatch.setattr(sampling, name, limit)
-    pages = one_turn(RowScanner(cache.first.state.ring, cache.first.state.reader))
+    state = cache.first.state
+    pages = one_turn(RowScanner(state.ring, state.reader, state.read_budget))
     assert [key for page in pages for key in page] == sorted(map(cache.row, KEYS))
     assert max(map(len, pages)) == 3
 
@@ -44,7 +45,11 @@ def test_a_damaged_partition_is_passed_over(cache):
         return scan(start, end)
 
     state.reader.scan = damaged_scan
-    found = [key for page in one_turn(RowScanner(state.ring, state.reader)) for key in page]
+    found = [
+        key
+        for page in one_turn(RowScanner(state.ring, state.reader, state.read_budget))
+        for key in page
+    ]
     assert found == sorted(row for row in map(cache.row, KEYS) if partition_of(row) != 2)
 
 
@@ -57,7 +62,7 @@ def test_a_large_store_is_sampled_in_parts(cache, monkeypatch, name, limit):
         state.ring,
         state.store,
         state.clock,
-        RowScanner(state.ring, state.reader),
+        RowScanner(state.ring, state.reader, state.read_budget),
         UseTimes(state.clock, None, 64),
     )
     while not sample.is_complete:
@@ -69,7 +74,7 @@ def test_a_large_store_is_sampled_in_parts(cache, monkeypatch, name, limit):
 
 def test_a_sample_that_begins_anywhere_counts_each_row_once(cache, monkeypatch):
     state, sizes = cache.first.state, set()
-    scanner = RowScanner(state.ring, state.reader)
+    scanner = RowScanner(state.ring, state.reader, state.read_budget)
     for rows in (1, 2, 3):
         sample = Sample(
             state.ring, state.store, state.clock, scanner, UseTimes(state.clock, None, 64)

@@ -283,7 +283,8 @@ def test_a_tree_that_was_dropped_has_no_notes(at: int, rebuilt: bool) -> None:
     known = council.owners[at].state.trees
     known.forget(council.partition)
     if rebuilt:
-        known.grow(known.begin(council.partition), 100)
+        build = known.begin(council.partition)
+        known.grow(build, build.rows or ())
         known.finish()
     assert not council.collects()
 
