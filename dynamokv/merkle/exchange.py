@@ -15,6 +15,8 @@ Rules:
       so it does not cause both stores to be read.
     - Keys are compared in key order, as stores read them: one pass over the partition on either
       side, however many leaves differ. Each side holds only one page in memory.
+    - If few leaves differ, a long page is first narrowed down to the key ranges that differ
+      (``merkle.ranges``), so that the repair of one key does not list a thousand others.
     - No message exceeds ``limits.SCAN_PAGE_BYTES``.
     - A question may be repeated unchanged until it is answered; any answer to it is valid.
 """
@@ -34,10 +36,13 @@ from dynamokv.merkle.messages import (
     Compared,
     CompareKeys,
     CompareLeaves,
+    CompareRanges,
     CompareRoot,
     Differing,
+    DifferingRanges,
     Question,
 )
+from dynamokv.merkle.ranges import RANGES, RangeSums, cut_evenly
 from dynamokv.merkle.tree import FAN_OUT, LEAVES, Sums, differing
 from dynamokv.util.classes import NamedTuple
 
@@ -47,6 +52,9 @@ Rows: TypeAlias = Iterable[tuple[bytes, bytes]]
 LISTED_MAX: Final = 4096
 """Keys in one ``CompareKeys``: four leaves of a partition with 10^6 records, 74 KB. The initiating
 side keeps their names in memory meanwhile, at most 4.5 MB."""
+
+FEW_DIFFERENCES: Final = RANGES // 2
+"""With more differing leaves or ranges, narrowing would cost many round trips, and save little."""
 
 HEAD_BYTES: Final = 2048
 """Bytes reserved in an answer for its numbers and its cursor, which may be a key of any length."""
@@ -100,6 +108,7 @@ class Exchange:
     Args:
         settles: False if this side has no rows: then no write in progress can look like a
             difference, and there is nothing to wait for.
+        narrows: the peer answers ``CompareRanges``.
 
     Attributes:
         next: the step that the caller has to perform.
@@ -115,8 +124,9 @@ class Exchange:
         digest_of: Callable[[bytes], int],
         *,
         settles: bool = True,
+        narrows: bool = False,
     ) -> None:
-        self._settles = settles
+        self._settles, self._narrows = settles, narrows
         self._tree = tree
         self._partition = partition
         self._version = version
@@ -125,6 +135,8 @@ class Exchange:
         self._leaves: list[int] = []
         self._start = self._end = EDGE
         self._page: list[Listed] = []
+        # The key ranges of the page that are still to be compared, the next one last.
+        self._ranges: list[tuple[bytes, bytes]] = []
         self.salt = new_id()
         self.next: Next = Ask(CompareRoot(self.salt, version, partition, tree.root()))
 
@@ -143,6 +155,8 @@ class Exchange:
                 self.next = Done()
             case CompareLeaves() as question, Differing():
                 self.next = self._narrow(question, answer.leaves)
+            case CompareRanges() as question, DifferingRanges():
+                self.next = self._keep_ranges(question, answer.ranges)
             case CompareKeys() as question, Compared():
                 self.next = self._take(question, answer)
             case _:
@@ -178,7 +192,7 @@ class Exchange:
                 self.next = Read(following)
                 return self.next
             self._end = EDGE
-        self.next = self._compare_page()
+        self.next = self._compare(self._start, self._end)
         return self.next
 
     def on_repaired(self) -> Next:
@@ -208,36 +222,46 @@ class Exchange:
         self._leaves = [leaf for leaf in self._leaves if again[leaf]]
         return Read(EDGE) if self._leaves else Done()
 
-    def _compare_page(self) -> Next:
-        page = self._page
-        return Ask(
-            CompareKeys(
-                self._new_id(),
-                self._version,
-                self._partition,
-                self._leaves,
-                self.salt,
-                self._start,
-                self._end,
-                [row.hash for row in page],
-                [row.digest for row in page],
-            )
-        )
+    def _between(self, start: bytes, end: bytes) -> list[Listed]:
+        return [row for row in self._page if start <= row.key and is_before(row.key, end)]
+
+    def _compare(self, start: bytes, end: bytes) -> Next:
+        """Ask about a range of the page: by the sums of its parts if that pays, else by keys."""
+        rows = self._between(start, end)
+        head = self._new_id(), self._version, self._partition, self._leaves, self.salt, start, end
+        narrows = self._narrows and len(self._leaves) <= FEW_DIFFERENCES
+        if narrows and (cuts := cut_evenly([row.key for row in rows])):
+            ranges = RangeSums(*cuts, self._tree.seed ^ self.salt)
+            for row in rows:
+                ranges.add(row.key, row.digest)
+            return Ask(CompareRanges(*head, *cuts, ranges.sums))
+        return Ask(CompareKeys(*head, [row.hash for row in rows], [row.digest for row in rows]))
+
+    def _keep_ranges(self, question: CompareRanges, indexes: list[int]) -> Next:
+        if any(index >= len(question.sums) for index in indexes):
+            raise ValueError("the peer's answer refers to key ranges that the request did not list")
+        if len(indexes) > FEW_DIFFERENCES:
+            self._narrows = False
+            return self._compare(question.start, question.end)
+        edges = [question.start, *(question.prefix + cut for cut in question.cuts), question.end]
+        self._ranges += [(edges[index], edges[index + 1]) for index in reversed(indexes)]
+        return self._next_step()
 
     def _take(self, question: CompareKeys, answer: Compared) -> Next:
-        end, page = answer.end, self._page
+        end, page = answer.end, self._between(question.start, question.end)
         if end != question.end and not (end > question.start and is_before(end, question.end)):
             raise ValueError("the peer's answer covers a key range other than the requested one")
         if any(index >= len(page) for index in answer.missing):
             raise ValueError("the peer's answer refers to rows that the request did not list")
         push = [page[index].key for index in answer.missing if is_before(page[index].key, end)]
-        self._page = [] if end == question.end else [row for row in page if row.key >= end]
-        self._start = end
+        if end != question.end:
+            self._ranges.append((end, question.end))
         return Repair(answer.keys, push) if answer.keys or push else self._next_step()
 
     def _next_step(self) -> Next:
-        if self._start != self._end:
-            return self._compare_page()
+        if self._ranges:
+            return self._compare(*self._ranges.pop())
+        self._page, self._start = [], self._end
         return Read(self._end) if self._end != EDGE else Done()
 
 
@@ -310,9 +334,39 @@ class Listing:
         self.start = following
         return None
 
+    def so_far(self) -> Compared | None:
+        """The answer for the rows that have been read, if there are any."""
+        return self._answer(self.start) if self.start > self._question.start else None
+
     def _answer(self, end: bytes) -> Compared:
         missing = [index for index, found in enumerate(self._found) if not found]
         return Compared(self._question.id, end, self._keys, missing)
+
+
+class RangeListing:
+    """The answer to one ``CompareRanges``. It is built like a ``Listing``."""
+
+    def __init__(
+        self, question: CompareRanges, seed: int, digest_of: Callable[[bytes], int]
+    ) -> None:
+        """Raises ``ValueError`` for a malformed question."""
+        if len(question.sums) != len(question.cuts) + 1:
+            raise ValueError("malformed CompareRanges request: it needs one sum for each range")
+        self.start = question.start
+        self._question, self._seed, self._digest_of = question, seed, digest_of
+        self._listed = table_of(question.leaves)
+        self._ranges = RangeSums(question.prefix, question.cuts, seed ^ question.salt)
+
+    def on_rows(self, rows: Rows, following: bytes) -> DifferingRanges | None:
+        question, listed, seed = self._question, self._listed, self._seed
+        for key, record in rows:
+            if listed[xxh3_64_intdigest(key, seed) % LEAVES] and is_before(key, question.end):
+                self._ranges.add(key, self._digest_of(record))
+        if following != EDGE and is_before(following, question.end):
+            self.start = following
+            return None
+        sums = enumerate(self._ranges.sums)
+        return DifferingRanges(question.id, [at for at, it in sums if it != question.sums[at]])
 
 
 def table_of(leaves: list[int]) -> bytearray:

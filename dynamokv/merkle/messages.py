@@ -123,6 +123,41 @@ class Compared(NamedTuple):
     missing: list[int]
 
 
-Question: TypeAlias = CompareRoot | CompareLeaves | CompareKeys
-Answer: TypeAlias = Branches | Differing | Compared
+@message(144, Trait.COMPARISON)
+class CompareRanges(NamedTuple):
+    """Asks in which key ranges these leaves differ (``merkle.ranges``). Each ``prefix + cut``
+    divides the keys from ``start`` up to ``end``, and ``sums`` has the hash of each range. Answered
+    by ``DifferingRanges``. It needs ``Feature.KEY_RANGES``."""
+
+    id: int
+    version: int
+    partition: int
+    leaves: list[_Leaf]
+    salt: int
+    start: Cursor
+    end: Cursor
+    prefix: Cursor
+    cuts: list[Cursor]
+    sums: list[Bulk]
+
+
+@message(145)
+class DifferingRanges(NamedTuple):
+    """The indexes of the sums that differ."""
+
+    id: int
+    ranges: list[int]
+
+
+@message(146)
+class StillReading(NamedTuple):
+    """The store is still being read for this question. Its answer, or another such message, follows
+    within ``wait_ms``. It needs ``Feature.KEY_RANGES``."""
+
+    id: int
+    wait_ms: int
+
+
+Question: TypeAlias = CompareRoot | CompareLeaves | CompareRanges | CompareKeys
+Answer: TypeAlias = Branches | Differing | DifferingRanges | Compared
 """Of the exchange of one partition."""

@@ -15,8 +15,18 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from dynamokv.merkle.exchange import Ask, Done, Exchange, Listing, Read, Repair, Settle, answer
-from dynamokv.merkle.messages import EDGE, Answer, CompareKeys, Question
+from dynamokv.merkle.exchange import (
+    Ask,
+    Done,
+    Exchange,
+    Listing,
+    RangeListing,
+    Read,
+    Repair,
+    Settle,
+    answer,
+)
+from dynamokv.merkle.messages import EDGE, Answer, CompareKeys, CompareRanges, Question
 from dynamokv.merkle.tree import LEAVES, Tree
 from dynamokv.wire import codec
 
@@ -76,7 +86,7 @@ class ExchangeSession:
     Attributes:
         bytes_sent: all that travelled, records too.
         largest: the longest message of the exchange, encoded.
-        lists: ``CompareKeys`` that were answered.
+        lists: questions for which the store was read.
         repaired: the keys that were fetched, and those that were pushed.
     """
 
@@ -88,6 +98,7 @@ class ExchangeSession:
         weather: Weather = CALM,
         meanwhile: Callable[[], None] = lambda: None,
         slice_rows: int = 5,
+        narrows: bool = True,
         ids: Iterator[int] | None = None,
     ) -> None:
         self.asker = asker
@@ -96,7 +107,7 @@ class ExchangeSession:
         self.meanwhile = meanwhile
         self.slice_rows = slice_rows
         new_id = (ids or count(1)).__next__
-        self.exchange = Exchange(asker.tree, PARTITION, EPOCH, new_id, digest_of)
+        self.exchange = Exchange(asker.tree, PARTITION, EPOCH, new_id, digest_of, narrows=narrows)
         self.under_way: list[Question | Answer] = []
         self.messages = self.bytes_sent = self.largest = self.lists = 0
         self.repaired: tuple[list[bytes], list[bytes]] = ([], [])
@@ -134,16 +145,20 @@ class ExchangeSession:
         if not self.under_way:
             return
         message = self.under_way.pop(self.weather.random.randrange(len(self.under_way)))
-        if isinstance(message, CompareKeys):
+        if isinstance(message, CompareKeys | CompareRanges):
             self.send(self.list_keys(message))
         elif isinstance(message, Question):
             self.send(answer(self.other.tree, message))
         else:
             self.exchange.on_answer(message)
 
-    def list_keys(self, question: CompareKeys) -> Answer:
+    def list_keys(self, question: CompareKeys | CompareRanges) -> Answer:
         self.lists += 1
-        listing = Listing(question, SEED, digest_of)
+        listing = (
+            Listing(question, SEED, digest_of)
+            if isinstance(question, CompareKeys)
+            else RangeListing(question, SEED, digest_of)
+        )
         while True:
             compared = listing.on_rows(*self.other.slice(listing.start, self.slice_rows))
             if compared is not None:

@@ -202,6 +202,9 @@ MESSAGES: tuple[Message, ...] = (
     WantLevel(13),
     m.FetchHints(9, 2, 3000, [b"\x00\x03\x01\x00k1"]),
     stops.HintsLeft(7, 120),
+    trees.CompareRanges(1, 2, 3, [7], 4, b"", ROWS[1], b"\x00\x03", [b"k"], [U64 - 1, 0]),
+    trees.DifferingRanges(1, [0, 15]),
+    trees.StillReading(1, 2000),
 )
 
 MODEST: tuple[Message, ...] = (

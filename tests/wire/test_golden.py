@@ -206,6 +206,9 @@ TAGS = [
     (141, "WantLevel", "level"),
     (142, "FetchHints", "id version budget_ms keys"),
     (143, "HintsLeft", "epoch hints"),
+    (144, "CompareRanges", "id version partition leaves salt start end prefix cuts sums"),
+    (145, "DifferingRanges", "id ranges"),
+    (146, "StillReading", "id wait_ms"),
 ]
 
 

@@ -101,6 +101,12 @@ class RpcCaller(Generic[Subject]):
         table.deadlines.report(call.deadline)
         return [Send(peer, request)]
 
+    def prolong(self, peer: bytes, id: int, seconds: float) -> None:
+        """The peer is working on a request: let its timeout begin only after this long."""
+        call = self._table.open.get((id, peer))
+        if call is not None and call.caller is self:
+            call.deadline = self._table.clock.monotonic() + seconds + call.seconds
+
     def cancel(self, *subjects: Subject) -> None:
         """End the calls about these subjects, if there are any, without an outcome."""
         for subject in subjects:

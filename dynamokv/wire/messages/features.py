@@ -30,7 +30,7 @@ class Feature(IntEnum):
     ONE_ROUND_TRIP = 11
     REGIONS = LONG_LEASES = 12
     RING_LEVELS = 13
-    SLOPPY_LEVELS = 14
+    SLOPPY_LEVELS = KEY_RANGES = 14
 
 
 FEATURE_LEVEL: Final = max(Feature).value

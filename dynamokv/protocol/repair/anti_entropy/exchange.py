@@ -21,7 +21,15 @@ from collections.abc import Iterator
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.exchange import Ask, Exchange, Read, Repair, Settle
-from dynamokv.merkle.messages import EDGE, Branches, Compared, CompareRoot, Differing, Question
+from dynamokv.merkle.messages import (
+    EDGE,
+    Branches,
+    Compared,
+    CompareRoot,
+    Differing,
+    DifferingRanges,
+    Question,
+)
 from dynamokv.merkle.tree import Sums
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, Write
 from dynamokv.protocol.base.nearby import pass_on
@@ -33,6 +41,7 @@ from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 
@@ -135,6 +144,7 @@ class ExchangeSession:
             # An empty or moving copy is expected to differ, so it skips the pause of ``Settle``.
             settles=damage is not None
             or (state.trees.rows(partition) > 0 and not state.ring.is_moving(partition)),
+            narrows=state.features.supports(peer, Feature.KEY_RANGES),
         )
         self.salt = self._exchange.salt
         self._reader = PartitionReader(state, "exchanges", partition, damaged=damage is not None)
@@ -203,7 +213,7 @@ class ExchangeSession:
                 return self._grow_batch(now)
             case _, m.Refused():
                 return self._on_refused(sent, message, now)
-            case _, Branches() | Differing() | Compared():
+            case _, Branches() | Differing() | DifferingRanges() | Compared():
                 try:
                     self._exchange.on_answer(message)
                 except ValueError:

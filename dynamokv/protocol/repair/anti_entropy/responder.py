@@ -2,8 +2,12 @@
 
 The peer descends from the root (``CompareRoot``) to the leaves (``CompareLeaves``), which are
 answered at once from the tree in memory. It then asks about the keys under the leaves that differ
-(``CompareKeys``). That takes a *listing*, a scan of the store, which the scheduler advances in
-bounded pieces by calling ``step``.
+(``CompareRanges``, ``CompareKeys``). That takes a *listing*, a scan of the store, which the
+scheduler advances in bounded pieces by calling ``step``.
+
+The listing of a large partition takes longer than the peer's timeout. So the peer is told to wait,
+at growing intervals (``StillReading``). A release without that message gets the answer for the keys
+read so far, and asks again for the rest.
 
 No state is kept between questions. If one is dropped or its answer is lost, the peer repeats it.
 """
@@ -11,32 +15,40 @@ No state is kept between questions. If one is dropped or its answer is lost, the
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from typing import Final
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle import messages as merkle
-from dynamokv.merkle.exchange import Listing, answer
+from dynamokv.merkle.exchange import Listing, RangeListing, answer
 from dynamokv.merkle.tree import BRANCH_BYTES, FAN_OUT
 from dynamokv.protocol.base.effects import Effect, Send, refuse
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.exchange import PartitionReader
 from dynamokv.protocol.replica import eligibility
 from dynamokv.protocol.replica.damage import UNREADABLE
-from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.messages import RefusedReason
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
 
 ALL_DIFFER: Final = b"\xff" * BRANCH_BYTES
 
 _TASK: Final = "exchanges of peers"
 
+NOTICE_SECONDS: Final = limits.EXCHANGE_RETRY_SECONDS / 2
+NOTICE_SECONDS_MAX: Final = 256.0
+"""The first and the longest interval after which a peer hears of its listing."""
 
-class _Job(NamedTuple):
-    """A listing in progress."""
 
-    listing: Listing
+@dataclass(slots=True)
+class _Job:
+    """A listing in progress. Its peer has to hear of it at ``notice_at``, in monotonic seconds."""
+
+    listing: Listing | RangeListing
     reading: PartitionReader
+    notice_at: float
+    interval: float = NOTICE_SECONDS
 
 
 class ExchangeResponder:
@@ -70,18 +82,23 @@ class ExchangeResponder:
                 RefusedReason.NOT_READY,
                 "this member has not built the partition's Merkle tree yet",
             )
+        listing: Listing | RangeListing
         try:
-            if not isinstance(question, merkle.CompareKeys):
+            if isinstance(question, merkle.CompareKeys):
+                listing = Listing(question, trees.seed, records.digest)
+            elif isinstance(question, merkle.CompareRanges):
+                listing = RangeListing(question, trees.seed, records.digest)
+            else:
                 found = _all_differs(question) if tree is None else answer(tree, question)
                 return [Send(peer, found)]
-            listing = Listing(question, trees.seed, records.digest)
         except ValueError:
             state.counters["poison_questions"] += 1
             return []
         if len(self._jobs) < limits.EXCHANGE_LISTINGS_MAX:
-            job = _Job(listing, PartitionReader(state, _TASK, partition, damaged=damaged))
-            self._jobs.setdefault((peer, question.id), job)
-            self.due = min(self.due, state.clock.monotonic())
+            now = state.clock.monotonic()
+            reading = PartitionReader(state, _TASK, partition, damaged=damaged)
+            self._jobs.setdefault((peer, question.id), _Job(listing, reading, now + NOTICE_SECONDS))
+            self.due = min(self.due, now)
         return []
 
     def on_roots(self, peer: bytes, question: merkle.CompareRoots) -> list[Effect]:
@@ -101,11 +118,12 @@ class ExchangeResponder:
 
     def step(self, now: float) -> list[Effect]:
         """Read the next rows for the listings, the oldest one first."""
-        effects, left = list[Effect](), limits.TREE_STEP_ROWS
+        effects, left = self._notify(now), limits.TREE_STEP_ROWS
         rate = self.state.load.background_rate
         while left > 0 and self._jobs and not rate.is_resting(now, _TASK):
             left -= limits.TREE_BEGIN_ROWS
-            (peer, id), (listing, reading) = at, _ = next(iter(self._jobs.items()))
+            at, job = next(iter(self._jobs.items()))
+            (peer, id), listing, reading = at, job.listing, job.reading
             try:
                 rows, following = reading.piece(listing.start, max(1, left))
                 found = listing.on_rows(rows, following)
@@ -119,6 +137,19 @@ class ExchangeResponder:
                 effects.append(Send(peer, found))
         if not self._jobs:
             self.due = math.inf
+        return effects
+
+    def _notify(self, now: float) -> list[Effect]:
+        """Keep the peers of long listings from giving up."""
+        effects: list[Effect] = []
+        for (peer, id), job in [it for it in self._jobs.items() if it[1].notice_at <= now]:
+            if self.state.features.supports(peer, Feature.KEY_RANGES):
+                job.interval = min(2 * job.interval, NOTICE_SECONDS_MAX)
+                job.notice_at = now + job.interval
+                effects.append(Send(peer, merkle.StillReading(id, round(job.interval * 1000))))
+            elif isinstance(job.listing, Listing) and (found := job.listing.so_far()):
+                del self._jobs[peer, id]
+                effects.append(Send(peer, found))
         return effects
 
 

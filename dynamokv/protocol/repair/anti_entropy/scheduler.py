@@ -28,7 +28,7 @@ from itertools import chain
 from typing import Final, get_args
 
 from dynamokv import limits
-from dynamokv.merkle.messages import CompareRoot, CompareRoots, Question
+from dynamokv.merkle.messages import CompareRoot, CompareRoots, Question, StillReading
 from dynamokv.merkle.tree import Sums
 from dynamokv.protocol.base.effects import Effect, ExchangeStored, LiftQuarantine, refuse
 from dynamokv.protocol.base.mechanism import Mechanism
@@ -38,7 +38,7 @@ from dynamokv.protocol.base.rpc import NoAnswer, Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.anti_entropy.abroad import ComparisonsAbroad, is_proving
 from dynamokv.protocol.repair.anti_entropy.exchange import ExchangeSession
-from dynamokv.protocol.repair.anti_entropy.responder import ExchangeResponder
+from dynamokv.protocol.repair.anti_entropy.responder import NOTICE_SECONDS_MAX, ExchangeResponder
 from dynamokv.protocol.repair.anti_entropy.root_comparison import ROOTS_MAX, RootComparison
 from dynamokv.protocol.replica.damage import UnreadableTree
 from dynamokv.types import NodeId
@@ -160,6 +160,7 @@ class AntiEntropyScheduler(Mechanism):
         self.gated = dict.fromkeys(get_args(Question), self.on_question) | {
             CompareRoots: lambda _, *received: self.responder.on_roots(*received)
         }
+        self.handlers = {StillReading: self._on_still_reading}
         self.events = {ExchangeStored: self.on_stored}
 
     # --- what to compare --------------------------------------------------------------------------
@@ -470,6 +471,10 @@ class AntiEntropyScheduler(Mechanism):
             self.state.counters["trees_compared"] += 1
         effects = session.on_outcome(call.request, answer, now)
         return self._after(session, effects) + self._start(now)
+
+    def _on_still_reading(self, peer: bytes, message: StillReading) -> list[Effect]:
+        self.calls.prolong(peer, message.id, min(message.wait_ms / 1000, NOTICE_SECONDS_MAX))
+        return []
 
     def _on_overdue(self, session: ExchangeSession) -> None:
         """Report the session as stalled, but not over."""

@@ -1,0 +1,52 @@
+"""Range-based set reconciliation: finds where a few keys differ, without listing the others.
+
+A Merkle tree has a fixed number of leaves, so the list of a leaf's keys grows with its partition.
+The initiating side therefore cuts a long list into key ranges, and sends one sum of hashes for
+each. It repeats that in each range that differs, until the list is short. The bytes sent grow with
+the logarithm of the list's length, and each repetition reads only its own range of the store.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from typing import Final
+
+from xxhash import xxh3_64_intdigest
+
+RANGES: Final = 16
+"""Ranges of one cut. Two cuts reduce the longest list to 16 keys."""
+
+KEY_BYTES: Final = 18
+RANGE_BYTES: Final = 10
+"""The size in a message of a listed key, and of a range without its boundary."""
+
+
+class RangeSums:
+    """A sum of salted hashes for each of some adjacent key ranges. ``prefix + cut`` is the boundary
+    between two of them, and belongs to the later one."""
+
+    def __init__(self, prefix: bytes, cuts: Sequence[bytes], seed: int) -> None:
+        self.sums = [0] * (len(cuts) + 1)
+        self._boundaries, self._seed = [prefix + cut for cut in cuts], seed
+
+    def add(self, key: bytes, digest: int) -> None:
+        at = bisect_right(self._boundaries, key)
+        hashed = xxh3_64_intdigest(digest.to_bytes(8) + key, self._seed)
+        self.sums[at] = (self.sums[at] + hashed) % (1 << 64)
+
+
+def cut_evenly(keys: Sequence[bytes]) -> tuple[bytes, list[bytes]] | None:
+    """The common prefix of sorted keys, and the shortest cuts that divide them into ``RANGES``.
+    ``None`` unless that saves half of the bytes of their list, since it costs a round trip."""
+    if len(keys) < RANGES:
+        return None
+    shared = _shared_bytes(keys[0], keys[-1])
+    places = (len(keys) * number // RANGES for number in range(1, RANGES))
+    cuts = [keys[at][shared : _shared_bytes(keys[at - 1], keys[at]) + 1] for at in places]
+    size_bytes = shared + sum(map(len, cuts)) + RANGES * RANGE_BYTES
+    return (keys[0][:shared], cuts) if 2 * size_bytes < len(keys) * KEY_BYTES else None
+
+
+def _shared_bytes(lower: bytes, higher: bytes) -> int:
+    return next((at for at, byte in enumerate(lower) if byte != higher[at]), len(lower))
