@@ -7,6 +7,10 @@ Rules:
 
 - A growing store *probes*: it allocates the space that it may need next in an unnamed file, writes
   nothing to it, and closes it. If the allocation fails, the quota is what it got, and its files.
+- An idle store does not probe, because a probe takes space from the application. The exception is
+  a store that its quota has made full: it cannot grow until it finds that the quota was raised.
+- Probes are small where Linux reports that quotas are off. Elsewhere a probe covers the headroom,
+  because a quota that is found later leaves no room for a compaction.
 - A probe takes at most half of the reported free space, so it cannot fill a volume.
 - Where a probe does not find the quota, as on NFS or macOS, the first refused write does.
 - A quota may be raised, so each finding is checked again after a while.
@@ -15,29 +19,52 @@ Rules:
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 from pathlib import Path
 from typing import Final
 
-from dynamokv.limits import KiB
+from dynamokv.limits import KiB, MiB
 from dynamokv.storage.files import FULL
 
 FIRST_PROBE_BYTES: Final = 256 * KiB
-"""A smaller store does not probe."""
+"""The least growth of the files that leads to a probe."""
 
 AHEAD: Final = 3
 """A probe asks for this many times the size of the files, and at most for the store's headroom."""
+
+SMALL_PROBE_BYTES: Final = 32 * MiB
+"""The largest probe where quotas are reported to be off. A sandbox may hide those of its host."""
 
 STEPS: Final = 16
 """A probe allocates in this many steps. The next one is due when the files have grown by two."""
 
 PROBE_SECONDS: Final = 60.0
-"""Time between probes without growth, because other programs may share the quota."""
+"""After this time, a little growth makes a probe due: other programs may share the quota."""
 
 REFUSAL_SECONDS: Final = 3600.0
 """How long a quota counts that only a refused write has shown. To check it, writes must fail."""
+
+PROC = Path("/proc")
+
+
+def are_quotas_off(directory: Path) -> bool:
+    """Whether Linux reports that the directory's file system has no quotas; False if unknown."""
+    try:
+        device = directory.stat().st_dev
+        mounts = os.fsdecode((PROC / "self/mountinfo").read_bytes())
+        # ext4 may have quotas without any mount option, but the kernel counts those in use.
+        counter = PROC / "sys/fs/quota/allocated_dquots"
+        are_in_use = counter.exists() and counter.read_bytes().strip() != b"0"
+    except OSError:
+        return False
+    line = rf"(?m)^\d+ \d+ {os.major(device)}:{os.minor(device)} .* - (\S+) \S* (\S+)$"
+    kind, options = next(iter(re.findall(line, mounts)), ("", ""))
+    if kind in ("xfs", "tmpfs"):
+        return "quota" not in options.replace("noquota", "")
+    return kind in ("ext4", "overlay") and not are_in_use
 
 
 def allocatable(directory: Path, wanted_bytes: int) -> int | None:
@@ -78,14 +105,33 @@ class Quota:
     ) -> None:
         self.bytes = inf
         self._directory, self._files_bytes, self._free_bytes = directory, files_bytes, free_bytes
-        self._due_at, self._due_bytes, self._refusals = inf, float(FIRST_PROBE_BYTES), 0
+        self._due_at, self._due_bytes, self._refusals = -inf, inf, 0
+        if not are_quotas_off(directory):
+            self._due_bytes = FIRST_PROBE_BYTES  # the store may be full when it opens
 
-    def follow(self, size_bytes: int, headroom_bytes: float, refusals: int, now: float) -> None:
-        """Probe, if that is due. ``refusals``: of all writes that have failed with ``EDQUOT``."""
+    def follow(
+        self,
+        size_bytes: int,
+        headroom_bytes: float,
+        refusals: int,
+        now: float,
+        *,
+        is_full: bool = False,
+    ) -> None:
+        """Probe, if that is due.
+
+        Args:
+            refusals: the number of all writes that have failed with ``EDQUOT``.
+            is_full: the store refuses new data because of the quota.
+        """
         was_refused, self._refusals = refusals > self._refusals, refusals
-        if not (was_refused or now >= self._due_at or size_bytes >= self._due_bytes):
+        if now >= self._due_at:
+            self._due_bytes = min(self._due_bytes, 0 if is_full else size_bytes + FIRST_PROBE_BYTES)
+        if not was_refused and size_bytes < self._due_bytes:
             return
         ahead_bytes = AHEAD * max(size_bytes, FIRST_PROBE_BYTES)
+        if self.bytes == inf and not refusals and are_quotas_off(self._directory):
+            ahead_bytes = min(ahead_bytes, SMALL_PROBE_BYTES)
         wanted = int(min(ahead_bytes, headroom_bytes, self._free_bytes() / 2))
         found, files_bytes = allocatable(self._directory, wanted), self._files_bytes()
         self._due_at = now + PROBE_SECONDS

@@ -76,8 +76,52 @@ def test_a_quota_is_found_ahead_and_forgotten_once_it_is_raised(tmp_path, monkey
     known.follow(files, inf, 0, 1)
     assert 9 * MiB < known.bytes <= allowed
     allowed *= 10
-    known.follow(files, inf, 0, 1 + PROBE_SECONDS)
+    known.follow(files, inf, 0, 1 + PROBE_SECONDS, is_full=True)
     assert known.bytes == inf
+
+
+@pytest.fixture
+def probes(monkeypatch):
+    """The sizes of all probes, none of which finds a quota."""
+    asked = []
+    monkeypatch.setattr(quota, "allocatable", lambda _, wanted: asked.append(wanted) or wanted)
+    return asked
+
+
+@pytest.mark.parametrize(("are_off", "at_start", "size"), [(True, 0, 32), (False, 1, 512)])
+def test_only_growth_leads_to_a_probe(tmp_path, monkeypatch, probes, are_off, at_start, size):
+    """An idle store allocated three times its size every minute."""
+    monkeypatch.setattr(quota, "are_quotas_off", lambda _: are_off)
+    files = 100_000 * MiB
+    known = Quota(tmp_path, lambda: files, lambda: 1 << 40)
+    for minute in range(10):
+        known.follow(files + minute, 512 * MiB, 0, minute * PROBE_SECONDS)
+    assert len(probes) == at_start
+    for growth, minute in ((1, 10), (2, 10), (2, 11), (2, 12)):
+        known.follow(files + growth * MiB, 512 * MiB, 0, minute * PROBE_SECONDS)
+    assert probes[at_start:] == [size * MiB]
+
+
+@pytest.mark.parametrize(
+    ("mount", "in_use", "are_off"),
+    [
+        ("ext4 /dev/a rw", 0, True),
+        ("ext4 /dev/a rw", 2, False),
+        ("xfs /dev/a rw,noquota", 2, True),
+        ("xfs /dev/a rw,usrquota", 0, False),
+        ("tmpfs shm rw", 2, True),
+        ("btrfs /dev/a rw", 0, False),
+    ],
+)
+def test_quotas_are_off_only_if_linux_says_so(tmp_path, monkeypatch, mount, in_use, are_off):
+    monkeypatch.setattr(quota, "PROC", tmp_path)
+    assert not quota.are_quotas_off(tmp_path)
+    device = tmp_path.stat().st_dev
+    line = f"3 2 {os.major(device)}:{os.minor(device)} / / rw - {mount}"
+    for name, text in (("self/mountinfo", line), ("sys/fs/quota/allocated_dquots", in_use)):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert quota.are_quotas_off(tmp_path) == are_off
 
 
 def test_without_probes_a_refused_write_shows_the_quota(tmp_path, monkeypatch):

@@ -356,7 +356,8 @@ class Space:
             refusals = self._log.quota_refusals + self._jobs.quota_refusals
             # On tmpfs a probe takes memory, so it stays within the bound too.
             probe_bytes_max = min(headroom, max(room.bytes_max - size, 0))
-            self._quota.follow(size, probe_bytes_max, refusals, self._clock())
+            is_full = self.full is QUOTA
+            self._quota.follow(size, probe_bytes_max, refusals, self._clock(), is_full=is_full)
             capacity = int(max(min(free + max(ours, size), total, self._quota.bytes), 1))
             capacity = self._capacity.smoothed(capacity, self._clock())
             headroom = min(headroom, capacity / 2)
