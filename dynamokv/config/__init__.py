@@ -83,6 +83,10 @@ class _NotGiven(str):
     """The default address, which can be told from the same text as a setting."""
 
 
+class _DefaultBytes(int):
+    """A default size, which can be told from the same number as a setting."""
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CommonConfig:
     """The settings that members and clients both have."""
@@ -136,11 +140,11 @@ class CommonConfig:
     Above the limit, this process's own calls queue, and a member refuses the requests of others
     with ``Overloaded``. Requests at ``ONE`` may exceed this limit and the next by an eighth."""
 
-    in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
+    in_flight_bytes_max: int = field(default=_DefaultBytes(limits.IN_FLIGHT_BYTES_MAX))
     """Maximum total bytes of the keys, values and replies in flight.
 
     Above the limit, calls raise ``Overloaded``. Increase the limit for many concurrent large
-    values, if memory allows."""
+    values, if memory allows. A member's default shrinks in a small container."""
 
     local_copies_max: int = limits.LOCAL_COPIES_MAX
     """Maximum number of keys that buckets with ``max_stale`` keep in this process; at most 50,000.
@@ -304,10 +308,10 @@ class NodeConfig(CommonConfig):
     most three times this setting, and at most half of ``request_timeout``. So at 150 ms, it lasts
     0.9 s."""
 
-    read_table_bytes: int = limits.READ_TABLE_BYTES
+    read_table_bytes: int = field(default=_DefaultBytes(limits.READ_TABLE_BYTES))
     """Bytes of memory in which a member keeps values for local reads.
 
-    Its workers share them."""
+    Its workers share them. The default shrinks in a small container."""
 
     partitions: int = limits.PARTITIONS_DEFAULT
     """Number of equal parts of the key space: a power of two, fixed when the ring is founded. Use
@@ -457,20 +461,20 @@ class NodeConfig(CommonConfig):
 
     While any member has this setting, the ring stores nothing that this release would misread."""
 
-    memtable_bytes: int = 32 * limits.MiB
+    memtable_bytes: int = field(default=_DefaultBytes(32 * limits.MiB))
     """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of
     this size are held.
 
     A smaller one restarts faster, and a larger one writes less to disk.
 
-    In a container, the default is at most a sixteenth of the memory limit."""
+    The default shrinks in a small container."""
 
-    cache_bytes: int = 64 * limits.MiB
+    cache_bytes: int = field(default=_DefaultBytes(64 * limits.MiB))
     """Bytes of memory for rows and blocks read from disk, and for table indexes.
 
     Raise it when ``cache_hit_rate`` is low.
 
-    In a container, the default is at most an eighth of the memory limit."""
+    The default shrinks in a small container."""
 
     memory_bytes_max: int | None = None
     """Maximum bytes of memory for the data of a member without ``data_dir``; if unset, half of a
@@ -495,8 +499,9 @@ class NodeConfig(CommonConfig):
     may make none. Near the bound, partitions move slowly, row by row.
 
     To find a user's or group's quota on Linux, a growing store briefly allocates an unnamed file:
-    at most three times its own size, and at most 512 MiB (1 GiB with this setting). When it has
-    just found a quota, it may refuse writes for about a second."""
+    at most three times its own size, and at most 512 MiB (1 GiB with this setting), or 32 MiB where
+    Linux reports that quotas are off. When it has just found a quota, it may refuse writes for
+    about a second."""
 
     engine: EngineSetting = None
     """``lsm``, ``memory``, ``rocksdb``, or your own storage engine. Default: ``lsm`` with
@@ -590,6 +595,11 @@ def is_private(member: NodeConfig) -> bool:
     return type(member.address) is _NotGiven and not (member.has_keys or member.insecure)
 
 
+def is_default(size_bytes: int) -> bool:
+    """Whether this value of a buffer's size comes from no setting, so that it may shrink."""
+    return type(size_bytes) is _DefaultBytes
+
+
 def has_files(member: NodeConfig) -> bool:
     """Whether a member keeps its rows in its data directory."""
     return member.data_dir is not None and member.engine != MEMORY
@@ -616,6 +626,8 @@ def _parse_fields(
     sources = dict(known or {})
     for option, parse in parsers.items():
         value = getattr(config, option)
+        if is_default(value):
+            continue
         if type(value) is Given:
             sources[option], value = value.source, value.value
         try:

@@ -74,6 +74,7 @@ class Settings(NamedTuple):
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
     credit_messages: int = limits.CREDIT_MESSAGES  # flow control: unanswered requests to one peer
     credit_bytes: int = limits.CREDIT_BYTES
+    queue_scale: float = 1.0  # shrinks the byte limits of waiting calls, messages and watched keys
     background_bytes_per_second: int | None = None
     tree_check_interval: float = limits.TREE_CHECK_SECONDS
     hint_bytes: int = limits.HINT_BYTES

@@ -223,7 +223,8 @@ class CallQueue:
         if len(self._waiting) == 1 or budget < TARGET_SECONDS:
             self._within(min(budget, TARGET_SECONDS))
         while len(self._waiting) > limits.CALLS_WAITING_MAX or (
-            self.bytes > limits.CALLS_WAITING_BYTES and len(self._waiting) > 1
+            self.bytes > limits.CALLS_WAITING_BYTES * self._state.settings.queue_scale
+            and len(self._waiting) > 1
         ):
             text = (
                 f"{len(self):,} calls wait for their turn in this process, in {self.bytes:,} bytes"

@@ -133,7 +133,7 @@ class WriteOrder:
             sent.ticket = self._submit(request, sent)
         elif (
             len(self._writes) > limits.CALLS_WAITING_MAX
-            or self._waiting_bytes > limits.CALLS_WAITING_BYTES
+            or self._waiting_bytes > limits.CALLS_WAITING_BYTES * self._state.settings.queue_scale
         ):
             self._refuse(write, _TOO_MANY)
         else:

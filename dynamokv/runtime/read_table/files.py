@@ -51,7 +51,7 @@ class MemberCopyTable:
         self.descriptors: list[int] = []
         _tables.add(self)
 
-    async def open(self, config: NodeConfig, *, follows_kill: bool) -> None:
+    async def open(self, config: NodeConfig, size_bytes: int, *, follows_kill: bool) -> None:
         """End the table of the earlier run, and make a new one. The caller has locked the data
         directory. ``follows_kill``: the earlier run is known not to have closed its table."""
         run = os.urandom(STAMP_BYTES)
@@ -66,14 +66,14 @@ class MemberCopyTable:
             return
         if path is not None and is_stamped:
             try:
-                self.table = ReadTable(self._share(path, config.read_table_bytes), run)
+                self.table = ReadTable(self._share(path, size_bytes), run)
                 return
             except OSError as error:
                 self._close_files()
                 say = log.warning if sys.platform == "linux" else log.info
                 say("workers will ask the member for each read: %s", error)
         try:
-            self.table = private_table(config.read_table_bytes)
+            self.table = private_table(size_bytes)
         except OSError as error:
             log.warning("no read leases, because read_table_bytes cannot be mapped: %s", error)
 

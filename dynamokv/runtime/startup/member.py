@@ -44,7 +44,7 @@ from dynamokv.runtime.startup import (
 )
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.forwarding import forward_after_leaving
-from dynamokv.runtime.startup.memory_bounds import store_bound
+from dynamokv.runtime.startup.memory_bounds import memory_budget, store_bound
 from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.startup.set_aside import (
     REMOVED,
@@ -151,7 +151,7 @@ async def _member(
     config: NodeConfig, timeout: float, in_memory: bool, follows_kill: bool
 ) -> Runtime:
     loop = asyncio.get_running_loop()
-    keys = await open_keys(config)
+    keys, budget = await open_keys(config), memory_budget(config)
     # If this call is cancelled, the store closes as soon as it is open. Wait for that a moment,
     # because the application may want to open the directory again.
     engine = await in_thread(
@@ -165,7 +165,7 @@ async def _member(
         clock, rng = SystemClock(), SystemRng()
         known = boot.remembered(engine, rng)
         compare(config, known.topology)
-        await copies.open(config, follows_kill=follows_kill)
+        await copies.open(config, budget.read_table_bytes, follows_kill=follows_kill)
         transport = ZeroMQTransport(loop, keyring=keys.ring if keys else None)
         forked.watch(transport)
         try:
@@ -192,6 +192,7 @@ async def _member(
             durable=has_files(config) and not in_memory,
             has_witnesses=has_files(config),
             hint_bytes=_hint_bytes(config),
+            **budget.core,
             **({} if known.topology else _as_returning(config, own)),
         ),
         reader=committer,

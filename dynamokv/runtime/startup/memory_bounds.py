@@ -1,30 +1,54 @@
-"""The bounds of a member's store, fitted to the memory limit of its container.
+"""A member's memory budget: its data and its buffers, fitted to the limit of its container.
 
 Rules:
     - Data in memory gets half of the limit, unless a setting below the limit bounds it. The rest is
       for the application, Python and the requests in flight. Without a bound the kernel would kill
       the process, and the member would never evict.
-    - The default sizes of the row cache and of the memtables shrink in a small container.
+    - If the data leaves less than ``AMPLE_BYTES``, all buffers and queues shrink in proportion. The
+      helper processes follow, because they hold a memtable or the blocks of a stream.
+    - A size that the user has set stays, even if it equals the default.
 """
 
 from __future__ import annotations
 
+from math import inf
 from typing import Final
 
-from dynamokv.config import NodeConfig
+from dynamokv import limits
+from dynamokv.config import NodeConfig, is_default
 from dynamokv.config.engines import MEMORY
 from dynamokv.limits import MiB
 from dynamokv.ports import Bound
 from dynamokv.runtime.system import container
 from dynamokv.storage.lsm.space import volume_bytes_at
+from dynamokv.util.classes import NamedTuple
 
 DATA_SHARE: Final = 1 / 2
-CACHE_SHARE: Final = 1 / 8
-MEMTABLE_SHARE: Final = 1 / 16
-"""Shares of the container's limit. A store holds up to three memtables."""
+"""The share of the container's limit for data in memory."""
+
+AMPLE_BYTES: Final = 1024 * MiB
+"""Memory for which the defaults are made. Memtables and caches take under a quarter of it."""
+
+SCALE_MIN: Final = 1 / 32
+"""Smaller buffers would save little beside Python itself."""
+
+QUEUE_SCALE_MIN: Final = 1 / 8
+"""The queue of calls still has room for the largest cache entry."""
+
+REQUEST_BYTES_MIN: Final = limits.BATCH_BYTES_MAX + limits.CALLS_AT_ONCE_BYTES
+"""With fewer bytes in flight, one large batch would make a member refuse other calls."""
 
 BOUND_BYTES_MIN: Final = 8 * MiB
 """The least that the settings allow for files."""
+
+
+class MemoryBudget(NamedTuple):
+    """The sizes in effect. ``core`` has those that are fields of the protocol's ``Settings``."""
+
+    memtable_bytes: int
+    cache_bytes: int
+    read_table_bytes: int
+    core: dict[str, float]
 
 
 def store_bound(config: NodeConfig) -> int | None:
@@ -49,13 +73,34 @@ def container_bound(config: NodeConfig, what: str) -> Bound | None:
     return Bound(what, size, "delete keys, raise that limit, or add members")
 
 
-def buffer_sizes(config: NodeConfig) -> tuple[int, int]:
-    """``memtable_bytes`` and ``cache_bytes``."""
-    memtable_bytes, cache_bytes = config.memtable_bytes, config.cache_bytes
+def memory_budget(config: NodeConfig) -> MemoryBudget:
+    """The sizes of this member's buffers."""
+    scale = 1.0
     if (limit := container.memory_limit()) is not None:
-        default = NodeConfig()
-        if memtable_bytes == default.memtable_bytes:
-            memtable_bytes = min(memtable_bytes, int(limit * MEMTABLE_SHARE))
-        if cache_bytes == default.cache_bytes:
-            cache_bytes = min(cache_bytes, int(limit * CACHE_SHARE))
-    return memtable_bytes, cache_bytes
+        scale = min(max((limit - _data_bytes(config)) / AMPLE_BYTES, SCALE_MIN), 1.0)
+
+    def fitted(size_bytes: int, least_bytes: int = 0) -> int:
+        return max(int(size_bytes * scale), least_bytes) if is_default(size_bytes) else size_bytes
+
+    in_flight_bytes = fitted(config.in_flight_bytes_max, REQUEST_BYTES_MIN)
+    # A setting that allows more bytes in flight also needs the credit to send them.
+    credit_bytes = max(int(limits.CREDIT_BYTES * scale), in_flight_bytes // 2, REQUEST_BYTES_MIN)
+    return MemoryBudget(
+        memtable_bytes=fitted(config.memtable_bytes),
+        cache_bytes=fitted(config.cache_bytes),
+        read_table_bytes=fitted(config.read_table_bytes),
+        core={
+            "in_flight_bytes_max": in_flight_bytes,
+            "credit_bytes": min(credit_bytes, limits.CREDIT_BYTES),
+            "stream_block_bytes": int(limits.STREAM_BLOCK_BYTES * scale),
+            "queue_scale": max(scale, QUEUE_SCALE_MIN),
+        },
+    )
+
+
+def _data_bytes(config: NodeConfig) -> float:
+    """The most memory that the data of a member in a container takes."""
+    bound, directory = store_bound(config) or inf, config.data_dir
+    if directory is None or config.engine == MEMORY:
+        return bound
+    return min(bound, volume_bytes_at(directory) or inf) if container.is_in_memory(directory) else 0

@@ -12,7 +12,7 @@ from dynamokv.protocol.extensions.eviction.candidates import candidate_of
 from dynamokv.runtime.engines.interface import check_interface
 from dynamokv.runtime.engines.ownership import EngineClaim, check_mark
 from dynamokv.runtime.startup.access import close_to_others
-from dynamokv.runtime.startup.memory_bounds import buffer_sizes, container_bound, store_bound
+from dynamokv.runtime.startup.memory_bounds import container_bound, memory_budget, store_bound
 from dynamokv.runtime.startup.set_aside import set_aside
 from dynamokv.runtime.system.path_lock import PathLock
 from dynamokv.storage.lsm.engine import LSMEngine
@@ -62,8 +62,10 @@ def create_engine(config: NodeConfig, directory: Path) -> StorageEngine:
     if config.engine == ROCKSDB:
         from dynamokv.storage.rocksdb import RocksDBEngine  # it imports an optional package
 
-        memtable_bytes, cache_bytes = buffer_sizes(config)
-        return RocksDBEngine(directory, cache_bytes=cache_bytes, memtable_bytes=memtable_bytes)
+        budget = memory_budget(config)
+        return RocksDBEngine(
+            directory, cache_bytes=budget.cache_bytes, memtable_bytes=budget.memtable_bytes
+        )
     return _lsm_engine(config, directory, in_memory=False)
 
 
@@ -74,8 +76,8 @@ def _memory_engine(config: NodeConfig) -> MemoryEngine:
 
 
 def _lsm_engine(config: NodeConfig, directory: Path, *, in_memory: bool) -> LSMEngine:
-    bound, (memtable_bytes, cache_bytes) = store_bound(config), buffer_sizes(config)
-    options = LSMOptions(memtable_bytes=memtable_bytes, cache_bytes=cache_bytes)
+    bound, budget = store_bound(config), memory_budget(config)
+    options = LSMOptions(memtable_bytes=budget.memtable_bytes, cache_bytes=budget.cache_bytes)
     room = Room(is_evictable=_is_evictable, start_key=row_keys.IDENTITY_ROW)
     if in_memory or bound is not None or 0 < volume_bytes_at(directory) <= SMALL_DISK_BYTES:
         from dynamokv.storage.lsm.small_space import SmallSpaceEngine  # few members need it

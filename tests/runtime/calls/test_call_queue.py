@@ -203,8 +203,9 @@ def test_a_full_queue_refuses_its_oldest_calls(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_queue_full_of_bytes_refuses_its_oldest_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "CALLS_WAITING_BYTES", 100 * KiB)
+    monkeypatch.setattr(limits, "CALLS_WAITING_BYTES", 400 * KiB)
     process = Process()
+    process.state.settings = Settings(queue_scale=1 / 4)
     calls = [process.call(put(30 * KiB)) for _ in range(8)]
     assert [*process.refused] == calls[3:5]
     process.call(put(1))

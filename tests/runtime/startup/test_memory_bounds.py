@@ -1,15 +1,17 @@
 """Data in memory stays within the limit of the container, which these tests make of files."""
 
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
 import dynamokv
 from dynamokv.config import NodeConfig
 from dynamokv.limits import MiB
-from dynamokv.runtime.startup.memory_bounds import buffer_sizes, store_bound
+from dynamokv.runtime.startup.memory_bounds import memory_budget, store_bound
 from dynamokv.runtime.startup.opening import open_engine
 from dynamokv.runtime.system import container
+from tests.support.handles import runtime_of
 
 V1, V2 = "cgroup cgroup rw,memory", "cgroup2 cgroup2 rw"
 NONE_IN_V1 = 9223372036854771712
@@ -64,8 +66,37 @@ def test_only_data_in_memory_gets_half_of_the_limit(contain, tmp_path):
         ({"data_dir": tmp_path / "disk", "data_bytes_max": 100 * MiB}, 100 * MiB),
     ]:
         assert store_bound(NodeConfig(**settings)) == bound, settings
-    assert buffer_sizes(NodeConfig()) == (4 * MiB, 8 * MiB)
-    assert buffer_sizes(NodeConfig(memtable_bytes=MiB, cache_bytes=20 * MiB)) == (MiB, 20 * MiB)
+
+
+@pytest.mark.parametrize(
+    ("limit", "directory", "cache"),
+    [(256, "disk", 16), (256, "shm/ring", 8), (256, None, 8), (1024, "disk", 64), (9999, None, 64)],
+)
+def test_buffers_shrink_with_what_the_data_leaves(contain, tmp_path, limit, directory, cache):
+    config = replace(NodeConfig.load(), data_dir=directory and tmp_path / directory)
+    unlimited = memory_budget(config)
+    contain("0::/", "/", V2, {"memory.max": limit * MiB})
+    budget = memory_budget(config)
+    assert budget.cache_bytes == budget.read_table_bytes == 2 * budget.memtable_bytes == cache * MiB
+    assert (budget == unlimited) == (cache == 64)
+
+
+def test_a_setting_stays_even_if_it_equals_the_default(contain):
+    contain("0::/", "/", V2, {"memory.max": 256 * MiB})
+    budget = memory_budget(NodeConfig(cache_bytes=64 * MiB, in_flight_bytes_max="64MiB"))
+    assert budget.cache_bytes == budget.core["in_flight_bytes_max"] == 64 * MiB
+    assert budget.core["credit_bytes"] == 32 * MiB
+
+
+def test_a_member_runs_with_its_budget(contain):
+    """The read table alone took a quarter of the container."""
+    contain("0::/", "/", V2, {"memory.max": 256 * MiB})
+    with dynamokv.join(partitions=8) as kv:
+        runtime = runtime_of(kv)
+        assert len(runtime.table._memory) == 8 * MiB
+        settings = runtime.state.settings
+        assert settings.in_flight_bytes_max == settings.credit_bytes == 20 * MiB
+        assert settings.queue_scale == settings.stream_block_bytes / MiB == 1 / 8
 
 
 @pytest.mark.slow

@@ -53,7 +53,7 @@ class FeedServer(Mechanism):
         self.replicas = WatchedReplicas(state)
         self.keys = KeySessions(state)
         self.channels = SubscribedChannels(state, reach)
-        owned = OwnedChannels(state.ring, state.peers, state.clock, state.counters)
+        owned = OwnedChannels(state)
         self.publisher = MemberPublisher(state, self._outdated, owned.fan_out)
         self._state = state
         self._why_not = why_not

@@ -10,13 +10,11 @@ Rules:
 
 from __future__ import annotations
 
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.ports import Clock
-from dynamokv.protocol.base.peers import Peers
-from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.feeds.channels.queues import QueuedSessions
 from dynamokv.protocol.extensions.feeds.sessions import Contents, FeedSession
 from dynamokv.protocol.extensions.feeds.watch.agreement import is_majority
@@ -34,9 +32,9 @@ forgets silent publishers. That costs a needless mark, if a subscription began r
 class OwnedChannels(QueuedSessions[bytes]):
     """The sessions of ``Feed.OWNED_CHANNELS``. The subject of a subscription is its name."""
 
-    def __init__(self, ring: RingMap, peers: Peers, clock: Clock, counters: Counter[str]) -> None:
-        super().__init__(clock, counters)
-        self._ring, self._peers = ring, peers
+    def __init__(self, state: ProcessState) -> None:
+        super().__init__(state)
+        self._ring, self._peers = state.ring, state.peers
         self._subscribers: dict[bytes, dict[tuple[FeedSession[bytes], int], None]] = {}
         # By publisher and number, also without subscribers: the first may be on its way. The values
         # are the times at which the messages came.

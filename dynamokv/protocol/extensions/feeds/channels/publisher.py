@@ -91,7 +91,8 @@ class ChannelPublisher:
 
     def begin(self, origin: Origin, request: m.Publish) -> list[Effect]:
         """Number a message, unless its publisher has, and send it as soon as possible."""
-        if len(self.calls) >= CALLS_MAX or self._bytes >= CALLS_BYTES_MAX:
+        bytes_max = CALLS_BYTES_MAX * self._state.settings.queue_scale
+        if len(self.calls) >= CALLS_MAX or self._bytes >= bytes_max:
             text = f"{len(self.calls):,} messages wait to be published, in {self._bytes:,} bytes"
             return [answer(origin, m.Failed.because(origin.id, m.FailedCode.OVERLOADED, text))]
         id, now = self._state.new_id(), self._state.clock.monotonic()

@@ -10,11 +10,11 @@ Rules:
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import deque
 from typing import Final, TypeVar
 
 from dynamokv import limits
-from dynamokv.ports import Clock
+from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.extensions.feeds.sessions import FeedSession, FeedSessions, is_full
 from dynamokv.wire.messages.channels import GAP, is_message
 
@@ -53,9 +53,9 @@ class _SessionQueue:
 class QueuedSessions(FeedSessions[T]):
     """The sessions of one feed, each with a queue."""
 
-    def __init__(self, clock: Clock, counters: Counter[str]) -> None:
-        super().__init__(clock)
-        self._counters = counters
+    def __init__(self, state: ProcessState) -> None:
+        super().__init__(state.clock)
+        self._counters, self._scale = state.counters, state.settings.queue_scale
         self._queues: dict[FeedSession[T], _SessionQueue] = {}
         self._bytes = 0
 
@@ -70,7 +70,7 @@ class QueuedSessions(FeedSessions[T]):
         self.mark(session, _QUEUED)
         while len(queue.entries) > QUEUE_MESSAGES_MAX or queue.bytes > QUEUE_BYTES_MAX:
             self._drop_oldest(queue)
-        while self._bytes > TOTAL_BYTES_MAX:
+        while self._bytes > TOTAL_BYTES_MAX * self._scale:
             self._drop_oldest(max(self._queues.values(), key=lambda it: it.bytes))
 
     def take(self, session: FeedSession[T]) -> tuple[list[int], list[bytes]]:

@@ -63,7 +63,7 @@ class SubscribedChannels(QueuedSessions[SubscribedChannel]):
     """The sessions of ``Feed.CHANNELS``."""
 
     def __init__(self, state: NodeState, reach: Reachability) -> None:
-        super().__init__(state.clock, state.counters)
+        super().__init__(state)
         self.state, self._reach = state, reach
         self.polls = OwnerPolls(state, Feed.OWNED_CHANNELS, self)
         self._epoch = state.ring.epoch

@@ -116,11 +116,12 @@ class KeySessions(FeedSessions[KeyWatch]):
     # --- subscribers ------------------------------------------------------------------------------
 
     def lacks_room(self, poll: Poll) -> str:
-        if self._bytes <= WATCHED_BYTES_MAX:
+        bytes_max = int(WATCHED_BYTES_MAX * self.state.settings.queue_scale)
+        if self._bytes <= bytes_max:
             return super().lacks_room(poll)
         return (
             f"the watched keys of the member have reached its limit of "
-            f"{WATCHED_BYTES_MAX // limits.MiB} MiB: watch fewer or smaller values"
+            f"{bytes_max // limits.MiB} MiB: watch fewer or smaller values"
         )
 
     def subscribe(self, session: FeedSession[KeyWatch], handle: int, name: bytes) -> KeyWatch:
