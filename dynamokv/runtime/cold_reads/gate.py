@@ -19,10 +19,10 @@ Rules:
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush
-from itertools import chain, count, takewhile
+from itertools import chain, count, islice, takewhile
 from math import inf
 from typing import Any, Final, Protocol
 
@@ -122,11 +122,9 @@ class ColdReadGate:
         self._fetches: dict[bytes, tuple[float, set[int]]] = {}
         executor.cold_reads, executor.gated, executor.held = self, _ORDERED, self._waiting
 
-    @property
-    def waited_seconds(self) -> float:
-        """The age of the oldest unfinished fetch; 0 without one."""
-        oldest = next(iter(self._fetches.values()), None)
-        return 0.0 if oldest is None else self._state.clock.monotonic() - oldest[0]
+    def disk_waits(self) -> list[Hashable]:
+        """A token for the oldest unfinished fetch. If it stays the same, the disk has stalled."""
+        return [(key, began) for key, (began, _) in islice(self._fetches.items(), 1)]
 
     def arm(self) -> None:
         """Check the rows of the next requests, because a read was cold. Any thread may call."""
@@ -135,6 +133,8 @@ class ColdReadGate:
 
     def is_cold(self, name: bytes) -> bool:
         """Whether a read of this name would wait for the disk. Any thread may call."""
+        if not self._core_reads():
+            return False
         key, owners = self._state.ring.locate(name)
         return self._state.node_id in owners and self._is_cold_row(key)
 
@@ -195,7 +195,7 @@ class ColdReadGate:
     def _core_reads(self) -> bool:
         """Whether the core would use its store. If not, it refuses or forwards at once."""
         health = self._state.health
-        return not (health.closing or health.refusal)
+        return not (health.closing or health.refusal or health.stalled)
 
     def _follows_write(self, number: float, peer: bytes, barrier: Any) -> bool:
         """Whether an earlier write waits, which this barrier may not overtake."""

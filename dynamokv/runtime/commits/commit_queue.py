@@ -104,6 +104,7 @@ class CommitQueue:
         watched: the rows whose changes are released as ``Changed``.
         stream_jobs: carries out the effects of streams; ``None`` if the engine has none.
         guard: refuses all batches once the store has lost its directory.
+        read_waits: the reads among ``disk_waits``.
         last_error: the error of the last batch; empty if it succeeded.
         may_hang: the store is on a disk, so even a write without an fsync may block.
         answers_first: the owner sends what a job releases, and calls ``commit``, before it handles
@@ -122,6 +123,7 @@ class CommitQueue:
         self.watched: Collection[bytes] = ()
         self.on_stage: Callable[[Staged], None] | None = None
         self.guard: DirectoryGuard | None = None
+        self.read_waits: Callable[[], list[Hashable]] = list
         self.commits = self._probes = 0
         self.failures = self._refusals = 0
         self.last_error = ""
@@ -233,7 +235,7 @@ class CommitQueue:
 
     def disk_waits(self) -> list[Hashable]:
         """A token for each job that the disk has yet to finish."""
-        return [(self.commits, self._probes)] if self._busy else []
+        return self.read_waits() + ([(self.commits, self._probes)] if self._busy else [])
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         """The last visible key of a range."""

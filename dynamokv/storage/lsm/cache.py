@@ -140,6 +140,10 @@ class Cache(Generic[Key]):
         generations = self._held
         return len(generations.young) + len(generations.old)
 
+    def __contains__(self, key: Key) -> bool:
+        generations = self._held
+        return key in generations.young or key in generations.old
+
     # Readers.
 
     def get(self, key: Key) -> bytes | None:

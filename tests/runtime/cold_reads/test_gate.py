@@ -35,6 +35,7 @@ class Disk:
         self.process, self.seconds, self.cached, self.asked = process, seconds, set(), []
         self.gate = gate.ColdReadGate(process.state, process.executor, self, self.later)
         self.gate.arm()
+        process.committer.read_waits = self.gate.disk_waits
 
     def later(self, seconds, action):
         self.process.later(nanoseconds(seconds), action)
@@ -169,6 +170,18 @@ def test_cached_rows_disarm_the_gate_and_a_cold_batch_arms_it(lone, monkeypatch)
     for key in lone.asked:
         lone.finish(key)
     assert (lone.served, len(lone.asked)) == ([1, 2, 3, 4], 40)
+
+
+def test_a_read_that_hangs_is_a_stall_and_goes_to_the_other_owners():
+    cluster = Cluster(memory=True)
+    member, _, _ = cluster.ring(3)
+    disk, request = Disk(member), get(A)._replace(level=Consistency.QUORUM, budget_ms=10_000)
+    ticket = member.request(request, together=True)
+    cluster.wait(lambda: ticket in member.replies, 5)
+    assert member.state.health.stalled
+    assert member.state.node_id not in member.replies[ticket].replicas
+    disk.finish(*disk.asked)
+    cluster.wait(lambda: not member.state.health.stalled, 30)
 
 
 def test_no_core_of_a_ring_reads_a_row_before_it_was_fetched():
