@@ -6,7 +6,8 @@ engine's background work is done, so that this work does not disturb the next me
 
 With --large, a whole member is measured instead, with --rows rows of 1 KB and with ten times as
 many: its memory, its restart after a kill, the repair of one key, and gets that miss the page
-cache. That needs Linux, and 12 GB of disk for each of lsm, rocksdb and --against REVISION.
+cache. That needs Linux, and 25 GB of disk. A revision for --against must be able to read
+the files of this one.
 """
 
 from __future__ import annotations

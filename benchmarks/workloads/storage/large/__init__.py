@@ -6,15 +6,13 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, Final
-from urllib.parse import quote
 
 from benchmarks.harness import revisions
 from benchmarks.harness.child import ROOT, Child, Processes
@@ -85,15 +83,6 @@ class Members(Processes):
         copies = tempfile.TemporaryDirectory("", "copies-", dataset.folder.parent)
         self.copies = Path(self.enter_context(copies))
 
-    async def prepare(self, job: Callable[..., None], *arguments: object) -> None:
-        """Call a method of the dataset in its revision."""
-        if self._root == ROOT:
-            await asyncio.to_thread(job, self.dataset, *arguments)
-            return
-        child = await self.spawn(contextlib.nullcontext, self.dataset)
-        await child.run(job, *arguments)
-        await child.stop()
-
     async def process(self, name: str) -> Child:
         """The process of a member that has not started yet."""
         # The stores that are only compared may need more descriptors.
@@ -104,7 +93,7 @@ class Members(Processes):
         """Start a ring of one with all rows, and wait until it has its Merkle trees."""
         if not (directory := self.copies / "single").exists():
             self.dataset.copy_founder(directory)
-            await self.prepare(Dataset.load, directory)
+            self.dataset.load(directory)
         child = await self.process("single")
         await child.run(LargeMember.start)
         await child.run(LargeMember.await_trees)
@@ -117,7 +106,7 @@ class Members(Processes):
         await b.run(LargeMember.start, await a.run(LargeMember.start))
         await asyncio.gather(*(child.run(LargeMember.aclose) for child in pair))
         for name, child in zip("ab", pair, strict=True):
-            await self.prepare(Dataset.load, self.copies / name)
+            self.dataset.load(self.copies / name)
             await child.run(LargeMember.count_repair_bytes)
         await asyncio.gather(*(child.run(LargeMember.start) for child in pair))
         for job in (LargeMember.await_comparisons, LargeMember.take_repair_bytes):
@@ -133,17 +122,17 @@ async def measure(counts: Counts, results: Results) -> None:
     async with Processes() as stack:
         folder = (counts.folder or stack.folder).resolve()
         folder.mkdir(parents=True, exist_ok=True)
-        variants = {engine: (engine, engine, ROOT) for engine in ("lsm", "rocksdb")}
+        variants = {engine: (engine, ROOT) for engine in ("lsm", "rocksdb")}
         if counts.revision:
             root = stack.enter_context(revisions.unpacked(counts.revision))
-            variants["revision"] = (f"lsm-{quote(counts.revision, safe='')}", "lsm", root)
+            variants["revision"] = ("lsm", root)
         for size, factor in SIZES.items():
             rows, members = counts.rows * factor, {}
-            for name, (prefix, engine, root) in variants.items():
-                progress(f"preparing {rows:,} rows for {prefix}")
-                dataset = Dataset(folder / f"{prefix}-{rows}", engine, rows)
+            for name, (engine, root) in variants.items():
+                progress(f"preparing {rows:,} rows for {name}")
+                dataset = Dataset(folder / f"{engine}-{rows}", engine, rows)
                 members[name] = await stack.enter_async_context(Members(dataset, root))
-                await members[name].prepare(Dataset.build)
+                await asyncio.to_thread(dataset.build)
             await _cold_gets(members, counts, found[size])
             await _memory_and_restarts(members["lsm"], counts, found[size])
             await _repairs(members["lsm"], counts, found[size])

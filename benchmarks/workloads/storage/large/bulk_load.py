@@ -2,30 +2,34 @@
 
 ``build`` writes the sorted rows into SSTables once, and computes their Merkle trees on the way.
 ``load`` adds these files to a stopped member by hard links, so each further copy costs no space.
-Both run in the revision that will read the files.
 """
 
 from __future__ import annotations
 
 import itertools
+import multiprocessing
 import random
 import shutil
 import struct
 from array import array
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
 from dataclasses import asdict, dataclass
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Final
 
 import cbor2
 import rocksdict
+from xxhash import xxh3_64_intdigest, xxh3_128_intdigest
 
 from benchmarks.harness import stores
 from benchmarks.harness.calls import VALUE_BYTES
 from dynamokv.api.values import CBOR, encode_value
 from dynamokv.limits import MiB
-from dynamokv.merkle.tree import Tree
+from dynamokv.merkle.tree import FAN_OUT, LEAVES, SUM_BYTES, Tree
 from dynamokv.ring.consistent_hashing import partition_shift, position_of
 from dynamokv.runtime.startup.boot import remembered
 from dynamokv.runtime.startup.opening import create_engine
@@ -46,6 +50,13 @@ ROW_BYTES: Final = 1100
 """A row in a table, with its key and its vector clock."""
 
 TABLE_BYTES: Final = {"lsm": OPTIONS.table_bytes, "rocksdb": 64 * MiB}
+KEY: Final = "user:%012d"
+"""Keys sort like their numbers."""
+
+NAME: Final = row_keys.name_of(b"", KEY.encode())
+VALUES: Final = 8191
+"""Different values: so many that those of a block rarely overlap."""
+
 WRITER: Final = Actor(b"bulkload")
 _POOL: Final = random.Random(0).randbytes(MiB + VALUE_BYTES)
 
@@ -53,13 +64,12 @@ Rows = list[tuple[bytes, bytes]]
 
 
 def key_of(number: int) -> str:
-    """Keys sort like their numbers."""
-    return f"user:{number:012}"
+    return KEY % number
 
 
 def value_of(number: int) -> bytes:
     """A value that does not compress."""
-    start = number * 7919 % MiB
+    start = number % VALUES * 7919 % MiB
     return _POOL[start : start + VALUE_BYTES]
 
 
@@ -88,16 +98,35 @@ class Dataset:
         shutil.rmtree(self.folder, ignore_errors=True)
         with stores.blocking_member(self.settings(self.folder / "founder")) as node:
             source = node._session.view(lambda runtime: SortedRows(runtime.state))
-        write = _write_lsm if self.engine == "lsm" else _write_rocksdb
         names, runs = map("table-{}".format, itertools.count()), []
-        for level, numbers in sorted_runs(self.engine, self.rows):
-            rows, tables = source.rows(numbers), {}
-            while part := list(itertools.islice(rows, TABLE_BYTES[self.engine] // ROW_BYTES)):
-                name = next(names)
-                tables[name] = write(self.folder / name, part)
-            runs.append((level, tables))
-        trees = list(zip(source.counts, map(Tree.encode, source.trees), strict=True))
+        write, step = partial(self._write_table, source), TABLE_BYTES[self.engine] // ROW_BYTES
+        leaves, counts = [0] * (source.partitions * LEAVES), [0] * source.partitions
+        with ProcessPoolExecutor(mp_context=multiprocessing.get_context("spawn")) as pool:
+            for level, numbers in sorted_runs(self.engine, self.rows):
+                ordered, tables = array("L"), {}
+                for partition, its_numbers in enumerate(source.by_partition(numbers)):
+                    ordered += its_numbers
+                    counts[partition] += len(its_numbers)
+                parts = {
+                    next(names): ordered[at : at + step] for at in range(0, len(ordered), step)
+                }
+                each: Any = pool.map if len(parts) > 1 else map
+                for name, (meta, sums) in zip(
+                    parts, each(write, parts, parts.values()), strict=True
+                ):
+                    tables[name] = meta
+                    for leaf, total in sums.items():
+                        leaves[leaf] += total
+                runs.append((level, tables))
+        trees = list(zip(counts, source.trees(leaves), strict=True))
         (self.folder / "catalog").write_bytes(cbor2.dumps((runs, trees)))
+
+    def _write_table(
+        self, source: SortedRows, name: str, numbers: Sequence[int]
+    ) -> tuple[object, dict[int, int]]:
+        rows, sums = source.rows(numbers)
+        write = _write_lsm if self.engine == "lsm" else _write_rocksdb
+        return write(self.folder / name, rows), sums
 
     def copy_founder(self, directory: Path) -> None:
         shutil.copytree(self.folder / "founder", directory)
@@ -148,29 +177,50 @@ def sorted_runs(engine: str, rows: int) -> list[tuple[int, range]]:
 
 
 class SortedRows:
-    """Generates rows as a member stores them, and adds them to each partition's tree and count."""
+    """Generates the rows and the Merkle trees that a member of one ring would store."""
 
     def __init__(self, state: Any) -> None:
-        self._topology = state.ring.topology
+        self.partitions: int = state.ring.topology.partitions
+        self._ring_seed, self._tree_seed = state.ring.topology.seed, state.trees.seed
         self._record = new_record(state, value_of(0))
-        self.trees = [Tree(state.trees.seed) for _ in range(self._topology.partitions)]
-        self.counts = [0] * len(self.trees)
 
-    def rows(self, numbers: range) -> Iterator[tuple[bytes, bytes]]:
-        """The rows with these numbers, in key order."""
-        seed, shift = self._topology.seed, partition_shift(len(self.trees))
-        bucket, partitions = row_keys.name_of(b"", b""), [array("L") for _ in self.trees]
+    def by_partition(self, numbers: Sequence[int]) -> list[array[int]]:
+        seed, shift = self._ring_seed, partition_shift(self.partitions)
+        found = [array("L") for _ in range(self.partitions)]
         for number in numbers:
-            partitions[position_of(bucket + key_of(number).encode(), seed) >> shift].append(number)
+            found[position_of(NAME % number, seed) >> shift].append(number)
+        return found
+
+    def rows(self, numbers: Sequence[int]) -> tuple[Rows, dict[int, int]]:
+        """These rows in key order, and what they add to the leaves of all trees."""
         # The records differ only in their values, which a digest does not cover.
-        (head, tail), digest = self._record.split(value_of(0)), records.digest(self._record)
-        for partition, its_numbers in enumerate(partitions):
-            prefix, tree = row_keys.row_key(partition, bucket), self.trees[partition]
-            self.counts[partition] += len(its_numbers)
+        digest, stored = records.digest(self._record).to_bytes(8), _all_records(self._record)
+        rows, sums, seed = [], defaultdict[int, int](int), self._tree_seed
+        for partition, its_numbers in enumerate(self.by_partition(numbers)):
+            prefix, first = row_keys.row_key(partition, b""), partition * LEAVES
             for number in its_numbers:
-                key = prefix + key_of(number).encode()
-                tree.replace(key, 0, digest)
-                yield key, head + value_of(number) + tail
+                key = prefix + NAME % number
+                rows.append((key, stored[number % VALUES]))
+                # The sums of ``Tree.replace``, which would take longer than all else here.
+                leaf = first + xxh3_64_intdigest(key, seed) % LEAVES
+                sums[leaf] += xxh3_128_intdigest(digest + key, seed)
+        return rows, sums
+
+    def trees(self, leaves: list[int]) -> Iterator[bytes]:
+        """The encoded tree of each partition, from the leaves of all."""
+        sums = ((total % 2**128).to_bytes(SUM_BYTES) for total in leaves)
+        for _ in range(self.partitions):
+            tree = Tree(self._tree_seed)
+            tree._leaves = [
+                bytearray().join(itertools.islice(sums, FAN_OUT)) for _ in range(FAN_OUT)
+            ]
+            yield tree.encode()
+
+
+@lru_cache(maxsize=1)
+def _all_records(first: bytes) -> list[bytes]:
+    head, tail = first.split(value_of(0))
+    return [head + value_of(number) + tail for number in range(VALUES)]
 
 
 def _write_lsm(path: Path, rows: Rows) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.harness import calls, stores
-from benchmarks.workloads.storage.large.bulk_load import Dataset, key_of, new_record, value_of
+from benchmarks.workloads.storage.large.bulk_load import NAME, Dataset, key_of, new_record, value_of
 from benchmarks.workloads.storage.large.slow_disk import slow_disk
 from dynamokv import AsyncNode, Overloaded
 from dynamokv.protocol.base.effects import Write
@@ -144,7 +144,7 @@ class LargeMember(contextlib.AsyncExitStack):
     async def diverge(self) -> int:
         """Overwrite a row of this copy alone, and have its partition compared. Returns that."""
         state, number = self._runtime.state, random.randrange(self._dataset.rows)
-        name, topology = row_keys.name_of(b"", key_of(number).encode()), state.ring.topology
+        name, topology = NAME % number, state.ring.topology
         partition = partition_of(name, topology.seed, topology.partitions)
         before = self.root(partition)
         row = row_keys.row_key(partition, name), new_record(state, value_of(number))
