@@ -46,6 +46,7 @@ from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.forwarding import forward_after_leaving
 from dynamokv.runtime.startup.memory_bounds import memory_budget, store_bound
 from dynamokv.runtime.startup.opening import open_engine
+from dynamokv.runtime.startup.prefetching import overlap_cold_reads
 from dynamokv.runtime.startup.set_aside import (
     REMOVED,
     claim_former_ring,
@@ -257,6 +258,8 @@ def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> No
 
 
 def _start_disk_jobs(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:
+    if isinstance(committer.engine, LSMEngine):
+        overlap_cold_reads(runtime, committer.engine.prefetcher)
     if config.durability is Durability.INTERVAL:
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
     if config.data_dir is not None:
