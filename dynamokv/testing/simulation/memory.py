@@ -2,14 +2,15 @@
 
 Rules:
 
-- A power cut loses rows that were applied without a sync, unless a later batch was synced. A kill
-  loses nothing.
+- A power cut loses batches that were applied without a sync, unless a later batch was synced. A
+  kill loses nothing.
 - A refused batch changes nothing.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 
 from dynamokv.errors import DiskFull
 from dynamokv.ports import Row
@@ -28,7 +29,7 @@ class MemoryDisk(MemoryEngine):
         super().__init__(dict(rows or {}))
         self.failing = ""
         self._durable = dict(self.rows)
-        self._unsynced: list[Row] = []
+        self._unsynced: list[list[Row]] = []
 
     def apply(self, batch: Sequence[Row], *, sync: bool) -> None:
         """Apply all rows, or raise an error.
@@ -39,7 +40,7 @@ class MemoryDisk(MemoryEngine):
         if self.failing:
             raise DiskFull(self.failing)
         super().apply(batch, sync=sync)
-        self._unsynced += batch
+        self._unsynced.append(list(batch))
         if sync:
             self.flush()
 
@@ -52,7 +53,7 @@ class MemoryDisk(MemoryEngine):
         """Make all applied rows durable."""
         if self.failing:
             raise DiskFull(self.failing)
-        apply_to_dict(self._durable, self._unsynced)
+        apply_to_dict(self._durable, chain(*self._unsynced))
         self._unsynced = []
 
     def survivor(self, loss: Loss) -> MemoryDisk:
@@ -64,7 +65,7 @@ class MemoryDisk(MemoryEngine):
             return left
         share = loss.contents if isinstance(loss, PowerCut) else 0.0
         rows = dict(self._durable)
-        apply_to_dict(rows, self._unsynced[: int(len(self._unsynced) * share)])
+        apply_to_dict(rows, chain(*self._unsynced[: int(len(self._unsynced) * share)]))
         return MemoryDisk(rows)
 
 
