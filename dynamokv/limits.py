@@ -340,10 +340,6 @@ by the peer."""
 EXCHANGE_KEYS: Final = 64
 """Records that an exchange transfers before they are durable."""
 
-TREES_KEPT_BYTES: Final = 4 * MiB
-"""Trees that a clean shutdown writes to disk, those with the most rows first. The others are
-rebuilt, because a shutdown must be quick."""
-
 # --- tombstones -----------------------------------------------------------------------------------
 
 TOMBSTONE_GRACE_SECONDS: Final = 60.0

@@ -58,10 +58,12 @@ class Reader(Protocol):
     Attributes:
         can_stream: the store reads and takes in blocks (``wire.blocks``).
         on_stage: if set, it gets the rows of each ``stage``.
+        extender: if set, it adds rows to each batch.
     """
 
     can_stream: bool
     on_stage: Callable[[Staged], None] | None
+    extender: BatchExtender | None
 
     @property
     def staged(self) -> Mapping[bytes, bytes | None]:
@@ -177,6 +179,21 @@ class ChangeListener(Protocol):
 
     def lost_track(self, key: bytes) -> None:
         """A batch has changed this row, whose earlier record could not be read."""
+
+
+class BatchExtender(Protocol):
+    """Keeps rows that describe the rest of the store, such as saved Merkle trees, and changes them
+    atomically with it. It is called while nothing is being written."""
+
+    def rows_for(self, changes: Changes, unreadable: Sequence[bytes]) -> list[Row]:
+        """Rows to add to the batch for which the ``ChangeListener`` has just noted these changes.
+        The earlier records of the ``unreadable`` keys are unknown."""
+
+    def on_refused(self) -> None:
+        """The engine has refused that batch."""
+
+    def rows_before_bypass(self, ranges: Sequence[Range]) -> list[Row]:
+        """Rows that have to be durable before these ranges are changed without a batch."""
 
 
 class StorageEngine(Protocol):

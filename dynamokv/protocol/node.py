@@ -166,7 +166,16 @@ class MemberNode:
         calls = self.scans, self.feeds, self.retransmission, self.read_leases
         caches = self.eviction, self.clearing
         to_leader = self.life.changes.hint_reports, self.ring_level
-        return *ring, *repair, *moves, *recovery, *calls, *caches, *to_leader, self.state.read_budget
+        return (
+            *ring,
+            *repair,
+            *moves,
+            *recovery,
+            *calls,
+            *caches,
+            *to_leader,
+            self.state.read_budget,
+        )
 
     def _event_handlers(self) -> dict[type[Any], Callable[[Any], list[Effect]]]:
         state, parts = self.state, self.mechanisms
@@ -267,9 +276,6 @@ class MemberNode:
             effects += self.pending.give_up_reads()
         if self.feeds.active:
             effects = self.feeds.flush(effects)
-        if state.health.closing or not life.identity.is_durable:
-            # A write invalidates the Merkle trees that a clean shutdown has stored.
-            effects += state.trees.while_clean(effects, stopping=state.health.closing)
         state.deadlines.report()
         self.router.choose_paths()
         return effects

@@ -24,6 +24,7 @@ from dynamokv.protocol.replica.eligibility import READ_ALONE
 from dynamokv.protocol.replica.health import ReplicaHealth
 from dynamokv.protocol.replica.hint_store import HintStore
 from dynamokv.protocol.replica.horizons import HorizonTable
+from dynamokv.protocol.replica.saved_trees import SavedTrees
 from dynamokv.protocol.replica.store import ReplicaStore
 from dynamokv.protocol.replica.trees import MerkleTrees
 from dynamokv.ring.consistent_hashing import position_of
@@ -83,6 +84,14 @@ class NodeState(ProcessState):
         self.read_budget = ReadBudget(clock, self.load.background_rate, self.deadlines)
         self.dots = dots = DotSource(actor, hybrid, clock, rng)
         self.trees = MerkleTrees(reader)
+        self.saved_trees = SavedTrees(
+            self.trees,
+            reader,
+            rng,
+            bounded=bounded,
+            is_durable=settings.durable,
+            is_damaged=damaged,
+        )
         self.horizons = HorizonTable(reader, clock, counters)
         self.health = health = ReplicaHealth(reader, ring, self.trees, self._on_damage)
         health.on_opened(was_clean=was_clean, forgot=forgot, damaged=damaged)
@@ -114,7 +123,8 @@ class NodeState(ProcessState):
             )
         )
         held = filter(self.ring.holds, range(topology.partitions)) if self.node_id else ()
-        self.trees.adopt(topology, held, self.dots.actor)
+        self.trees.adopt(topology, held)
+        self.saved_trees.load(self.dots.actor, topology.partitions)
         # A tombstone collection among the old owners is void, so stop refusing writes for it.
         self.horizons.lift_all(changed)
         for on_change in self.topology_listeners:

@@ -114,11 +114,13 @@ class IdentityRows:
         rows = state.reader.stage([row, *state.health.doubt.rows()])
         return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
 
-    def write_clean_shutdown(self, _: e.WriteCleanShutdown) -> list[Effect]:
-        """Record the clean shutdown, and the state that the next run may reuse, in one batch."""
-        identity = self.write(clean=True)
+    def write_clean_shutdown(self, event: e.WriteCleanShutdown) -> list[Effect]:
+        """Save the Merkle trees. Then record the clean shutdown, and the state that the next run
+        may reuse, in one batch."""
         state = self.state
-        rows = state.trees.keep(state.dots.actor)
+        if state.saved_trees.stop():
+            return [e.Write(e.NO_ROWS, event, event)]
+        identity, rows = self.write(clean=True), list[Row]()
         if state.acceptor.refused_counter and state.ring.topology is not None:
             # The next run trusts the stored promises.
             rows += state.acceptor.rows()

@@ -8,4 +8,5 @@
 
 The other modules keep what ``repair/`` needs beside the records: Merkle ``trees``, the
 ``hint_store``, and the ``horizons`` and ``expiry_index`` by which tombstones are collected.
+``saved_trees`` and the ``tree_journal`` keep the trees across restarts.
 """

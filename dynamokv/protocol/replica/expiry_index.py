@@ -42,7 +42,7 @@ KEPT_SHARE: Final = 3 / 4
 """A full list is cut to this share of its room, so that it is not sorted for each new row."""
 
 STORED_BYTES: Final = 8 * KiB
-"""A list is cut to this size when a shutdown stores it. It shares a budget with the trees."""
+"""The saved copy of a list is cut to this size, so that it is smaller than its tree."""
 
 SPANS_MAX: Final = 8
 """Buckets of a partition that get a span of their own. Any others share one."""
@@ -175,15 +175,18 @@ class ExpiryIndex:
         if following is not None:
             self._spans[_SCANNED] = span._replace(first=following)
 
-    # --- clean shutdown and restart ---------------------------------------------------------------
+    # --- saving and loading -----------------------------------------------------------------------
 
     def encode(self) -> bytes:
-        """Cut the list to ``STORED_BYTES``, and return the index as bytes."""
-        self.cut_to(STORED_BYTES)
-        listed = [KeySpan(at, key, b"") for key, at in self.listed.items()]
+        """The index as bytes, with its list cut to ``STORED_BYTES``."""
+        cut = ExpiryIndex()
+        cut.listed, cut._spans = self.listed.copy(), self._spans.copy()
+        cut._size_bytes = self._size_bytes
+        cut.cut_to(STORED_BYTES)
+        listed = [KeySpan(at, key, b"") for key, at in cut.listed.items()]
         return b"".join(
             _ENTRY.pack(min(at, _HORIZON_MAX), len(first), len(end)) + first + end
-            for at, first, end in sorted([*listed, *self._spans.values()])
+            for at, first, end in sorted([*listed, *cut.spans()])
         )
 
     def load(self, data: bytes) -> None:

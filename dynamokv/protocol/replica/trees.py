@@ -6,9 +6,9 @@ equals a tree that is built from the store at that moment. Its hashes are sums, 
 and subtracted in any order. Only the *head* of a record is needed for that: the part without the
 values.
 
-A missing tree is built from a snapshot of the store, in slices. A clean shutdown stores the trees,
-so that the next start need not build them (``docs/formats/trees.md``). Each tree carries an *expiry
-index* of its tombstones and expiring values, the *passing* rows.
+A missing tree is built from a snapshot of the store, in slices. ``saved_trees.py`` stores the
+trees, so that the next start need not build them. Each tree carries an *expiry index* of its
+tombstones and expiring values, the *passing* rows.
 
 The store calls ``about_to_change`` before each batch, and ``changed`` after it. ``TreeBuilder``
 calls ``begin``, ``grow`` and ``finish``, for missing trees and to verify known ones.
@@ -22,16 +22,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
-from struct import Struct
 from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
-from dynamokv import limits
 from dynamokv.errors import StorageError
 from dynamokv.merkle.tree import Tree, decode
 from dynamokv.ports import Changes, Reader, Row
-from dynamokv.protocol.base.effects import Effect, Write
 from dynamokv.protocol.replica.damage import DamagedPartitions
 from dynamokv.protocol.replica.expiry_index import (
     MEMBER_BYTES,
@@ -40,7 +37,6 @@ from dynamokv.protocol.replica.expiry_index import (
     ExpiryIndex,
 )
 from dynamokv.ring.record import RingRecord
-from dynamokv.types import Actor
 from dynamokv.wire.messages.blocks import BlockSummary
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
@@ -70,6 +66,7 @@ class PartitionTree:
 
     Attributes:
         seed: hash seed of the tree.
+        hashed_rows: the number of rows without the queued changes, which is cheaper than ``rows``.
         after: the queue: for each changed key, the head of its record; ``None`` if it was deleted.
         written: the keys that have left the queue since a stream began; ``None`` without a stream,
             or if they were too many.
@@ -81,9 +78,9 @@ class PartitionTree:
         "_more_passing",
         "_noted",
         "_passing",
-        "_rows",
         "_tree",
         "after",
+        "hashed_rows",
         "seed",
         "written",
     )
@@ -98,31 +95,31 @@ class PartitionTree:
         self._before: dict[bytes, bytes | None] = {}
         self._noted: dict[bytes, bytes | None] | None = None
         self._tree = tree
-        self._rows = rows
+        self.hashed_rows = rows
         self._passing = passing
         # By how much the queued changes alter ``_passing``; ``None`` until that is computed.
         self._more_passing: int | None = 0
         self._index = index or ExpiryIndex()
 
     def change(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
-        """Queue the change of a record from ``old`` to ``new``; the head of ``old`` is enough."""
+        """Queue the change of a record from the head ``old`` to the head ``new``."""
         after, self._more_passing = self.after, None
         if key not in after:
-            self._before[key] = head_of(old) if old is not None else None
-        after[key] = head_of(new) if new is not None else None
+            self._before[key] = old
+        after[key] = new
         if len(after) >= QUEUED_MAX:
             self._apply_pending()
 
     def take(self, key: bytes, record: bytes) -> None:
         """Add a row of the snapshot. Changes of the same row may be applied before or after it."""
-        self._replace(key, None, record)
+        self.replace(key, None, record)
 
     def take_block(self, summary: BlockSummary) -> None:
         """Add the rows of a stream's block, none of which the store had."""
         self._apply_pending()
         self.end_notes()
         self._tree.add(decode(summary.tree, self.seed))
-        self._rows += summary.rows
+        self.hashed_rows += summary.rows
         self._passing += summary.passing
         if summary.passing:
             # The summary does not name these rows, so a sweep has to scan the whole partition.
@@ -143,18 +140,19 @@ class PartitionTree:
             if len(self._noted) > NOTED_MAX:
                 self.end_notes()
         for key, new in after.items():
-            self._replace(key, before[key], new)
+            self.replace(key, before[key], new)
         return self._tree
 
-    def _replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
+    def replace(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
+        """Hash a change at once, without the queue."""
         self._tree.replace(key, records.digest(old), records.digest(new))
         if old is not None:
-            self._rows -= 1
+            self.hashed_rows -= 1
             if records.is_passing(old):
                 self._passing -= 1
                 self._index.remove(key)
         if new is not None:
-            self._rows += 1
+            self.hashed_rows += 1
             if records.is_passing(new) and (at := collectable_at(new)) is not None:
                 self._passing += 1
                 self._index.add(key, at)
@@ -180,7 +178,7 @@ class PartitionTree:
 
     @property
     def rows(self) -> int:
-        before, rows = self._before, self._rows
+        before, rows = self._before, self.hashed_rows
         for key, new in self.after.items():
             rows += (new is not None) - (before[key] is not None)
         return rows
@@ -219,20 +217,12 @@ class PartitionTree:
             return NotImplemented
         self._apply_pending()
         other._apply_pending()
-        counts = (self._rows, self._passing) == (other._rows, other._passing)
+        counts = (self.hashed_rows, self._passing) == (other.hashed_rows, other._passing)
         return counts and self._tree == other._tree
 
 
 def _is_passing(record: bytes | None) -> bool:
     return record is not None and records.is_passing(record)
-
-
-STORED_VERSION: Final = 2
-_STORED_HEADER: Final = Struct(">B8sQQ")
-"""Header of a stored tree: version, actor, rows, rows that are tombstones or expire."""
-
-_LENGTH_BYTES: Final = 4
-"""From version 2 on, the header is followed by the expiry index, after a length of this size."""
 
 
 class TreeBuild:
@@ -271,9 +261,9 @@ class MerkleTrees:
             clock's monotonic seconds; None before that.
         compared_at: when all trees were last compared with those of the other owners; None before
             that.
-        kept: keys of stored trees, from the last clean shutdown or from this one.
         was_written: a record has changed since stale-disk detection last reset this.
-        late: a record changed during the shutdown, so no tree is stored.
+        index_room: bytes of memory for each expiry index.
+        on_dropped: called with each partition whose tree was wrong, or stops following its writes.
     """
 
     def __init__(self, reader: Reader) -> None:
@@ -285,12 +275,10 @@ class MerkleTrees:
         self.unreadable = DamagedPartitions(reader, self.fresh)
         self.checked_at: float | None = None
         self.compared_at: float | None = None
-        self.kept: list[bytes] = []
-        self.late = self.was_written = False
+        self.was_written = False
+        self.on_dropped: Callable[[int], None] = lambda _: None
         self._reader = reader
-        # The keys of the stored trees that were found at the start; ``None`` until they are loaded.
-        self._in_store: list[bytes] | None = None
-        self._index_room = PARTITION_BYTES
+        self.index_room = PARTITION_BYTES
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -316,12 +304,13 @@ class MerkleTrees:
 
     # --- which trees there are --------------------------------------------------------------------
 
-    def adopt(self, topology: RingRecord, owned: Iterable[int], actor: Actor) -> None:
-        """Keep trees for these partitions from now on. The first call loads the trees that the last
-        clean shutdown stored under ``actor``."""
+    def adopt(self, topology: RingRecord, owned: Iterable[int]) -> None:
+        """Keep trees for these partitions from now on."""
         # The seed comes from the ring's secret, so all owners share it, and nobody else has it.
         seed = xxh3_64_intdigest(topology.context_key, topology.seed)
         if seed != self.seed:
+            for partition in self.by_partition:
+                self.on_dropped(partition)
             self.by_partition, self.unknown, self.build = {}, {}, None
         self.seed = seed
         wanted = set(owned)
@@ -330,29 +319,33 @@ class MerkleTrees:
                 self.forget(partition)
                 self.unreadable.pop(partition, None)
                 del self.unknown[partition]
-        if self._in_store is None:
-            self._load_stored(wanted, actor, topology.partitions)
         for partition in sorted(wanted):
             if partition not in self.by_partition:
                 self.unknown.setdefault(partition)
         # The expiry indexes share a memory budget. ``room`` is the number of bytes for each.
         room = min(PARTITION_BYTES, MEMBER_BYTES // max(1, len(wanted)))
-        if room != self._index_room:
-            self._index_room = room
+        if room != self.index_room:
+            self.index_room = room
             for tree in self.by_partition.values():
                 tree.expiry_index().room = room
 
     def _empty_tree(self) -> PartitionTree:
-        return PartitionTree(Tree(self.seed), index=ExpiryIndex(self._index_room))
+        return PartitionTree(Tree(self.seed), index=ExpiryIndex(self.index_room))
 
     def begin_empty(self, partition: int) -> None:
         """Keep a tree for a partition of which the store has no row."""
+        self.on_dropped(partition)
+        self.restore(partition, self._empty_tree())
+
+    def restore(self, partition: int, tree: PartitionTree) -> None:
+        """Use a tree that is known to equal the store."""
         self.unknown.pop(partition, None)
-        self.by_partition[partition] = self._empty_tree()
+        self.by_partition[partition] = tree
         self.fresh.append(partition)
 
     def forget(self, partition: int) -> None:
         """Drop a tree that may be wrong. The partition is built again, after the others."""
+        self.on_dropped(partition)
         self.by_partition.pop(partition, None)
         self.unknown.pop(partition, None)
         self.unknown[partition] = None
@@ -374,19 +367,23 @@ class MerkleTrees:
     def about_to_change(
         self, rows: Iterable[Row], visible: Callable[[bytes], bytes | None]
     ) -> Changes:
-        """Look up the old records of rows whose tree is known or being built."""
+        """The old and the new heads of the rows whose tree is known or being built."""
         # If a batch holds a row more than once, the last one counts.
         before: dict[bytes, bytes | None] = {}
         after = dict(rows)
-        for key in after:
+        for key, new in after.items():
             # ``partition_of``, inlined: this runs for each row of each write.
             partition = key[0] << 8 | key[1]
             tree = self.by_partition.get(partition)
-            if tree is not None:
+            if tree is None:
+                if not (self.build and self.build.is_reading(partition)):
+                    continue
+            elif key in tree.after:
                 # A queued change already has the current head.
-                before[key] = tree.after[key] if key in tree.after else visible(key)
-            elif self.build and self.build.is_reading(partition):
-                before[key] = visible(key)
+                before[key], after[key] = tree.after[key], new and head_of(new)
+                continue
+            old = visible(key)
+            before[key], after[key] = old and head_of(old), new and head_of(new)
         return before, after
 
     def changed(self, changes: Changes) -> None:
@@ -451,81 +448,11 @@ class MerkleTrees:
         self.unreadable.pop(partition, None)
         before = self.by_partition.get(partition)
         self.by_partition[partition] = tree
+        if before != tree:
+            self.on_dropped(partition)
         if before is None:
             self.fresh.append(partition)
         elif before.written is not None:
             # A stream is under way, so the new tree takes over the keys that were noted for it.
             tree.written = before.written.union(before.after)
         return before
-
-    # --- clean shutdown and restart ---------------------------------------------------------------
-
-    def keep(self, actor: Actor) -> list[Row]:
-        """Rows that store the trees, for the last batch before a clean stop: those with the most
-        rows first, as far as there is room. The batch also deletes the trees of an earlier stop."""
-        rows: dict[bytes, bytes | None] = dict.fromkeys(self._in_store or ())
-        size_bytes = 0
-        for partition, tree in sorted(self.by_partition.items(), key=lambda item: -item[1].rows):
-            head = _STORED_HEADER.pack(STORED_VERSION, actor, tree.rows, tree.passing)
-            index = tree.expiry_index().encode()
-            data = b"".join((head, len(index).to_bytes(_LENGTH_BYTES), index, tree.encode()))
-            size_bytes += len(data)
-            if self.late or size_bytes > limits.TREES_KEPT_BYTES:
-                break
-            rows[row_keys.tree_row(partition)] = data
-        self.kept = list(rows)
-        return list(rows.items())
-
-    def while_clean(self, effects: list[Effect], *, stopping: bool) -> list[Effect]:
-        """Return a write that deletes the stored trees, if these effects change a record.
-
-        The node calls this during a shutdown and just after a start, when the store may be marked
-        as cleanly stopped. The next start would then trust trees that lack the change.
-        """
-        changed = any(
-            is_data_row(key)
-            for effect in effects
-            if type(effect) is Write
-            for key, _ in effect.rows
-        )
-        if not changed:
-            return []
-        self.late = self.late or stopping
-        return [Write(self._reader.stage((key, None) for key in self.kept))] if self.kept else []
-
-    def _load_stored(self, owned: set[int], actor: Actor, partitions: int) -> None:
-        self._in_store = []
-        try:
-            for key, data in self._reader.scan_visible(row_keys.TREE_ROWS, row_keys.END_OF_TREES):
-                self._in_store.append(key)
-                self.kept.append(key)
-                tree = self._decode(data, actor)
-                partition = partition_of(key[len(row_keys.TREE_ROWS) :])
-                if tree is not None and partition in owned:
-                    self.by_partition[partition] = tree
-                    self.fresh.append(partition)
-        except StorageError:
-            # Stored trees only save time: without them, all trees are built.
-            self.by_partition = {}
-            self._in_store = [row_keys.tree_row(number) for number in range(partitions)]
-            self.kept = self._in_store
-
-    def _decode(self, data: bytes, actor: Actor) -> PartitionTree | None:
-        if len(data) < _STORED_HEADER.size:
-            return None
-        version, whose, rows, passing = _STORED_HEADER.unpack_from(data)
-        # A member keeps its actor id only after a clean stop without loss. So a tree that was
-        # stored under another id may be stale.
-        if version not in (1, STORED_VERSION) or whose != actor:
-            return None
-        index, rest = ExpiryIndex(), data[_STORED_HEADER.size :]
-        try:
-            if version == STORED_VERSION:
-                end = _LENGTH_BYTES + int.from_bytes(rest[:_LENGTH_BYTES])
-                index.load(rest[_LENGTH_BYTES:end])
-                rest = rest[end:]
-            elif passing:
-                index.cover(UNKNOWN_ROWS)
-            return PartitionTree(decode(rest, self.seed), rows, passing, index)
-        except ValueError:
-            return None

@@ -17,6 +17,8 @@ Rules:
       running, the engine is not congested, and its store is in memory.
     - A task, such as the drop of a range, runs before the next batch. So a drop deletes no row that
       was staged after it.
+    - A task that changes rows *bypasses* the batches. It begins only when all earlier batches, and
+      the extender's rows for it, are durable.
     - If the engine raises anything, the write has failed, but the node keeps running.
     - The change listener gets the changes of a batch when it was applied, before any effect is
       released. It never gets the changes of a refused batch.
@@ -38,6 +40,7 @@ from typing import ParamSpec, TypeAlias
 
 from dynamokv.errors import DiskFull, StorageError
 from dynamokv.ports import (
+    BatchExtender,
     ChangeListener,
     Changes,
     Quarantines,
@@ -122,6 +125,9 @@ class CommitQueue:
         self.change_listener: ChangeListener | None = None
         self.watched: Collection[bytes] = ()
         self.on_stage: Callable[[Staged], None] | None = None
+        self.extender: BatchExtender | None = None
+        # How many rows a batch of one small write has, with that of the extender.
+        self._lone_rows = 1
         self.guard: DirectoryGuard | None = None
         self.read_waits: Callable[[], list[Hashable]] = list
         self.commits = self._probes = 0
@@ -147,7 +153,8 @@ class CommitQueue:
         self.can_stream = self.stream_jobs is not None
         self._ingesting: Sequence[Range] = ()
         self._dropping: list[Range] = []
-        self._tasks: list[Job] = []
+        # Each task comes with the ranges whose rows it changes.
+        self._tasks: list[tuple[Job, Sequence[Range]]] = []
         self._at_rest: list[Callable[[], object]] = []
         self._busy = False
         self._closed = False
@@ -282,7 +289,11 @@ class CommitQueue:
             if not (synced or is_congested):
                 self._start_unsynced(job)
                 return
-            is_lone = len(rows) == 1 and len(rows[0][1] or b"") <= LONE_BYTES and not is_congested
+            is_lone = (
+                len(rows) == self._lone_rows
+                and len(rows[0][1] or b"") <= LONE_BYTES
+                and not is_congested
+            )
             self._start_batch(job, is_lone=is_lone)
             return
         error = self._apply(rows, False)
@@ -326,7 +337,7 @@ class CommitQueue:
     def lift_quarantine(self, lost: Sequence[Range]) -> None:
         """Lift the quarantine of these ranges: the other owners have sent back their rows."""
         if self._quarantine is not None:
-            self.add_task(partial(self._quarantine.heal, lost))
+            self.add_task(partial(self._quarantine.heal, lost), lost)
 
     def acknowledge_loss(self) -> None:
         """Tell the engine that its reported data loss is handled, so that it stops reporting it."""
@@ -351,7 +362,7 @@ class CommitQueue:
             self._committed([], "")
 
         self._dropping.append((start, end))
-        self._tasks.append((partial(_failure, drop), finish))
+        self._tasks.append(((partial(_failure, drop), finish), [(start, end)]))
         self._run_task()
 
     def run_aside(self, work: Callable[[], None], result: Callable[[str], After]) -> None:
@@ -377,32 +388,45 @@ class CommitQueue:
             self._committed([], "")
 
         self._ingesting = ranges
-        self._tasks.append((partial(_failure, work), finish))
+        self._tasks.append(((partial(_failure, work), finish), ranges))
         self._run_task()
 
-    def add_task(self, task: Callable[[], None]) -> None:
+    def add_task(self, task: Callable[[], None], changes: Sequence[Range] = ()) -> None:
         """Run a call of the engine between two batches, as a job of its own."""
-        self._tasks.append((partial(_failure, task), partial(self._committed, [])))
+        self._tasks.append(((partial(_failure, task), partial(self._committed, [])), changes))
         self._run_task()
 
     def _run_task(self) -> None:
         if self._tasks and not self._busy and not self._closed:
             self._busy = True
-            self._start(self._tasks.pop(0))
+            (work, finish), ranges = self._tasks.pop(0)
+            self._start((self._bypass(work, ranges) if ranges else work, finish))
+
+    def _bypass(self, work: Callable[[], str], ranges: Sequence[Range]) -> Callable[[], str]:
+        """Precede work that changes these ranges with the write or the sync that it needs."""
+        rows = [] if self.extender is None else self.extender.rows_before_bypass(ranges)
+        if not rows and not self._has_unsynced:
+            return work
+        prepare = partial(self.engine.apply, rows, sync=True) if rows else self.engine.flush
+        return lambda: _failure(prepare) or work()
 
     @property
     def idle(self) -> bool:
         """Whether no job runs and no write is queued."""
         return not self._busy and not self._queue
 
-    def _note_changes(self, batch: Sequence[Row]) -> None:
-        """Note the rows that a batch is about to replace, for the change listener."""
+    def _note_changes(self, batch: list[Row]) -> None:
+        """Note the rows that a batch is about to replace, and add the extender's rows to it."""
         if self.change_listener is None:
             return
         try:
             self._changes = self.change_listener.about_to_change(batch, self._stored.__getitem__)
         except Exception:  # some row cannot be read: find out which, one by one
             self._changes = self.change_listener.about_to_change(batch, self._row_before)
+        if self.extender is not None:
+            added = self.extender.rows_for(self._changes, self._lost_track)
+            self._lone_rows = 2 if len(added) == 1 else 1
+            batch += added
 
     def _row_before(self, key: bytes) -> bytes | None:
         try:
@@ -462,6 +486,8 @@ class CommitQueue:
             return released
         self.failures += 1
         self._lost_track.clear()
+        if batch and self.extender is not None:
+            self.extender.on_refused()
         # A nearly full disk takes some writes and refuses others, so its log entries back off.
         self._refusals += lacks_space(error)
         if error != self.last_error and not (lacks_space(error) and self._refusals.bit_count() > 1):

@@ -12,7 +12,7 @@ The last of these prefixes hold the node's own rows, which are never sent under 
     ballot     = 0xFFFA | partition u16
     copy     = 0xFFFB | partition u16
     horizon  = 0xFFFC | partition u16                       0xFFFF: the write watermark
-    tree     = 0xFFFD | partition u16
+    tree     = 0xFFFD | partition u16                       from 0x8000: their seal and journal
     hint     = 0xFFFE | node id of the target, 16 bytes | row
     the node = 0xFFFF | 0 u8 | a name, such as "identity", "topology" or "votes"
     marks    = 0xFFFF | 0 u8 | "marks" | node id of the other member, 16 bytes
@@ -48,7 +48,11 @@ WATERMARK_ROW: Final = HORIZONS + b"\xff\xff"
 
 TREE_ROWS: Final = b"\xff\xfd"
 END_OF_TREES: Final = b"\xff\xfe"
-"""The range of the Merkle trees that a clean shutdown stores, one row for each partition."""
+"""The range of the saved Merkle trees: one row for each partition, and then these."""
+
+TREE_SEAL_ROW: Final = TREE_ROWS + b"\x80\x00"
+JOURNAL_PAGES: Final = TREE_ROWS + b"\x80\x01"
+JOURNAL_TAIL: Final = TREE_ROWS + b"\x80\x02"
 
 HINTS: Final = b"\xff\xfe"
 END_OF_HINTS: Final = b"\xff\xff"
@@ -146,7 +150,7 @@ def partition_of(row: bytes) -> int:
 
 
 def tree_row(partition: int) -> bytes:
-    """Where a store keeps the tree of a partition while the node is down."""
+    """The row key of a partition's saved Merkle tree."""
     return TREE_ROWS + partition.to_bytes(2)
 
 

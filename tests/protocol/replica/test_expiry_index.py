@@ -4,23 +4,20 @@ clean shutdown."""
 from __future__ import annotations
 
 import tracemalloc
-from pathlib import Path
 
 import pytest
 
 from dynamokv.merkle.tree import Tree
 from dynamokv.protocol.replica import expiry_index
-from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, ExpiryIndex, KeySpan
+from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, ExpiryIndex
 from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
 from dynamokv.wire.messages.blocks import BlockSummary
-from dynamokv.wire.stored.keys import tree_row
 from tests.protocol.fakes import Store
 from tests.protocol.repair.tombstone_gc.collecting_members import NOW, X
-from tests.protocol.repair.tombstone_gc.test_sweeper import LASTING, NEXT_YEAR, PARTITION, key_of
-from tests.protocol.replica.test_trees import ME, RING, built, planted, stopped
+from tests.protocol.repair.tombstone_gc.test_sweeper import NEXT_YEAR, PARTITION, key_of
+from tests.protocol.replica.test_saved_trees import Run
+from tests.protocol.replica.test_trees import RING
 from tests.support.records import record, tombstone, value
-
-GOLDEN = Path(__file__).parents[2] / "golden/stored-trees.txt"
 
 
 def horizon_of(index: ExpiryIndex, key: bytes) -> int:
@@ -57,10 +54,10 @@ def test_the_list_takes_no_more_memory_than_its_room(key_bytes: int) -> None:
 def test_the_partitions_of_a_member_share_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynamokv.protocol.replica.trees.MEMBER_BYTES", 12_000)
     trees = MerkleTrees(Store())
-    trees.adopt(RING, [0], ME)
+    trees.adopt(RING, [0])
     trees.begin_empty(0)
     assert trees.expiry_index(0).room == 12_000
-    trees.adopt(RING, [0, 1, 2], ME)
+    trees.adopt(RING, [0, 1, 2])
     trees.begin_empty(1)
     assert [trees.expiry_index(partition).room for partition in (0, 1)] == [4000, 4000]
     assert trees.expiry_index(2) is None
@@ -85,8 +82,10 @@ def test_a_restart_knows_where_the_dead_rows_are_without_a_scan() -> None:
     store = Store()
     ends = {key_of(number): NOW + number for number in range(200)}
     store.rows.update({key: record(tombstone(X, at - 1)) for key, at in ends.items()})
-    stopped(store, built(store))
-    index = planted(store).expiry_index(PARTITION)
+    run = Run(store.rows)
+    run.save()
+    run.stop()
+    index = Run(run.store.rows).trees.expiry_index(PARTITION)
     assert index.dead(NOW + 49) == list(ends)[:50]
     assert index.to_scan(NOW + 49) is None
     assert all(horizon_of(index, key) <= at for key, at in ends.items())
@@ -103,10 +102,10 @@ def test_a_restart_goes_on_with_a_scan() -> None:
 
 
 def test_an_expiry_beyond_all_horizons_can_be_stored() -> None:
-    store = Store()
-    store.rows[key_of(1)] = record(value(X, NOW, expires_ms=1 << 63))
-    stopped(store, built(store))
-    assert planted(store).expiry_index(PARTITION).listed == {key_of(1): (1 << 64) - 1}
+    run = Run({key_of(1): record(value(X, NOW, expires_ms=1 << 63))})
+    run.save()
+    run.stop()
+    assert Run(run.store.rows).trees.expiry_index(PARTITION).listed == {key_of(1): (1 << 64) - 1}
 
 
 @pytest.mark.parametrize("missing", [1, 12])
@@ -115,32 +114,3 @@ def test_a_truncated_index_is_refused(missing: int) -> None:
     index.add(key_of(1), NOW)
     with pytest.raises(ValueError, match="inside an entry"):
         ExpiryIndex().load(index.encode()[:-missing])
-
-
-def golden_store() -> tuple[Store, MerkleTrees]:
-    store = Store()
-    store.rows[key_of(1)] = record(tombstone(X, NOW))
-    trees = built(store)
-    trees.expiry_index(PARTITION).cover(KeySpan(NOW + 9, key_of(2), key_of(3)))
-    return store, trees
-
-
-def test_the_stored_bytes_are_the_golden_ones() -> None:
-    stored = dict(golden_store()[1].keep(ME))[tree_row(PARTITION)]
-    assert stored.hex() == GOLDEN.read_text().split()[1]
-
-
-def test_a_tree_of_the_first_version_is_used_and_its_partition_is_scanned() -> None:
-    store, trees = golden_store()
-    store.rows[tree_row(PARTITION)] = bytes.fromhex(GOLDEN.read_text().split()[0])
-    after = planted(store)
-    assert after.tree(PARTITION) == trees.tree(PARTITION)
-    assert after.expiry_index(PARTITION).to_scan(0) == UNKNOWN_ROWS
-
-
-def test_a_tree_of_the_first_version_with_only_lasting_rows_needs_no_scan() -> None:
-    store = Store()
-    store.rows[key_of(1)] = LASTING
-    hashes = built(store).tree(PARTITION).encode()
-    store.rows[tree_row(PARTITION)] = b"\1" + ME + (1).to_bytes(8) + bytes(8) + hashes
-    assert not planted(store).expiry_index(PARTITION).has_dead(2 * NOW)

@@ -8,7 +8,6 @@ from random import Random
 
 import pytest
 
-from dynamokv import limits
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.errors import CorruptionError
 from dynamokv.merkle.tree import Tree
@@ -21,7 +20,7 @@ from dynamokv.types import Actor
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.keys import name_of, row_key, tree_row
+from dynamokv.wire.stored.keys import name_of, row_key
 from dynamokv.wire.stored.record import encode, is_passing
 from tests.protocol.fakes import Store
 from tests.protocol.single_node import ELSE, NOW, record
@@ -35,10 +34,10 @@ RING = ring_record(3, partitions=8)
 OWNED = range(4)
 
 
-def planted(store: Store, *, owned: range = OWNED, actor: Actor = ME) -> MerkleTrees:
+def planted(store: Store, *, owned: range = OWNED) -> MerkleTrees:
     """A forest of four of eight partitions on this store."""
     trees = MerkleTrees(store)
-    trees.adopt(RING, owned, actor)
+    trees.adopt(RING, owned)
     store.change_listener = trees
     return trees
 
@@ -178,10 +177,10 @@ def test_only_records_of_owned_partitions_count() -> None:
     store = Store()
     trees = built(store)
     ours = row_key(3, name_of(b"", b"k"))
-    rows = [(key, b"new") for key in (row_keys.IDENTITY_ROW, key_of(4), ours)]
-    before, after = trees.about_to_change(rows, lambda _: b"old")
-    assert before == {ours: b"old"}
-    assert after[ours] == b"new"
+    rows = [(key, record_of(2)) for key in (row_keys.IDENTITY_ROW, key_of(4), ours)]
+    before, after = trees.about_to_change(rows, lambda _: record_of(1))
+    assert before == {ours: records.head_of(record_of(1))}
+    assert after[ours] == records.head_of(record_of(2))
     roots = [trees.root(partition) for partition in OWNED]
     write(store, (row_keys.IDENTITY_ROW, b"me"), (key_of(4), record((ELSE, NOW, b"v"))))
     assert [trees.root(partition) for partition in OWNED] == roots
@@ -203,7 +202,7 @@ def test_what_a_tree_was_told_is_not_read_again() -> None:
     rows = [(key_of(1), second), (key_of(2), second), (key_of(3), first), (key_of(3), second)]
     before, after = trees.about_to_change(rows, visible)
     assert before == {key_of(1): records.head_of(first), key_of(2): None, key_of(3): None}
-    assert after == dict.fromkeys(before, second)
+    assert after == dict.fromkeys(before, records.head_of(second))
     assert read == [key_of(3)]
 
 
@@ -278,12 +277,12 @@ def test_another_topology_brings_and_takes_trees() -> None:
     trees = built(store)
     roots = {partition: trees.root(partition) for partition in OWNED}
     trees.begin(1)
-    trees.adopt(replace(RING, epoch=2), range(2, 6), ME)
+    trees.adopt(replace(RING, epoch=2), range(2, 6))
     assert trees.build is None
     assert trees.root(0) is trees.root(1) is None
     assert trees.root(2) == roots[2]
     assert list(trees.unknown) == [4, 5]
-    trees.adopt(replace(RING, seed=8), range(2, 6), ME)
+    trees.adopt(replace(RING, seed=8), range(2, 6))
     assert not trees.by_partition
     assert list(trees.unknown) == [2, 3, 4, 5]
 
@@ -292,119 +291,9 @@ def test_the_seed_is_the_rings_secret() -> None:
     seeds = set()
     for topology in (RING, replace(RING, seed=8), replace(RING, context_key=b"another secret!!")):
         trees = MerkleTrees(Store())
-        trees.adopt(topology, OWNED, ME)
+        trees.adopt(topology, OWNED)
         seeds.add(trees.seed)
     assert len(seeds) == 3
-
-
-# --- over a stop ----------------------------------------------------------------------------------
-
-
-def stopped(store: Store, trees: MerkleTrees, actor: Actor = ME) -> None:
-    write(store, *trees.keep(actor))
-
-
-def filled() -> tuple[Store, MerkleTrees]:
-    store = Store()
-    random = Random(0)
-    for number in range(40):
-        store.rows[key_of(number)] = some_record(random)
-    return store, built(store)
-
-
-def test_a_kept_tree_is_taken_over() -> None:
-    store, trees = filled()
-    stopped(store, trees)
-    after = planted(store)
-    assert not after.unknown
-    assert after.by_partition == trees.by_partition
-
-
-def test_a_tree_of_another_life_is_not() -> None:
-    store, trees = filled()
-    stopped(store, trees)
-    assert not planted(store, actor=Actor(b"actor b.")).by_partition
-
-
-@pytest.mark.parametrize("change", [{"seed": 8}, {"context_key": b"another secret!!"}])
-def test_nor_one_of_another_ring(change: dict[str, object]) -> None:
-    store, trees = filled()
-    stopped(store, trees)
-    after = MerkleTrees(store)
-    after.adopt(replace(RING, **change), OWNED, ME)  # type: ignore[arg-type]
-    assert not after.by_partition
-
-
-def test_nor_one_of_a_partition_that_is_no_longer_owned() -> None:
-    store, trees = filled()
-    stopped(store, trees)
-    after = planted(store, owned=range(3, 6))
-    assert list(after.by_partition) == [3]
-    assert list(after.unknown) == [4, 5]
-
-
-@pytest.mark.parametrize("damage", [b"", b"\2" + bytes(30), b"\1actor me" + bytes(30)])
-def test_nor_what_is_no_tree(damage: bytes) -> None:
-    store, trees = filled()
-    stopped(store, trees)
-    store.rows[tree_row(1)] = damage
-    assert list(planted(store).unknown) == [1]
-
-
-def test_a_kept_tree_does_not_outlive_the_next_stop() -> None:
-    """It was taken over, its partition was then built anew, and was not through at the stop."""
-    store, trees = filled()
-    stopped(store, trees)
-    second = planted(store)
-    second.forget(1)
-    stopped(store, second)
-    assert tree_row(1) not in store.rows
-    assert list(planted(store).unknown) == [1]
-
-
-def test_nor_if_it_could_not_be_read_when_it_was_to_be_taken_over() -> None:
-    store, trees = filled()
-    stopped(store, trees)
-    unreadable = Unreadable()
-    unreadable.rows.update(store.rows)
-    unreadable.key = tree_row(2)
-    second = planted(unreadable)
-    assert not second.by_partition
-    stopped(unreadable, second)
-    assert not [key for key in unreadable.rows if key >= row_keys.TREE_ROWS]
-
-
-def test_what_is_kept_is_bounded_and_the_trees_of_most_rows_come_first(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    store, trees = filled()
-    write(store, *((row_key(2, b"\0more %d" % n), record((ELSE, NOW, b"v"))) for n in range(40)))
-    one = len(dict(trees.keep(ME))[tree_row(2)])
-    monkeypatch.setattr(limits, "TREES_KEPT_BYTES", one + 100)
-    assert [key for key, _ in trees.keep(ME)] == [tree_row(2)]
-
-
-def test_a_write_after_the_last_words_takes_them_back() -> None:
-    store, trees = filled()
-    own: list[e.Effect] = [e.Write([(row_keys.IDENTITY_ROW, b"me")]), e.Ready()]
-    stopped(store, trees)
-    assert trees.while_clean(own, stopping=True) == []
-    late = e.Write([(key_of(1), record((ELSE, NOW, b"late")))])
-    [taken_back] = trees.while_clean([*own, late], stopping=True)
-    store.write(late)
-    assert type(taken_back) is e.Write
-    store.write(taken_back)
-    store.begin()
-    store.finish()
-    after = planted(store)
-    assert not after.by_partition
-
-
-def test_nothing_is_kept_of_a_write_before_the_last_words() -> None:
-    _, trees = filled()
-    late = e.Write([(key_of(1), record((ELSE, NOW, b"late")))])
-    assert trees.while_clean([late], stopping=True) == []
-    assert trees.keep(ME) == []
 
 
 # --- One partition's book: what it says does not depend on when it is worked in.
@@ -501,7 +390,7 @@ def test_plots_are_equal_when_all_of_them_is() -> None:
     assert one != Tree(1)
 
 
-# --- Trees over the end of a life: kept by a clean stop, and by nothing else.
+# --- Small trees over a restart: saved by a clean stop, and deleted by their first change.
 
 
 def alone(*, memory: bool) -> tuple[Cluster, Process]:
@@ -513,7 +402,7 @@ def alone(*, memory: bool) -> tuple[Cluster, Process]:
 
 
 def kept(process: Process) -> int:
-    rows = process.engine.scan(row_keys.TREE_ROWS, row_keys.END_OF_TREES)
+    rows = process.engine.scan(row_keys.TREE_ROWS, row_keys.TREE_SEAL_ROW)
     return sum(1 for _ in rows)
 
 
@@ -531,16 +420,14 @@ def test_a_clean_stop_keeps_them(memory: bool) -> None:
 
 @pytest.mark.parametrize("memory", [False, True])
 @pytest.mark.unmeasured
-def test_a_life_that_ends_otherwise_does_not(memory: bool) -> None:
-    """Also if the life before it kept them, and it wrote since."""
+def test_after_a_power_cut_only_the_changed_one_is_built(memory: bool) -> None:
     cluster, member = alone(memory=memory)
     cluster.stop(member)
     member = back(cluster, member)
     put(cluster, member, "one more", "value")
     cluster.power_cut(member)
     again = cluster.start(member.machine)
-    assert kept(again) == 8
-    assert not again.state.trees.by_partition
+    assert kept(again) == len(again.state.trees.by_partition) == 7
     cluster.run(1.0)
     assert len(again.state.trees.by_partition) == 8
     assert not list(wrong_trees(again))

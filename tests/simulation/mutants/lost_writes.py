@@ -53,6 +53,33 @@ LOST_WRITES = (
         "protocol/replica/test_identity.py::test_names_over_clean_stops_and_crashes",
     ),
     Mutant(
+        "saved trees go on after a refused batch",
+        Edit(
+            "dynamokv.protocol.replica.saved_trees:SavedTrees.on_refused", "self._give_up()", "pass"
+        ),
+        "protocol/replica/test_saved_trees.py::test_loaded_trees_equal_the_store_after_any_history",
+    ),
+    Mutant(
+        "a saved tree outlives a streamed table",
+        Edit(
+            "dynamokv.protocol.replica.saved_trees:SavedTrees.rows_before_bypass",
+            "self._discard(partition)",
+            "pass",
+        ),
+        "protocol/replica/test_saved_trees.py::"
+        "test_a_saved_tree_is_gone_before_a_table_is_installed",
+    ),
+    Mutant(
+        "saved trees are trusted after another release",
+        Edit(
+            "dynamokv.protocol.replica.saved_trees:SavedTrees._read_seal",
+            "if is_current and ",
+            "if ",
+        ),
+        "protocol/replica/test_saved_trees.py::"
+        "test_nothing_is_loaded_after_another_release_has_used_the_store",
+    ),
+    Mutant(
         "time goes back with the wall clock",
         Edit("dynamokv.causality.hlc:HybridClock.tick", "if time < after:", "if False:"),
         "causality/test_hlc.py::test_a_wall_clock_that_went_back_costs_counts_and_no_time",

@@ -12,7 +12,7 @@ import math
 
 from dynamokv import limits
 from dynamokv.errors import StorageError
-from dynamokv.protocol.base.effects import Effect, Report
+from dynamokv.protocol.base.effects import NO_ROWS, Effect, Report, Write
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica.trees import TreeBuild
@@ -64,6 +64,12 @@ class TreeBuilder(Mechanism):
                 break
             left = self._grow(build, left, effects, now)
         return effects
+
+    def upkeep(self, now: float) -> list[Effect]:
+        """Save the large trees that are not saved yet. They are added to any batch."""
+        health = self.state.health
+        may_write = health.writable and health.memory_full is None and not health.refusal
+        return [Write(NO_ROWS)] if may_write and self.state.saved_trees.upkeep() else []
 
     def _begin(self, now: float) -> TreeBuild | None:
         """Begin a missing tree, or else the next verification; ``None`` if neither is due."""

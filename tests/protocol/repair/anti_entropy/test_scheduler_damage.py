@@ -219,7 +219,7 @@ def test_a_damaged_read_makes_its_partition_unreadable() -> None:
     assert list(trees.fresh) == [3, 5], "it is known already"
     lone.after(1.0)
     assert not trees.unreadable, "it could be read after all"
-    trees.adopt(lone.topology, [0], lone.state.dots.actor)
+    trees.adopt(lone.topology, [0])
     lone.state.health.on_failed_read(map(partition_of, [row(1)]))
     assert not trees.unreadable, "it is not this member's"
 
@@ -227,7 +227,7 @@ def test_a_damaged_read_makes_its_partition_unreadable() -> None:
 def test_a_partition_that_goes_takes_its_damage_along() -> None:
     lone = SingleNode()
     lone.state.health.on_failed_read(map(partition_of, [row(1)]))
-    lone.state.trees.adopt(lone.topology, [0], lone.state.dots.actor)
+    lone.state.trees.adopt(lone.topology, [0])
     assert not lone.state.trees.unreadable
 
 

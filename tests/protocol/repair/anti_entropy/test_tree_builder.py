@@ -128,7 +128,7 @@ def test_a_partition_that_cannot_be_read_is_tried_again_and_holds_up_no_other() 
 def test_a_member_without_a_share_builds_nothing() -> None:
     lone = SingleNode(5, n=1)
     assert len(lone.state.trees.by_partition) < 8
-    lone.state.trees.adopt(lone.topology, [], lone.state.dots.actor)
+    lone.state.trees.adopt(lone.topology, [])
     assert lone.node.builder.due > 1e9
 
 

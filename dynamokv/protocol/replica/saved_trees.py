@@ -1,0 +1,380 @@
+"""Checkpoints of the Merkle trees, so that a start need not hash the whole store.
+
+A tree is saved as a row of the store. Each later change of its partition goes into a *journal*
+(``tree_journal.py``), which the next start replays. As the journal grows, the trees that are
+furthest behind are saved again, and its beginning is deleted. So its size, and the time of a start,
+do not depend on the amount of data. ``docs/formats/trees.md`` has the rows.
+
+A wrong tree could let tombstone collection lose data. These rules keep each saved tree, with the
+journal, equal to the store:
+
+- A batch that changes a partition also logs the change, or deletes the saved tree. Batches are
+  atomic, and a crash loses only the latest ones, so this holds wherever the engine's log ends.
+- The saved tree is deleted before rows change outside a batch: by a dropped range, a streamed
+  table, or the end of a quarantine. It is also deleted when the tree in memory is dropped.
+- The rows count only with the *seal*, a row that names their random *generation*. A refused batch
+  ends the generation, so nothing has to be undone, and rows that are left of it do no harm.
+- The seal has a copy of the member's identity row, which every release changes when it starts. So
+  it shows whether a release that keeps no journal has used the store.
+- Nothing is loaded from a store that has lost unknown rows, or for a quarantined partition.
+
+Small trees are quickly built, so they are saved only at a clean stop, and deleted at their first
+change. The same holds for all trees of a member that is in memory or has little space.
+
+Source: Mohan et al., "ARIES" (TODS 1992), for fuzzy checkpoints and the table of dirty pages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import islice
+from struct import Struct
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.limits import MiB
+from dynamokv.merkle.tree import decode
+from dynamokv.ports import Bounded, Changes, Range, Reader, Rng, Row
+from dynamokv.protocol.replica.expiry_index import UNKNOWN_ROWS, ExpiryIndex
+from dynamokv.protocol.replica.tree_journal import CHANGE_HEADER, POSITION_BYTES, TreeJournal
+from dynamokv.protocol.replica.trees import MerkleTrees, PartitionTree
+from dynamokv.types import Actor
+from dynamokv.wire.stored.keys import (
+    END_OF_TREES,
+    IDENTITY_ROW,
+    TREE_ROWS,
+    TREE_SEAL_ROW,
+    partition_of,
+    partition_range,
+    tree_row,
+)
+
+JOURNAL_BYTES: Final = 16 * MiB
+"""Each tree is saved once while the journal grows by this much: some 130,000 changes. A shorter
+journal would speed up a start, and slow down writes."""
+
+UNSAVED_ROWS: Final = 131_072
+"""A tree is small if it has less than its share of this many rows, which a start builds in a few
+seconds."""
+
+SPACE_BYTES_MIN: Final = 256 * MiB
+"""In less space, the trees and their journal would take over a tenth of it."""
+
+STEP_BYTES: Final = 1 * MiB
+"""Trees that a running member saves in one batch. They are encoded in a few milliseconds."""
+
+STOP_BYTES: Final = 4 * MiB
+"""Trees that a clean stop saves in one batch. A store with little space gets only one such."""
+
+SEARCH_UPKEEPS: Final = 5
+"""Upkeeps, of a second each, between two searches for large trees that are not saved."""
+
+REFUSED_UPKEEPS: Final = 60
+"""The same after a refused batch, because saving would burden a disk that is nearly full."""
+
+_VERSION: Final = b"\3"
+_GENERATION_BYTES: Final = 8
+_PREFIX_BYTES: Final = len(_VERSION) + _GENERATION_BYTES
+_HEADER_BYTES: Final = _PREFIX_BYTES + POSITION_BYTES
+_COUNTS: Final = Struct(">QQ")
+_LENGTH_BYTES: Final = 4
+
+
+class SavedTrees:
+    """The saved trees of one member. While there are any, it is the store's ``BatchExtender``.
+
+    Its state assumes that the last batch is applied, until ``on_refused`` says otherwise.
+
+    Args:
+        bounded: the storage engine, if its size has a bound.
+        is_durable: the member has a data directory.
+        is_damaged: the store may have lost rows, and does not know which.
+    """
+
+    def __init__(
+        self,
+        trees: MerkleTrees,
+        reader: Reader,
+        rng: Rng,
+        *,
+        bounded: Bounded | None = None,
+        is_durable: bool = True,
+        is_damaged: bool = False,
+    ) -> None:
+        self._trees, self._reader, self._rng = trees, reader, rng
+        self._bounded, self._is_durable = bounded, is_durable
+        # Noted at once, because a quarantine may end before the trees are loaded.
+        self._lost = [(b"", END_OF_TREES)] if is_damaged else list(reader.quarantined())
+        self._is_loaded = self._was_refused = self._is_stopping = False
+        self._journal: TreeJournal | None = None
+        # For each saved tree: whether its changes are logged.
+        self._saved: dict[int, bool] = {}
+        # For each saved tree with logged changes: the position of the first. The oldest is first.
+        self._behind: dict[int, int] = {}
+        # The trees that the next batch saves, as far as it has room.
+        self._wanted: list[int] = []
+        # Grows with the journal. Each ``JOURNAL_BYTES`` of it pay for saving one tree again.
+        self._credit = 0
+        self._pause = 0
+        # Rows that a start would wrongly trust. The next batch deletes them, or the last one did.
+        self._obsolete: set[bytes] = set()
+        self._deleting: set[bytes] = set()
+        trees.on_dropped = self._discard
+
+    # --- when to save -----------------------------------------------------------------------------
+
+    def upkeep(self) -> bool:
+        """Look for large trees that are not saved. Returns whether a batch has to be written."""
+        self._pause -= 1
+        if self._pause > 0:
+            return False
+        unsaved = [it for it in self._trees.by_partition if not self._saved.get(it)]
+        self._want(self._large(unsaved))
+        self._pause = 0 if self._wanted else SEARCH_UPKEEPS
+        return bool(self._wanted or self._obsolete)
+
+    def stop(self) -> bool:
+        """Let the next batch save the trees that have changed, those with the most rows first.
+
+        Returns whether that should be a batch of its own, after which the caller asks again.
+        """
+        self._is_stopping = True
+        if self._was_refused:
+            return False  # Leave the remaining space to the record of the clean shutdown.
+        trees = self._trees.by_partition
+        changed = [it for it in trees if it in self._behind or it not in self._saved]
+        self._want(sorted(changed, key=self._trees.rows, reverse=True))
+        return self._has_space and any(map(self._trees.rows, changed))
+
+    def _want(self, partitions: list[int]) -> None:
+        self._wanted = partitions
+        if partitions:
+            self._reader.extender = self
+
+    @property
+    def _has_space(self) -> bool:
+        return self._bounded is None or self._bounded.limit_bytes >= SPACE_BYTES_MIN
+
+    def _large(self, partitions: Iterable[int]) -> list[int]:
+        """Those of these known trees that are worth logging their changes."""
+        if not (self._is_durable and self._has_space):
+            return []
+        known = self._trees.by_partition
+        owned = len(known) + len(self._trees.unknown)
+        return [it for it in partitions if known[it].hashed_rows * owned >= UNSAVED_ROWS]
+
+    # --- ports.BatchExtender ----------------------------------------------------------------------
+
+    def rows_for(self, changes: Changes, unreadable: Sequence[bytes]) -> list[Row]:
+        """The rows that keep the saved trees right after a batch with these changes."""
+        self._was_refused = False
+        if self._deleting:
+            self._deleting = set()
+        # The trees do not have this batch yet, so they are saved before its changes are logged.
+        rows = self._save() if self._wanted or self._credit >= JOURNAL_BYTES else []
+        for key in unreadable:
+            self._discard(partition_of(key))
+        if (journal := self._journal) is not None:
+            before, after = changes
+            if rows or IDENTITY_ROW in after:
+                rows += self._seal(journal, after.get(IDENTITY_ROW))
+            saved, behind, logged = self._saved, self._behind, list[bytes]()
+            for key, head in before.items():
+                # ``partition_of``, inlined: this runs for each row of each write.
+                partition = key[0] << 8 | key[1]
+                if partition not in behind:
+                    if not saved.get(partition):
+                        self._discard(partition)
+                        continue
+                    behind[partition] = journal.end
+                old, new = head or b"", after[key] or b""
+                logged += CHANGE_HEADER.pack(len(key), len(old), len(new)), key, old, new
+            if logged:
+                data = b"".join(logged)
+                rows.append(journal.append(data))
+                self._credit += len(data) * len(saved)
+            elif not saved:
+                rows += [(key, None) for key in journal.truncate(journal.end)]
+                self._give_up()
+        if self._obsolete:
+            self._deleting |= self._obsolete
+            rows += [(key, None) for key in sorted(self._obsolete)]
+            self._obsolete = set()
+        elif journal is None:
+            self._reader.extender = None
+        return rows
+
+    def on_refused(self) -> None:
+        """The store has refused the last batch, so it lacks rows that later ones would build on."""
+        self._obsolete |= self._deleting
+        self._was_refused, self._pause = True, REFUSED_UPKEEPS
+        self._give_up()
+
+    def rows_before_bypass(self, ranges: Sequence[Range]) -> list[Row]:
+        """Delete the saved trees of these ranges. The next batch repeats that, as it may fail."""
+        if _overlaps(ranges, TREE_ROWS, END_OF_TREES):
+            self._give_up()
+            return [(key, None) for key in sorted(self._obsolete)]
+        for partition in [it for it in self._saved if _overlaps(ranges, *partition_range(it))]:
+            self._discard(partition)
+        # No other rows, because a full disk has to be able to drop a range.
+        keys = [it for it in self._obsolete if _overlaps(ranges, *partition_range(_partition(it)))]
+        return [(key, None) for key in sorted(keys)]
+
+    # --- saving -----------------------------------------------------------------------------------
+
+    def _save(self) -> list[Row]:
+        """The rows of the trees that are furthest behind, and of the wanted ones."""
+        count, self._credit = divmod(self._credit, JOURNAL_BYTES)
+        known, due = self._trees.by_partition, dict.fromkeys(islice(self._behind, count))
+        partitions = [*due, *(it for it in self._wanted if it in known and it not in due)]
+        self._wanted = []
+        rows: dict[bytes, bytes | None] = {}
+        if self._journal is None:
+            self._journal = TreeJournal(_VERSION + self._rng.randbytes(_GENERATION_BYTES))
+            rows = dict.fromkeys([*self._keys_in_store(), TREE_SEAL_ROW])
+        header = self._journal.prefix + self._journal.end.to_bytes(POSITION_BYTES)
+        large, room = set(self._large(partitions)), STOP_BYTES if self._is_stopping else STEP_BYTES
+        for partition in partitions:
+            # The due ones are saved in any case, because they bound the journal.
+            if room <= 0 and partition not in due:
+                break
+            rows[tree_row(partition)] = data = header + _encode(known[partition])
+            room -= len(data)
+            self._saved[partition] = partition in large
+            self._behind.pop(partition, None)
+        # To overwrite an obsolete row is as good as to delete it.
+        self._deleting = self._obsolete & rows.keys()
+        self._obsolete -= self._deleting
+        return list(rows.items())
+
+    def _keys_in_store(self) -> list[bytes]:
+        """The rows of earlier generations, which only take space."""
+        with suppress(StorageError):
+            return [key for key, _ in self._reader.scan_readable(TREE_ROWS, END_OF_TREES)]
+        return []
+
+    def _seal(self, journal: TreeJournal, identity: bytes | None) -> list[Row]:
+        """Delete the part of the journal that no tree needs, and write the seal."""
+        unneeded = journal.truncate(next(iter(self._behind.values()), journal.end))
+        rows: dict[bytes, bytes | None] = dict.fromkeys([*unneeded, TREE_SEAL_ROW])
+        # If the identity row is damaged, there is no seal until that row is written again.
+        with suppress(StorageError):
+            identity = identity or self._reader.visible(IDENTITY_ROW) or b""
+            rows[TREE_SEAL_ROW] = journal.prefix + journal.start.to_bytes(POSITION_BYTES) + identity
+        return list(rows.items())
+
+    def _discard(self, partition: int) -> None:
+        if self._saved.pop(partition, None) is not None:
+            self._behind.pop(partition, None)
+            self._obsolete.add(tree_row(partition))
+
+    def _give_up(self) -> None:
+        """End this generation. ``upkeep`` begins the next."""
+        if self._journal is not None:
+            self._obsolete.update(map(tree_row, self._saved), [TREE_SEAL_ROW])
+        self._journal, self._saved, self._behind = None, {}, {}
+        self._wanted, self._credit = [], 0
+
+    # --- loading ----------------------------------------------------------------------------------
+
+    def load(self, actor: Actor, partitions: int) -> None:
+        """Take over the saved trees of the owned partitions. Only the first call does anything."""
+        if self._is_loaded:
+            return
+        self._is_loaded = True
+        try:
+            self._journal = self._read_seal()
+            found, positions = self._read_trees(actor)
+            if self._journal is not None:
+                self._replay(self._journal, found, positions)
+        except (StorageError, ValueError):
+            # Saved trees only save time: without them, all trees are built.
+            found, positions = {}, {}
+            self._give_up()
+            self._obsolete.update(map(tree_row, range(partitions)), [TREE_SEAL_ROW])
+        for partition, tree in found.items():
+            self._trees.restore(partition, tree)
+        self._saved = dict.fromkeys(positions, False) | dict.fromkeys(self._large(positions), True)
+        if self._journal is not None or self._obsolete:
+            self._reader.extender = self
+
+    def _read_seal(self) -> TreeJournal | None:
+        """The journal that the seal names, still unread; ``None`` without a valid seal."""
+        seal = self._reader.visible(TREE_SEAL_ROW)
+        if seal is None:
+            return None
+        is_current = seal[_HEADER_BYTES:] == (self._reader.visible(IDENTITY_ROW) or b"")
+        is_intact = not _overlaps(self._lost, TREE_ROWS, END_OF_TREES)
+        if is_current and is_intact and seal.startswith(_VERSION):
+            return TreeJournal(seal[:_PREFIX_BYTES], _position_in(seal))
+        self._obsolete.add(TREE_SEAL_ROW)
+        return None
+
+    def _read_trees(self, actor: Actor) -> tuple[dict[int, PartitionTree], dict[int, int]]:
+        """The usable trees, and the journal's positions at which they were saved."""
+        trees, journal = self._trees, self._journal
+        found, positions = dict[int, PartitionTree](), dict[int, int]()
+        for key, data in self._reader.scan_visible(TREE_ROWS, TREE_SEAL_ROW):
+            partition, prefix = _partition(key), data[:_PREFIX_BYTES]
+            is_sealed = journal is not None and prefix == journal.prefix
+            # Versions 1 and 2 were written at a clean stop. Only after that is an actor id kept.
+            is_valid = is_sealed or prefix in (b"\1" + actor, b"\2" + actor)
+            is_lost = _overlaps(self._lost, *partition_range(partition))
+            if is_valid and partition in trees.unknown and not is_lost:
+                with suppress(ValueError):
+                    found[partition] = _decode(data, trees.seed, ExpiryIndex(trees.index_room))
+            if is_sealed and partition in found:
+                positions[partition] = _position_in(data)
+            elif is_valid:
+                self._obsolete.add(key)
+        return found, positions
+
+    def _replay(
+        self, journal: TreeJournal, found: dict[int, PartitionTree], positions: dict[int, int]
+    ) -> None:
+        for position, key, old, new in journal.replay(self._reader):
+            partition = partition_of(key)
+            if partition in positions and position >= positions[partition]:
+                found[partition].replace(key, old, new)
+                self._behind.setdefault(partition, position)
+        if journal.end < max(positions.values(), default=0):
+            raise ValueError("the journal of the Merkle trees has lost its end")
+        # Without this, the journal would grow without bound over many short runs.
+        self._credit = max(0, journal.end - journal.start - JOURNAL_BYTES) * len(positions)
+
+
+def _overlaps(ranges: Iterable[Range], start: bytes, end: bytes) -> bool:
+    return any(first < end and start < following for first, following in ranges)
+
+
+def _partition(tree_key: bytes) -> int:
+    return partition_of(tree_key[len(TREE_ROWS) :])
+
+
+def _position_in(data: bytes) -> int:
+    return int.from_bytes(data[_PREFIX_BYTES:_HEADER_BYTES])
+
+
+def _encode(tree: PartitionTree) -> bytes:
+    hashes, index = tree.encode(), tree.expiry_index().encode()
+    counts = _COUNTS.pack(tree.rows, tree.passing)
+    return b"".join((counts, len(index).to_bytes(_LENGTH_BYTES), index, hashes))
+
+
+def _decode(data: bytes, seed: int, index: ExpiryIndex) -> PartitionTree:
+    """Read a tree's row of any version into an empty index. Raises ``ValueError`` if it is
+    malformed, or of another ring."""
+    start = _HEADER_BYTES if data.startswith(_VERSION) else _PREFIX_BYTES
+    rest = data[start + _COUNTS.size :]
+    if not rest:
+        raise ValueError("the saved Merkle tree ends inside its header")
+    rows, passing = _COUNTS.unpack_from(data, start)
+    if data[0] > 1:
+        end = _LENGTH_BYTES + int.from_bytes(rest[:_LENGTH_BYTES])
+        index.load(rest[_LENGTH_BYTES:end])
+        rest = rest[end:]
+    elif passing:
+        index.cover(UNKNOWN_ROWS)
+    return PartitionTree(decode(rest, seed), rows, passing, index)
