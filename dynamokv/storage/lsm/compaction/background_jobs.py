@@ -114,6 +114,7 @@ class BackgroundJobs:
         self._stop = stop
         # Readers report damage as well. No lock: each access is one atomic dict operation.
         self._damaged: dict[int, str] = {}
+        self._upgrades_tried: set[int] = set()
         self._verified: dict[int, float] = {}
         self._failures = {"flush": 0, "merge": 0}
         self.retry_at = {"flush": 0.0, "merge": 0.0}
@@ -239,10 +240,12 @@ class BackgroundJobs:
 
     def _next_upgrade(self, view: View) -> Merge | None:
         """Rewrite a table that is slow to read, because its index has no parts and is not pinned.
-        No compaction may ever reach it."""
+        No compaction may ever reach it. It is tried once, because the disk may lack the room."""
+        tried = self._upgrades_tried
         for level, tables in enumerate(view.tree.levels):
             for meta in tables:
-                if view.tables[meta.number].parts.is_slow:
+                if view.tables[meta.number].parts.is_slow and meta.number not in tried:
+                    tried.add(meta.number)
                     return Merge(((meta,),), level, keep_deletions=True, table_bytes=0)
         return None
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
+from math import isqrt
 from struct import Struct
 from typing import Final
 
@@ -41,8 +42,11 @@ WHOLE_BYTES_MAX: Final = 16 * KiB
 """A table gets parts if its index or its filter is larger than this."""
 
 PART_BYTES: Final = 2 * KiB
-PART_BLOCKS_MIN: Final = 16
-"""The size of an index part. With long keys it is larger, so that the top level stays small."""
+"""The least size of an index part. In a large index, parts are as large as the top level."""
+
+RAW_SHARE_MAX: Final = 1 / 32
+"""Index parts are compressed only if they would take more than this share of their table. To
+decompress one takes four times as long as to read it from the kernel's page cache."""
 
 PAGE_BYTES: Final = 4 * KiB
 """The size of a filter page. Part of the format."""
@@ -50,7 +54,7 @@ PAGE_BYTES: Final = 4 * KiB
 SLICE_BLOCKS: Final = 64
 """Index entries that a scan decodes at once."""
 
-READ_AHEAD_BYTES: Final = 256 * KiB
+READ_AHEAD_BYTES: Final = 512 * KiB
 """The first look-up in a table reads this much of its parts at once. That brings them into the
 kernel's page cache, for the price of a few of the hundred random reads that it saves."""
 
@@ -73,8 +77,10 @@ def encode_parts(
         pieces.append(encode_piece(seed, offsets[-1], kind, payload, how))
         offsets.append(offsets[-1] + len(pieces[-1]))
 
+    if index.encoded_bytes <= offset * RAW_SHARE_MAX:
+        compression = Compression.NONE
     keys, top_keys = index.last_keys, []
-    step = max(PART_BYTES * len(keys) // index.encoded_bytes, PART_BLOCKS_MIN)
+    step = max(PART_BYTES * len(keys) // index.encoded_bytes, isqrt(len(keys)))
     for at in range(0, len(keys), step):
         part = Index(keys[at : at + step], index.offsets[at : at + step + 1])
         append(PieceKind.INDEX_PART, encode_index(part), compression)

@@ -21,7 +21,6 @@ from copy import copy
 from itertools import accumulate
 from operator import itemgetter
 from pathlib import Path
-from sys import getsizeof
 from typing import Final
 
 from dynamokv.ports import FileSystem, Row
@@ -319,7 +318,7 @@ class Table:
 
     def _count_memory(self) -> None:
         words, index = self.words, self._index
-        size = getsizeof(words) if words else 0
+        size = len(words) * words.itemsize if words else 0
         if index:
             self.index_bytes = index.encoded_bytes + DECODED_ENTRY_BYTES * len(index.last_keys)
             size += self.index_bytes

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -95,6 +96,14 @@ def test_a_damaged_block_concerns_its_keys_only(path, meta):
 def test_the_filter_of_another_table_is_not_believed(path, meta):
     with pytest.raises(TableDamaged, match="another SSTable"):
         get(unpinned(path, replace(meta, last_key=b"z")), b"y")
+
+
+@pytest.mark.parametrize("value_bytes", [30, 2000])
+def test_parts_are_compressed_only_if_they_are_much_of_their_table(path, value_bytes):
+    value = Random(0).randbytes(value_bytes)
+    meta = build(path, [(key, value) for key, _ in ROWS], FORMAT)
+    is_raw = meta.size_bytes - footer_of(path).properties > 40 * len(ROWS)
+    assert is_raw == (value_bytes == 2000)
 
 
 def test_parts_keep_their_bytes(path):
