@@ -240,8 +240,8 @@ class StorageEngine(Protocol):
     @property
     def congested(self) -> bool:
         """Whether an ``apply`` without ``sync`` may block now. If so, the member calls it on a
-        thread, and otherwise on its event loop. It is read before each such write, so it must be
-        fast. ``congested = True`` is always correct."""
+        thread, and otherwise perhaps on its event loop. It is read before each such write, so it
+        must be fast. ``congested = True`` is always correct."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key, or ``None`` if it has none.

@@ -1,10 +1,10 @@
 """``CommitQueue`` on an asyncio loop, with a thread for the blocking work.
 
 Rules:
-    - Only one thread at a time uses the engine. The commit thread runs fsyncs and writes to a
-      congested engine, so that neither blocks the event loop. While that thread is idle, the loop
-      applies batches that need no fsync itself, which saves a thread switch. It may also sync a
-      lone write (``inline.py``).
+    - Only one thread at a time uses the engine. The commit thread does what may block. That is
+      every write to a disk, because one without an fsync blocks too if the file system hangs.
+    - A loop of this library saves the thread switch for quick writes, under the watch of the
+      commit thread (``inline.py``). Any loop writes to a store in memory itself.
     - Jobs of streams run on a second thread, which waits for the store's worker process. The first
       job starts it, and it stays: to start a thread blocks the loop until that thread has run.
     - All other code runs on the loop.
@@ -126,6 +126,10 @@ class Committer(CommitQueue):
     def _start_batch(self, job: Job, *, is_lone: bool) -> None:
         work, self._on_result = job
         self._inline.begin(work, self._own_loop if is_lone else None, self._then)
+
+    def _start_unsynced(self, job: Job) -> None:
+        work, self._on_result = job
+        self._inline.begin(work, self._own_loop, self._then, is_synced=False)
 
     def _start_aside(self, job: Job) -> None:
         work, on_result = job

@@ -1,13 +1,13 @@
-"""Inline commits: the event loop's own thread syncs a lone write.
+"""Inline commits: the event loop's own thread syncs a lone write, and applies unsynced batches.
 
 To pass a write to the commit thread and back takes about as long as the fsync of a fast disk. But
 the member answers nothing while its loop waits for the disk.
 
 Rules:
     - Only a loop of this library does it, never that of an application.
-    - Recent syncs must have been quick, and the disk must have rested for as long as one takes. So
+    - For a sync, recent ones must have been quick, and the disk must have rested for as long. So
       a read waits briefly at most, and under load the commit thread does the work.
-    - The commit thread watches. If a sync takes long after all, it runs the loop meanwhile, so a
+    - The commit thread watches. If a job takes long after all, it runs the loop meanwhile, so a
       disk that gets stuck stops the member for ``2 * STUCK_SECONDS`` at most.
 """
 
@@ -52,24 +52,27 @@ class InlineCommits:
         self._in_use, self._is_closed = threading.Lock(), False
         self._watched: MayBlock | None = None
 
-    def begin(self, work: Work, loop: MayBlock | None, then: Any) -> None:
+    def begin(
+        self, work: Work, loop: MayBlock | None, then: Any, *, is_synced: bool = True
+    ) -> None:
         """Apply a batch: on the thread of this loop if the rules allow it, which then runs the
         handle ``then``, and otherwise on the commit thread."""
-        rested = perf_counter() - self._ended
-        if loop is None or loop.job or not self._seconds < min(QUICK_SECONDS, rested):
-            self.jobs.put(partial(self._apply, work, None))
+        is_quick = not is_synced or self._seconds < min(QUICK_SECONDS, perf_counter() - self._ended)
+        if loop is None or loop.job or not is_quick:
+            self.jobs.put(partial(self._apply, work, None, is_synced))
             return
-        loop.job = partial(self._apply, work, then)
+        loop.job = partial(self._apply, work, then, is_synced)
         if self._watched is None:
             self._watched = loop
             self.jobs.put(_WATCH)
 
-    def _apply(self, work: Work, then: Any) -> Any:
+    def _apply(self, work: Work, then: Any, is_synced: bool) -> Any:
         with self._in_use:
             began = perf_counter()
             self.result = "the store was closed" if self._is_closed else work()
             self._ended = ended = perf_counter()
-        self._seconds += (ended - began - self._seconds) / SMOOTHING
+        if is_synced:
+            self._seconds += (ended - began - self._seconds) / SMOOTHING
         return then or self.result
 
     def next_job(self) -> Work | None:

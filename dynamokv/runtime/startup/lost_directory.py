@@ -58,8 +58,11 @@ class DirectoryWatch:
 
     def __call__(self) -> None:
         runtime = self._runtime
-        # One turn later, so that the command that deletes the directory can finish.
-        is_due, self._was_lost = self._was_lost, bool(self._guard.check())
+        # A loss is handled one turn later, so that the command that deletes the directory
+        # can finish. The probe runs on the commit thread, because the disk may hang.
+        is_due, self._was_lost = self._was_lost, bool(self._guard.loss)
+        assert runtime.committer is not None
+        runtime.committer.probe(self._guard.probe)
         if not is_due or runtime.closed or runtime.has_lost_place or not runtime.on_place_lost:
             return
         if not runtime.state.settings.durable or self._prepare():

@@ -260,6 +260,7 @@ def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> No
 def _start_disk_jobs(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:
     if isinstance(committer.engine, LSMEngine):
         overlap_cold_reads(runtime, committer.engine.prefetcher)
+    committer.may_hang = runtime.state.settings.durable
     if config.durability is Durability.INTERVAL:
         runtime.background.every("fsync", config.fsync_interval, committer.flush_soon)
     if config.data_dir is not None:

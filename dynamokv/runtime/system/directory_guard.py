@@ -25,6 +25,8 @@ from dynamokv.storage.lsm.engine import LSMEngine
 
 TRUST_SECONDS: Final = 0.1
 
+_NO_SUCH_NAME: Final = ".dynamokv-probe"
+
 _GONE: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 
 
@@ -72,6 +74,13 @@ class DirectoryGuard:
             if any(self._is_lost(path) and path in self._paths() for path in paths):
                 self._fence()
         return self.loss
+
+    def probe(self) -> None:
+        """``check``, and block for as long as the file system is frozen. To remove a name that does
+        not exist waits like a write, but leaves an idle disk alone."""
+        if not self.check():
+            with suppress(OSError):
+                (self.directory / _NO_SUCH_NAME).rmdir()
 
     def _paths(self) -> list[Path]:
         return [*self._known] if self._built_in is None else self._built_in.written_paths()

@@ -129,6 +129,25 @@ def test_the_commit_thread_runs_the_loop_while_the_disk_is_stuck(store, was_idle
     assert store.disk.get(b"key") == b"later"
 
 
+def test_an_unsynced_write_that_hangs_does_not_stop_the_loop(store):
+    store.committer.may_hang, store.committer.synced_always = True, False
+    store.write()
+    store.disk.rest = 0
+    store.get_stuck()
+    assert store.thread.call(store.committer.disk_waits, seconds=SECONDS)
+
+
+def test_a_probe_is_watched_like_a_write_and_hides_no_error(store):
+    committer, commits = store.committer, store.committer.commits
+    committer.last_error = "full"
+    store.disk.go.clear()
+    store.thread.call(committer.probe, store.disk.go.wait)
+    assert committer.disk_waits()
+    store.disk.go.set()
+    until(lambda: store.thread.call(lambda: committer.idle), "the probe ends")
+    assert (committer.last_error, committer.commits) == ("full", commits)
+
+
 def test_the_loop_ends_while_the_disk_is_stuck_and_the_store_closes_after_its_write(store, caplog):
     waits = ThreadFuture()
     store.thread.post(store.thread._start, waits, asyncio.Event().wait)
