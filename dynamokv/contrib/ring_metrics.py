@@ -29,7 +29,7 @@ SUMMED: Final = (
 )  # fmt: skip
 GREATEST: Final = (
     "read_latency_p99", "write_latency_p99", "replication_lag", "loop_lag", "storage_used_fraction",
-    "member_read_latency_p99", "member_write_latency_p99",
+    "member_read_latency_p99", "member_write_latency_p99", "disk_stalled",
 )  # fmt: skip
 OWN: Final = (
     "local_copy_hits", "local_copy_misses", "local_copies", "local_copies_bytes", "watched_keys",

@@ -278,7 +278,8 @@ class Lifecycle(Mechanism):
         if self.seeker is not None:
             return effects + (self.seeker.tick(self.state, now) if self.identity.is_durable else [])
         topology = self.state.ring.topology
-        if topology is not None and self.state.ring.stored_epoch < topology.epoch:
+        may_repeat = not self.state.health.holds_off_writes
+        if topology is not None and self.state.ring.stored_epoch < topology.epoch and may_repeat:
             effects.append(self._store(topology))
         if self.identity.is_durable:
             effects += self.ballots.outlive_lost_votes() + self.own_rows.tick(now)

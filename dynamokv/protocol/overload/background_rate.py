@@ -145,6 +145,7 @@ class BackgroundRate:
         self._usual_latency: float | None = None
         self._lag = 0.0
         self._queue: dict[Hashable, float] = {}
+        self._suspended_until = float("-inf")
         self._rests_until: dict[Hashable, float] = {}
 
     @property
@@ -252,10 +253,14 @@ class BackgroundRate:
 
     # --- requests of background tasks -------------------------------------------------------------
 
+    def suspend(self, until: float) -> None:
+        """Let no task work until then, because the disk has stalled."""
+        self._suspended_until = until
+
     def may_work(self, now: float) -> bool:
-        """Whether the bucket has tokens."""
+        """Whether the bucket has tokens, and work is not suspended."""
         self._refill(now)
-        return self._tokens > 0
+        return self._tokens > 0 and now >= self._suspended_until
 
     def turn(self, now: float, task: Hashable) -> bool:
         """Whether this task may move data now.
@@ -302,7 +307,8 @@ class BackgroundRate:
     def pause(self, now: float) -> float:
         """Seconds after which a refused task should ask again."""
         self._refill(now)
-        return max(limits.BACKGROUND_PAUSE_SECONDS, -self._tokens / self.bytes_per_second)
+        refill_seconds = -self._tokens / self.bytes_per_second
+        return max(limits.BACKGROUND_PAUSE_SECONDS, refill_seconds, self._suspended_until - now)
 
     def _refill(self, now: float) -> None:
         if self._refilled_at is None:

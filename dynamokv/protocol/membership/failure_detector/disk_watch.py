@@ -100,6 +100,9 @@ class DiskWatch(Mechanism):
         withdraws = lasts and (is_slow or had_withdrawn) and self._can_be_spared()
         is_backlogged = is_stalled and state.reader.backlog_bytes() > BACKLOG_BYTES_MAX
         state.health.on_stall(withdraws=withdraws, is_backlogged=is_backlogged)
+        if state.health.holds_off_writes:
+            # Repair would queue further writes, and its scans could block the event loop.
+            state.load.background_rate.suspend(now + limits.UPKEEP_SECONDS)
         if (is_stalled, withdraws) == (was_stalled, had_withdrawn):
             return []
         state.counters["disk_stalls"] += not was_stalled

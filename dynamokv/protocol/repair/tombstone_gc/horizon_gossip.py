@@ -70,6 +70,8 @@ class HorizonGossip:
         if not ring.is_member(peer):
             state.counters["unexpected_messages"] += 1
             return []
+        if state.health.holds_off_writes:
+            return []  # Statements are repeated, and each would queue a write for a stalled disk.
         horizons.heard.add(peer)  # A move copies only from owners whose watermark is known.
         rows = self._watermark(message.watermark, max(message.horizons, default=0))
         effects: list[Effect] = []

@@ -32,13 +32,14 @@ def has_withdrawn(node):
 
 @pytest.fixture
 def ring():
-    with Ring(3) as ring:
+    with Ring(3, partitions=8) as ring:
         yield ring
 
 
 def test_all_calls_succeed_beside_a_stalled_disk_and_nothing_queues_for_it(ring):
     sick, client = ring[0], ring.client()
     sick.put("k", "old", consistency="ALL")
+    sick.delete("gone")
     freeze(sick)
     ring.advance(4)
     began = ring.seconds
@@ -50,12 +51,15 @@ def test_all_calls_succeed_beside_a_stalled_disk_and_nothing_queues_for_it(ring)
         assert sick.atomic("a").get(f"k{number}") == number
         with kv.lock(f"l{number}"):
             assert list(kv.keys()) == ["k"]
+    assert sick.touch("k", 1000)
+    assert sick.batch_get(["k", "none"])["k"] == number
+    assert sick.atomic("a").batch_get(["k0", "k1"]) == {"k0": 0, "k1": 1}
     assert ring.seconds - began < 2
     assert ring[1].metrics()["hinted_keys"]
     backlog = runtime_of(sick).committer.backlog_bytes
     ring.advance(2)
     before = backlog()
-    ring.advance(10)
+    ring.advance(40)
     assert backlog() == before
     thaw(sick)
     ring.advance(8)
@@ -99,7 +103,7 @@ def test_every_member_reports_the_stall_and_another_leads(ring):
 
 
 def test_only_the_others_hold_leases(request):
-    ring = Ring(3, read_lease=0.5)
+    ring = Ring(3, partitions=8, read_lease=0.5)
     request.addfinalizer(ring.close)
     ring[0].put("k", 1)
     freeze(ring[0])
@@ -111,7 +115,7 @@ def test_only_the_others_hold_leases(request):
 
 @pytest.mark.parametrize("members", [1, 2, 3])
 def test_disks_that_are_all_slow_go_on(members):
-    with Ring(members) as ring:
+    with Ring(members, partitions=8) as ring:
         for kv in ring:
             slow_down(kv, 4)
         for number in range(3):
@@ -164,7 +168,7 @@ def test_a_disk_that_stays_slow_stays_withdrawn(ring):
 
 def test_the_queue_of_a_member_that_cannot_be_spared_is_bounded(monkeypatch):
     monkeypatch.setattr(disk_watch, "BACKLOG_BYTES_MAX", 10_000)
-    with Ring(2) as ring:
+    with Ring(2, partitions=8) as ring:
         ring[0].put("kept", 1)
         freeze(ring[0])
         for kv in ring.nodes * 15:
