@@ -54,7 +54,9 @@ class RootComparison:
         asked = new[:ROOTS_MAX]
         roots = [trees.by_partition[partition].root() for partition in asked]
         request = CompareRoots(self._state.new_id(), self._state.ring.version, asked, roots)
-        return self._calls.send(peer, peer, request, limits.EXCHANGE_RETRY_SECONDS)
+        # A repetition keeps the request's id, so a late answer over a slow link still counts.
+        seconds = limits.EXCHANGE_RETRY_SECONDS
+        return self._calls.send(peer, peer, request, seconds, limits.EXCHANGE_TRIES)
 
     def is_open(self, peer: NodeId, partition: int) -> bool:
         """Whether an answer about this partition is awaited."""

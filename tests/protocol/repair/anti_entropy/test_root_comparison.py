@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dynamokv.limits import EXCHANGE_ROUND_SECONDS
+from dynamokv.limits import EXCHANGE_RETRY_SECONDS, EXCHANGE_ROUND_SECONDS
 from dynamokv.merkle.messages import CompareRoots, SameRoots
 from dynamokv.protocol.repair.anti_entropy.root_comparison import ROOTS_MAX
 from tests.protocol.single_node import CLIENT, SingleNode, sent
@@ -25,6 +25,15 @@ def test_only_members_are_answered() -> None:
     lone, peer, question = asking()
     assert sent(SameRoots, lone.receive(peer, question)).keys() == {peer}
     assert lone.receive(CLIENT, question) == []
+
+
+def test_an_answer_over_a_slow_link_counts() -> None:
+    """Each question was replaced before its answer came, so its partitions waited for ever."""
+    lone, peer, question = asking()
+    lone.after(EXCHANGE_RETRY_SECONDS + 0.5)
+    before = lone.state.counters["trees_compared"]
+    lone.receive(peer, SameRoots(question.id, question.partitions))
+    assert lone.state.counters["trees_compared"] == before + len(question.partitions)
 
 
 def test_another_topology_ends_the_question() -> None:
