@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from tests.simulation import collecting_trial, floor_trial
-from tests.simulation.campaign import coverage, plan
+from tests.simulation.campaign import coverage, plan, stalls
 from tests.simulation.campaign import run as campaign
 from tests.simulation.campaign.shrink import shrink
 from tests.simulation.campaign.trace import Trace, trace_of
@@ -162,6 +162,7 @@ KINDS: Final = {
     "bounded": of_plans(plan.draw_bounded),
     "clears": of_plans(plan.draw_for_clears),
     "power-cuts": of_plans(lambda seed: plan.draw(seed).with_power_cuts, coverage.STATES),
+    "disks": of_plans(plan.draw_for_disks, stalls.RARE_STATES),
     "regions": Kind(_regions, _regions_traces),
     "collecting": Kind(_collecting),
     "floors": Kind(_floors),

@@ -12,6 +12,7 @@ from tests.simulation.campaign.plan import (
     Plan,
     draw,
     draw_bounded,
+    draw_for_disks,
     draw_for_leases,
     draw_for_removals,
 )
@@ -53,14 +54,7 @@ def test_a_few_seeds_reach_the_common_states_and_find_nothing() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "name",
-    [
-        name
-        for name, it in FAMILIES.items()
-        if not (it.for_leases or it.for_removals or it.for_bounds)
-    ],
-)
+@pytest.mark.parametrize("name", [name for name, it in FAMILIES.items() if not it.is_special()])
 def test_each_family_does_harm(name: str) -> None:
     # Alone, and strong: nothing else hides what it does, or that it does nothing.
     changes = FAMILIES[name].changes_ring and name != "join"
@@ -102,6 +96,7 @@ def test_every_family_is_among_the_seeds() -> None:
     drawn |= {name for seed in range(50) for name, _ in draw_for_leases(seed).families}
     drawn |= {name for seed in range(50) for name, _ in draw_for_removals(seed).families}
     drawn |= {name for seed in range(50) for name, _ in draw_bounded(seed).families}
+    drawn |= {name for seed in range(50) for name, _ in draw_for_disks(seed).families}
     assert drawn == set(FAMILIES)
     assert len(FAMILIES) >= 24
 
@@ -115,6 +110,19 @@ def test_the_runs_of_removals_remove_members_that_then_return() -> None:
         if outcome.happened["removed by the ring"] and outcome.happened["returned as a new member"]:
             return
     pytest.fail("no member was removed")
+
+
+@pytest.mark.slow
+@pytest.mark.unmeasured
+def test_the_runs_of_disks_reach_withdrawals_cold_reads_and_saved_trees() -> None:
+    missing = {"calls judged on a withdrawn member", "cold reads"}
+    missing |= {"trees replayed from their journal"}
+    for seed in range(20):
+        outcome = play(draw_for_disks(seed))
+        assert outcome.findings == [], outcome.plan
+        if not (missing := missing - {*+outcome.happened}):
+            break
+    assert not missing
 
 
 @pytest.mark.slow

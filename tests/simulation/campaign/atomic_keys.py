@@ -80,12 +80,14 @@ class AtomicUsers:
 
     Attributes:
         calls: by key, what was asked and told.
+        on_end: gets each caller, its call, when that began, and its error or ``None``.
     """
 
     def __init__(self, world: ProcessManager) -> None:
         self.world = world
         self.random = Random(f"{world.plan.seed} atomic")
         self.calls: dict[str, list[Call]] = {key: [] for key in KEYS + COUNTERS}
+        self.on_end: Callable[[Process, str, int, object], None] = lambda *_: None
         self._count = 0
         self._new_keys = (f"new {number}" for number in count())
         self._created_without: dict[bytes, list[str]] = {}
@@ -233,10 +235,13 @@ class AtomicUsers:
                 shared.batcher.flush()
             except StopIteration as done:
                 self.world.workload.happened["atomic calls"] += 1
+                self.on_end(user, text, begin_ns, None)
                 end(done.value)
-            except (Unavailable, Overloaded):
+            except (Unavailable, Overloaded) as error:
+                self.on_end(user, text, begin_ns, error)
                 calls[at] = calls[at]._replace(apply=_nothing)
             except DynamoKVError as error:
+                self.on_end(user, text, begin_ns, error)
                 calls[at] = calls[at]._replace(
                     text=f"{text} by {user.name}, {type(error).__name__}"
                 )

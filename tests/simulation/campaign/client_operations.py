@@ -41,6 +41,7 @@ class ClientOperations:
         habits: bad ones of users, and how often.
         happened: what users did, and what they were told.
         together: what is asked now is one of many calls that a process makes at this moment.
+        on_answer: gets each caller, its request, when that began, and the answer.
         open: requests by process and ticket.
     """
 
@@ -52,6 +53,7 @@ class ClientOperations:
         self.happened: Counter[str] = Counter()
         self.together = False
         self.open: dict[tuple[Process, int], Open] = {}
+        self.on_answer: Callable[[Process, Message, int, Message], None] = lambda *_: None
         self._asking: Process | None = None
         self._early: list[tuple[int, Message]] = []
 
@@ -68,12 +70,18 @@ class ClientOperations:
     ) -> None:
         """Have a user ask; ``done`` hears the answer. ``dice`` decides whether it stops waiting."""
         self.happened["requests"] += 1
-        until_ns = self.world.now_ns + self.world.plan.budget_ms * MILLISECOND
+        began_ns = self.world.now_ns
+        until_ns = began_ns + self.world.plan.budget_ms * MILLISECOND
+
+        def on_reply(reply: Message) -> None:
+            self.on_answer(user, request, began_ns, reply)
+            done(reply)
+
         # An answer may come before the ticket is known: within the very step that takes it.
         self._asking = user
         ticket = user.request(request, together=self.together)
         self._asking = None
-        self.open[user, ticket] = Open(user, until_ns, done)
+        self.open[user, ticket] = Open(user, until_ns, on_reply)
         early, self._early = self._early, []
         for answered, message in early:
             self._on_reply(user, answered, message)

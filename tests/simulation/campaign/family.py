@@ -35,6 +35,7 @@ class Family:
         for_leases: only the short runs of read leases have it.
         for_removals: only the runs of ``remove_after`` have it.
         for_bounds: only the runs of bounded members have it.
+        for_disks: only the runs of slow and hanging disks have it.
         period_seconds: between two strikes of the usual strength.
         strength: 1.0 is usual.
         struck: how often it did some harm.
@@ -53,6 +54,7 @@ class Family:
     for_leases: ClassVar[bool] = False
     for_removals: ClassVar[bool] = False
     for_bounds: ClassVar[bool] = False
+    for_disks: ClassVar[bool] = False
     period_seconds: ClassVar[float] = 2.0
 
     def __init__(self, world: World, strength: float) -> None:
@@ -60,6 +62,11 @@ class Family:
         self.strength = strength
         self.random = Random(f"{world.plan.seed} {self.name}")
         self.struck = 0
+
+    @classmethod
+    def is_special(cls) -> bool:
+        """Whether only the runs of one mechanism have it."""
+        return cls.for_leases or cls.for_removals or cls.for_bounds or cls.for_disks
 
     def begin(self) -> None:
         """From now on things go wrong."""

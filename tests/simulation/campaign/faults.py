@@ -17,6 +17,7 @@ from tests.simulation.campaign import (
     faults_process,
     faults_removals,
     faults_ring,
+    faults_stalls,
 )
 from tests.simulation.campaign.family import Family
 
@@ -85,6 +86,10 @@ _ALL: Final[tuple[type[Family], ...]] = (
     faults_disk.CrowdedDisk,
     faults_leases.AbsentOwner,
     faults_leases.FailingBorrower,
+    faults_stalls.HangingDisk,
+    faults_stalls.HangingDisks,
+    faults_stalls.AllDisksSlow,
+    faults_stalls.PowerCutInStall,
 )
 
 FAMILIES: Final[dict[str, type[Family]]] = {family.name: family for family in _ALL}

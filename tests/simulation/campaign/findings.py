@@ -44,6 +44,8 @@ class Rule(Enum):
     """An epoch names one ring, and an identity one member."""
     LIVENESS = "liveness"
     """After healing everything works again; every request has one answer, in time."""
+    STALLS = "stalls"
+    """The ring serves without a disk that hangs, and its member returns by itself."""
     FAST_PATH = "fast path"
     """A ring whose usual requests take the fast path does what it would do without one."""
     CRASH = "crash"

@@ -83,6 +83,20 @@ BOUNDED_FAULTS: Final = {
 }
 """The same for the runs of bounded members, whose disks have rows and no files."""
 
+DISK_FAULTS: Final = {
+    **dict.fromkeys(("power cut", "crash in apply", "slow disk"), 0.25),
+    **dict.fromkeys(("power cut everywhere", "kill", "clean restart", "full disk"), 0.12),
+    **dict.fromkeys(("partition", "reordering", "loss", "pause", "join", "leave"), 0.08),
+}
+"""The same for the runs of slow and hanging disks that have several faults."""
+
+STALLS: Final = (
+    *[("hanging disk", True), ("hanging disk", False), ("hanging disks", False)] * 3,
+    *[("all disks slow", True), ("all disks slow", False)],
+)
+"""Those runs take these in turn: a stall, and whether it is the only fault. If it is, calls have to
+succeed beside it (``stalls.py``)."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
@@ -94,6 +108,9 @@ class Plan:
             it together.
         latency_us: of a frame, at least and at most.
         disk_us: until a batch of writes is on the disk.
+        cold_share: of the rows that requests need, those that have to be read from the disk.
+        cold_read_ms: the longest that such a read takes.
+        tree_journal_bytes: unless 0, even small trees are saved, with a journal of this size.
         tombstone_grace: seconds before a delete may be forgotten.
         tree_check_interval: seconds between two partitions that a member compares with its store.
         sessions: users whose requests each go to another process than the last.
@@ -149,6 +166,9 @@ class Plan:
     latency_us: tuple[int, int] = (100, 1_000)
     notice_us: int = 1_000
     disk_us: int = 300
+    cold_share: float = 0.0
+    cold_read_ms: int = 5
+    tree_journal_bytes: int = 0
     tombstone_grace: float = NO_GRACE_SECONDS
     tree_check_interval: float = 30.0
     store: LSMOptions = field(default_factory=LSMOptions)
@@ -190,6 +210,11 @@ class Plan:
     def kinds(self) -> list[type[Family]]:
         """What goes wrong, as classes."""
         return [FAMILIES[name] for name, _ in self.families]
+
+    @property
+    def has_stalls(self) -> bool:
+        """Whether disks hang, or are slow enough to count as stalled."""
+        return any(kind.for_disks for kind in self.kinds)
 
     @property
     def durable(self) -> bool:
@@ -314,8 +339,7 @@ def _draw_families(
         drawn, strength = dice.random() < often, dice.choice((0.3, 1.0, 1.0, 3.0))
         # A row that cannot be read holds up every newcomer, until something refills it.
         fits = not family.damages if changes else not family.changes_ring
-        is_special = family.for_leases or family.for_removals or family.for_bounds
-        if drawn and fits and (lossy or not family.lossy) and not is_special:
+        if drawn and fits and (lossy or not family.lossy) and not family.is_special():
             families.append((name, strength))
     if any(FAMILIES[name].lossy for name, _ in families):
         families = [each for each in families if not FAMILIES[each[0]].spares_quorums]
@@ -464,6 +488,48 @@ def draw_for_clears(seed: int) -> Plan:
         atomic_users=1,
         earlier_releases=0,
         begins_with_leases=bool(plan.read_lease) and not plan.grows,
+    )
+
+
+def draw_for_disks(seed: int) -> Plan:
+    """A run that is about slow and hanging disks: long stalls, power cuts, and few requests."""
+    random = Random(f"{seed} plan for disks")
+    stall, is_single = STALLS[seed % len(STALLS)]
+    families = [(stall, 1.0)]
+    if not is_single:
+        families.append(("power cut in a stall", random.choice((0.3, 0.3, 1.0))))
+        families += [(it, 0.5) for it, share in DISK_FAULTS.items() if random.random() < share]
+    read_lease = random.choice((0.0, 0.0, 0.0, 0.5, 1.0, 1.0))
+    return Plan(
+        seed=seed,
+        members=random.choice((3, 3, 3, 4)),
+        newcomers=1,
+        n=3 if is_single else random.choice((3, 3, 3, 3, 2)),
+        partitions=4,
+        stream_block_bytes=random.choice((0, 1024)),
+        # Power cuts lose the writes of the other durabilities, so less is demanded of those runs.
+        durability=random.choice((Durability.FSYNC,) * 12 + tuple(Durability)),
+        latency_us=random.choice(((100, 1_000), (100, 20_000))),
+        disk_us=random.choice((300, 3_000, 20_000)),
+        cold_share=random.choice((0.0, 0.1, 0.5, 0.5)),
+        cold_read_ms=random.choice((5, 50) if is_single else (5, 50, 500)),
+        tree_journal_bytes=random.choice((1, 4, 64)) * KiB,
+        tombstone_grace=random.choice((3.0, NO_GRACE_SECONDS, NO_GRACE_SECONDS)),
+        store=LSMOptions(memtable_bytes=random.choice((32, 256)) * KiB),
+        hot_keys=2,
+        cold_keys=8,
+        atomic_users=1,
+        workers=int(not is_single and random.random() < 0.15),
+        direct_calls=random.random() < 0.5,
+        read_lease=read_lease,
+        read_loans=bool(read_lease) and random.random() < 0.25,
+        lease_readers=int(bool(read_lease)),
+        begins_with_leases=bool(read_lease),
+        budget_ms=15_000 if is_single and stall == "all disks slow" else 1_500,
+        operations_per_second=7.0,
+        seconds=9.0,
+        families=tuple(families),
+        aftermath=random.random() < 0.2,
     )
 
 

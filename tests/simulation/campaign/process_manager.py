@@ -26,11 +26,13 @@ from dynamokv.types import NodeId
 from dynamokv.wire.messages.features import FEATURE_LEVEL, Feature
 from tests.simulation.campaign.atomic_keys import AtomicUsers
 from tests.simulation.campaign.borrowers import make_eager
+from tests.simulation.campaign.cold_reads import RandomPageCache
 from tests.simulation.campaign.earlier_releases import make_earlier
 from tests.simulation.campaign.findings import Rule
 from tests.simulation.campaign.inspection import disk_of
 from tests.simulation.campaign.machines import Machines
 from tests.simulation.campaign.plan import Plan
+from tests.simulation.campaign.trees import wrong_trees
 from tests.simulation.campaign.workload import Workload
 
 DOWN_SECONDS: Final = (0.01, 0.1, 0.5, 2.0)
@@ -97,6 +99,11 @@ class ProcessManager(Machines):
         make_eager(process, self.wanted, lambda: self.chaos)
         self.process_manager.append(process)
         self.workload.meet(process)
+        process.committer.may_hang = self.plan.has_stalls
+        if self.plan.cold_share:
+            RandomPageCache(self, process)
+        if self.plan.tree_journal_bytes and process.alive:
+            self._check_loaded_trees(process)
         if machine not in self.lent and self._is_somebody_else(machine, process):
             return None
         engine = process.engine
@@ -107,6 +114,11 @@ class ProcessManager(Machines):
         if engine.forgot:
             self.happened["opened with less than there was"] += 1
         return process
+
+    def _check_loaded_trees(self, process: Process) -> None:
+        self.happened["trees replayed from their journal"] += len(process.state.saved_trees._behind)
+        for text in wrong_trees(process):
+            self.history.report(Rule.TREES, b"", f"after its start, {text}")
 
     def _is_somebody_else(self, machine: Machine, process: Process) -> bool:
         """A store of which nothing is left makes its member a stranger."""

@@ -42,7 +42,7 @@ from tests.simulation.campaign.plan import NO_GRACE_SECONDS, Plan
 from tests.simulation.campaign.quiet_phase import AWAY_SECONDS, PACE_SECONDS, QuietPhase
 from tests.simulation.campaign.sessions import begin_sessions
 from tests.simulation.campaign.touches import begin_touches
-from tests.simulation.campaign.trees import differing_owners, wrong_trees
+from tests.simulation.campaign.trees import differing_owners, small_trees_saved, wrong_trees
 from tests.simulation.campaign.world import World
 from tests.simulation.campaign.writes import Writes
 from tests.support.deadlines import assert_deadlines_reported
@@ -74,7 +74,8 @@ def play(plan: Plan, watcher: Watcher | None = None) -> Outcome:
     run = _Run(World(plan))
     if watcher is not None:
         run.world.cluster.watchers.append(watcher)
-    run.play()
+    with small_trees_saved(plan.tree_journal_bytes):
+        run.play()
     return run.outcome()
 
 
@@ -184,6 +185,7 @@ class _Run:
         if world.plan.begins_with_leases:
             world.lease_readers.warm_up()
         world.chaos = True
+        world.stalls.begin()
         for family in world.families:
             family.begin()
         world.keep_running()
@@ -233,6 +235,7 @@ class _Run:
             self._report(Rule.LIVENESS, f"the ring does not settle: {world.unsettled()}")
             return
         self._work_off()
+        world.stalls.check()
         self._calm_down()
         world.lease_readers.check()
         for application in world.applications:
@@ -242,6 +245,8 @@ class _Run:
         if not world.plan.aftermath:
             world.atomic_users.check()
             world.lock_users.check()
+            if world.plan.has_stalls:
+                self._read_everything()  # shows any write that is lost
             return
         for member in world.members():
             if not member.state.health.writable:

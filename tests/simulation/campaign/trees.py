@@ -6,16 +6,33 @@ Knows: forests and engines. Rule: a look at a store is none that its disk notice
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from math import inf
+from unittest.mock import patch
 
 from dynamokv.merkle.tree import Tree
 from dynamokv.ports import StorageEngine
+from dynamokv.protocol.replica import saved_trees, tree_journal
 from dynamokv.protocol.replica.trees import PartitionTree
 from dynamokv.testing.simulation.process import Process
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored.horizon_rules import collectable_at
 from tests.simulation.campaign.inspection import looked
+
+
+@contextmanager
+def small_trees_saved(journal_bytes: int) -> Iterator[None]:
+    """Let members save trees of a few rows as they save large ones. With 0, nothing changes."""
+    if not journal_bytes:
+        yield
+        return
+    soon = {"UNSAVED_ROWS": 1, "SEARCH_UPKEEPS": 1, "REFUSED_UPKEEPS": 2}
+    with (
+        patch.multiple(saved_trees, JOURNAL_BYTES=journal_bytes, **soon),
+        patch.multiple(tree_journal, PAGE_BYTES=journal_bytes // 4),
+    ):
+        yield
 
 
 def rebuilt(engine: StorageEngine, seed: int, partition: int) -> PartitionTree:

@@ -31,6 +31,7 @@ from tests.simulation.campaign.ring_changes import (
     RingChanges,
 )
 from tests.simulation.campaign.set_users import SetUsers
+from tests.simulation.campaign.stalls import StallChecks
 from tests.simulation.campaign.subscribers import Subscribers
 from tests.simulation.campaign.watchers import Watchers
 from tests.simulation.campaign.workers import Workers
@@ -72,6 +73,7 @@ class World(RingChanges):
         super().__init__(plan)
         self.lock_users = LockUsers(self)
         self.lease_readers = LeaseReaders(self)
+        self.stalls = StallChecks(self)
         self.applications = [kind(self) for kind in APPLICATIONS if getattr(plan, kind.name)]
         self.hosts: dict[Process, Host] = {}
         self.families: list[Family] = [
@@ -153,7 +155,8 @@ class World(RingChanges):
         reopen = any(family.needs_reopening for family in self.families)
         # A twin that found its place free took it: the member asks for it when it starts.
         reopen = reopen or any(twin.ready for twin in self.twins)
-        reopen = self.random.random() < 0.5 or reopen
+        # After a stall, members have to return without a restart.
+        reopen = (self.random.random() < 0.5 and not self.plan.has_stalls) or reopen
         for machine in self.machines:
             machine.clock.jump(-machine.clock.offset_ms)
             machine.commit_latency.set(MILLISECOND // 5, MILLISECOND // 5)
