@@ -46,6 +46,7 @@ from dynamokv.ports import Row
 from dynamokv.storage.files import FULL, RealFiles
 from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
+from dynamokv.util.resources import table_descriptors
 
 if TYPE_CHECKING:
     import rocksdict
@@ -92,7 +93,7 @@ class RocksDBEngine:
 
     Args:
         directory: created when absent.
-        cache_bytes: size of the block cache. Indexes and Bloom filters come on top.
+        cache_bytes: size of the block cache, which also holds indexes and Bloom filters.
         memtable_bytes: size at which a memtable is flushed. Up to two memtables exist.
         bloom_bits: Bloom filter bits per key; 0: no filter.
         tune: changes RocksDB's options, after this engine has set its own.
@@ -408,11 +409,19 @@ def tuned(cache_bytes: int, memtable_bytes: int, bloom_bits: int, further: Tune 
     def tune(options: rocksdict.Options) -> None:
         tables = rocksdict.BlockBasedOptions()
         tables.set_block_cache(rocksdict.Cache(cache_bytes))
-        # Indexes and filters stay outside the block cache, which is RocksDB's default. A filter
-        # has some MiB. If it were evicted, every read would load it again.
+        # Indexes and filters count against the cache. They are partitioned, because a whole one has
+        # some MiB, which a read would have to load again after each eviction.
+        tables.set_cache_index_and_filter_blocks(True)
+        tables.set_index_type(rocksdict.BlockBasedIndexType.two_level_index_search())
+        tables.set_pin_top_level_index_and_filter(True)
+        tables.set_pin_l0_filter_and_index_blocks_in_cache(True)
         if bloom_bits:
             tables.set_bloom_filter(bloom_bits, False)
+            tables.set_partition_filters(True)
         options.set_block_based_table_factory(tables)
+        options.set_max_open_files(table_descriptors())
+        # Each shard rounds its share of the open files up, and the default is 64 shards.
+        options.set_table_cache_num_shard_bits(2)
         options.set_write_buffer_size(memtable_bytes)
         options.set_compression_type(rocksdict.DBCompressionType.zstd())
         # Window -14 and strategy 0 are RocksDB's own defaults; 1 is the level.
