@@ -45,7 +45,8 @@ class DrainRequest:
         self._append(f"{result}\n")
 
     def _append(self, text: str) -> bool:
-        if self._path is None:
+        # On a frozen file system, an open for writing blocks if the kernel has not cached the name.
+        if self._path is None or not os.path.lexists(self._path):
             return False
         flags = os.O_RDWR | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
         is_open = False
