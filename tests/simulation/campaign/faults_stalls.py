@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from dynamokv.testing.simulation.hang import Hang
 from dynamokv.testing.simulation.machine import Machine
