@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
@@ -17,6 +18,7 @@ from dynamokv.api.replies import receipt_in
 from dynamokv.api.resolvers import Resolver, ResolverName
 from dynamokv.api.sessions.access import Access
 from dynamokv.errors import UsageError
+from dynamokv.types import SINGLES
 from dynamokv.util.durations import Duration
 
 if TYPE_CHECKING:
@@ -97,6 +99,13 @@ class AsyncStore(BaseStore, Generic[V]):
         if record is not None:
             return calls.value_of(scope, record, default, calls.NO_SEAL, key)
         request = calls.get_request(scope, key, consistency, timeout)
+        if request.level in SINGLES and session.is_on_its_way(request.names[0]):
+            # To look again costs a third of a request, and other tasks begin their reads meanwhile.
+            for _ in range(calls.COLD_ROUNDS):
+                await asyncio.sleep(0)
+                record = calls.read_here(session, scope, key, consistency, timeout)
+                if record is not None:
+                    return calls.value_of(scope, record, default, calls.NO_SEAL, key)
         return calls.value_in(scope, await session.request(request), default, key)
 
     async def read(

@@ -65,6 +65,12 @@ class AnyLoopSession(Access):
     def scheduler(self) -> Scheduler:
         return self._session().scheduler_for_threads()
 
+    def read_here(self, name: bytes) -> bytes | None:
+        return self._session().read_here(name)
+
+    def is_on_its_way(self, name: bytes) -> bool:
+        return self._session().is_on_its_way(name)
+
     def copy_of(self, name: bytes) -> bytes | None:
         return self._session().copy_for_others(name) if self._blocking.opened else None
 

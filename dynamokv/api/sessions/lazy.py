@@ -217,6 +217,9 @@ class LazySession(BlockingAccess):
             return self._session().parts() if self.opened else {}
         return {}
 
+    def read_here(self, name: bytes) -> bytes | None:
+        return self._session().read_here(name)
+
     def copy_of(self, name: bytes) -> bytes | None:
         connection = self._connection
         return connection.session.copy_of(name) if connection else None

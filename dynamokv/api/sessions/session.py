@@ -242,6 +242,13 @@ class ProcessSession(BlockingAccess):
             runtime.latencies.reads.add(monotonic() - began)
         return record
 
+    def is_on_its_way(self, name: bytes) -> bool:
+        runtime = self._runtime
+        if runtime is None or runtime.fetcher is None or runtime.replica is runtime.state:
+            return False
+        is_own = runtime.fetcher.is_quick and runtime.state.ring.owns(name)
+        return is_own and bool(asyncio._get_running_loop())
+
     def copy_of(self, name: bytes) -> bytes | None:
         runtime = self._runtime
         if runtime is None or (table := runtime.table) is None or self._origin.is_parent:

@@ -40,6 +40,9 @@ from dynamokv.wire.stored.keys import partition_of
 CALLS_MAX: Final = 32
 """Calls in a batch. A larger batch saves little, and its owners start later."""
 
+COLD_CALLS_MAX: Final = 16
+"""Calls in a batch that waits for the disk. All wait for the slowest read, and end in one round."""
+
 BYTES_MAX: Final = 64 * limits.KiB
 """Bytes of values in a batch. They cross a slow link in a tenth of a second."""
 
@@ -146,7 +149,7 @@ class Batcher:
         if not self._state.ring.owns_all:
             batch_key = common_owners(self._state, name, writes=writes), options
         if self.is_cold and self.is_cold(name):
-            batch_key = batch_key, "cold"
+            batch_key, size = (batch_key, "cold"), max(size, BYTES_MAX / COLD_CALLS_MAX)
         batch = self._open.get(batch_key)
         if batch is not None and batch.bytes + size > BYTES_MAX:
             self._send(batch)

@@ -30,6 +30,9 @@ IDLE_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.0005
 """How long the loop checks for a row, before it leaves it to a thread."""
 
+ROWS_PER_ROUND: Final = 8
+"""Rows that the loop takes from the threads in one round. Other calls run in between."""
+
 UNPOLLED: Final = 4
 UNPOLLED_MAX: Final = 1024
 """Backoff: for each row that was polled in vain, this many more go straight to the threads."""
@@ -51,9 +54,14 @@ class RowFetcher:
         self._threads = self._unfinished = 0
         self._is_starting = self._is_closed = False
 
+    @property
+    def is_quick(self) -> bool:
+        """Whether a row that has just been missed is likely to arrive within ``POLL_SECONDS``."""
+        return not self._unpolled and self._prefetcher.page_cache.assumed_cold <= 0
+
     def fetch(self, key: bytes) -> None:
         """Begin to read a row that ``is_cached`` has just missed."""
-        if self._unpolled or self._prefetcher.page_cache.assumed_cold > 0:
+        if not self.is_quick:
             self._unpolled = max(0, self._unpolled - 1)
             self._to_thread(key)
             return
@@ -138,6 +146,8 @@ class RowFetcher:
 
     def _report(self) -> None:
         with self._lock:
-            done, self._done = self._done, []
+            done, self._done = self._done[:ROWS_PER_ROUND], self._done[ROWS_PER_ROUND:]
+            if self._done:
+                self._loop.call_soon(self._report)
         if not self._is_closed:
             self.on_fetched(done)

@@ -71,6 +71,30 @@ def test_cold_reads_overlap_while_cached_keys_are_served(tmp_path, monkeypatch, 
     until(lambda: all(it.name != "dynamokv-read" for it in threading.enumerate()), "no threads")
 
 
+@pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="needs RWF_NOWAIT")
+@pytest.mark.parametrize(("level", "misses"), [("ONE", 2), ("QUORUM", 1)])
+def test_a_quick_disk_needs_no_thread(tmp_path, monkeypatch, level, misses):
+    attempts, caches, preadv = [], [], os.preadv
+
+    def no_wait(descriptor, buffers, offset, flags):
+        if not caches[0].thread.may_wait:
+            attempts.append(offset)
+            if len(attempts) <= misses:
+                raise BlockingIOError
+        return preadv(descriptor, buffers, offset)
+
+    async def main():
+        async with member_with_table(tmp_path) as (kv, page_cache):
+            caches.append(page_cache)
+            monkeypatch.setattr(os, "preadv", no_wait)
+            page_cache._no_wait = os.RWF_NOWAIT
+            assert await kv.get(KEYS[0], consistency=level) == VALUE
+            assert len(attempts) > misses
+
+    monkeypatch.delattr(fetcher, "OwnThread")
+    asyncio.run(main())
+
+
 def test_a_process_without_spare_threads_still_reads(tmp_path, monkeypatch):
     def refuse(*_):
         raise RuntimeError("can't start new thread")
