@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from math import inf
-from typing import Final
+from typing import Final, Protocol, runtime_checkable
 
 from dynamokv import limits
 from dynamokv.ports import Clock
@@ -50,6 +50,15 @@ REST_SECONDS_MAX: Final = 1.0
 read does not rest for several times as long."""
 
 
+@runtime_checkable
+class TimesBlocking(Protocol):
+    """A clock that tells waiting for I/O from waiting for a CPU. With any other, a busy host
+    looks like a slow disk."""
+
+    def blocked_timer(self) -> Callable[[], float]:
+        """A new timer, whose seconds pass only while the calling thread is blocked."""
+
+
 class RowPage(NamedTuple):
     """The rows that one step has read.
 
@@ -75,6 +84,8 @@ class ReadBudget(Mechanism):
     def __init__(self, clock: Clock, rate: BackgroundRate, deadlines: Deadlines) -> None:
         self.due = inf
         self._clock, self._rate, self._deadlines = clock, rate, deadlines
+        self._blocked = clock.blocked_timer() if isinstance(clock, TimesBlocking) else None
+        self._blocked_before = 0.0
         # The time at which all waits so far are within the share.
         self._paid_at = -inf
         self._held: deque[tuple[float, list[Effect]]] = deque()
@@ -88,7 +99,7 @@ class ReadBudget(Mechanism):
     ) -> RowPage:
         """Take up to ``count`` rows. The iterator keeps the others, and its errors pass through."""
         monotonic, taken = self._clock.monotonic, list[tuple[bytes, bytes]]()
-        began, ends_at, size, is_last = monotonic(), inf, 0, False
+        began, ends_at, size, is_last = self.begin(), inf, 0, False
         for row in rows:
             if not taken:
                 # The time counts from the first row. A scan has read whole blocks for it, and would
@@ -114,10 +125,16 @@ class ReadBudget(Mechanism):
         """A page of the first of these keys, each with its record, or ``b""`` if it has none."""
         return self.page(task, ((key, read(key) or b"") for key in keys), len(keys), size_bytes)
 
+    def begin(self) -> float:
+        """Begin to time a page. Returns the present time, for ``charge``."""
+        self._blocked_before = self._blocked() if self._blocked else 0.0
+        return self._clock.monotonic()
+
     def charge(self, task: Hashable, began: float, rows: int, size_bytes: int) -> None:
         """Account for a page that a task has read since ``began``, and let it rest if it must."""
         now = self._clock.monotonic()
-        waited = now - began - (PAGE_SECONDS + rows * ROW_SECONDS + size_bytes * BYTE_SECONDS)
+        seconds = self._blocked() - self._blocked_before if self._blocked else now - began
+        waited = seconds - (PAGE_SECONDS + rows * ROW_SECONDS + size_bytes * BYTE_SECONDS)
         # A hand-over does not rest, because what it has not copied by its deadline is lost.
         if waited > 0 and not self._rate.has_deadline:
             paid_at = max(self._paid_at, began - BURST_SECONDS) + waited / DISK_SHARE

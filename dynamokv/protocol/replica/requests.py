@@ -290,8 +290,8 @@ def read_partitions(
     left, room = 2 * pages * state.settings.scan_page_items, pages * limits.SCAN_PAGE_BYTES
     keys, found = list[bytes](), list[bytes]()
     # ``ReadBudget.page``, inlined: this loop sets the speed of listings and backups.
-    began, ends_at, all_rows, all_bytes = monotonic(), inf, left, room
-    skipped, following = 0, b""
+    began, ends_at, all_rows, all_bytes = state.read_budget.begin(), inf, left, room
+    skipped, following, seconds = 0, b"", STEP_SECONDS * max(1, pages / 2)
     for partition in partitions:
         if following or left <= 0 or room < 0 or monotonic() >= ends_at:
             following = following or partition_range(partition)[0]
@@ -301,7 +301,7 @@ def read_partitions(
         try:
             for key, record in state.reader.scan_visible(max(first, message.start), end):
                 if not (keys or skipped):
-                    ends_at = monotonic() + STEP_SECONDS
+                    ends_at = monotonic() + seconds
                 elif left <= 0 or room < 0 or monotonic() >= ends_at:
                     following = key
                     break
@@ -319,7 +319,7 @@ def read_partitions(
         except StorageError:
             state.health.on_failed_read([partition])
             raise
-        ends_at = min(ends_at, monotonic() + STEP_SECONDS)  # an empty partition is progress too
+        ends_at = min(ends_at, monotonic() + seconds)  # an empty partition is progress too
     state.read_budget.charge(task, began, all_rows - left + skipped, all_bytes - room)
     return Scanned(message.id, following or partition_range(message.until)[0], keys, found), skipped
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import os
 import random
-from time import monotonic, time_ns
+from collections.abc import Callable
+from time import monotonic, thread_time, time_ns
+
+from dynamokv.util.system import resource
 
 # Identities are made from it, so it has to be unpredictable.
 _SYSTEM = random.SystemRandom()
@@ -19,6 +22,28 @@ class SystemClock:
 
     monotonic = staticmethod(monotonic)
     """Seconds that never go back. The bare function, because each call reads it several times."""
+
+    def blocked_timer(self) -> Callable[[], float]:
+        """A new timer, whose seconds pass only while the calling thread is blocked."""
+        return _BlockedTimer()
+
+
+class _BlockedTimer:
+    """Counts the time off the CPU, less the share of context switches that were preemptions."""
+
+    def __init__(self) -> None:
+        self._seconds = self._off_cpu = 0.0
+        self._switches = self._preemptions = 0
+
+    def __call__(self) -> float:
+        off_cpu, switches, preemptions = monotonic() - thread_time(), 0, 0
+        if (thread := getattr(resource, "RUSAGE_THREAD", None)) is not None:  # only on Linux
+            usage = resource.getrusage(thread)
+            switches, preemptions = usage.ru_nvcsw + usage.ru_nivcsw, usage.ru_nivcsw
+        preempted = (preemptions - self._preemptions) / max(1, switches - self._switches)
+        self._seconds += (off_cpu - self._off_cpu) * (1 - min(1, max(0, preempted)))
+        self._off_cpu, self._switches, self._preemptions = off_cpu, switches, preemptions
+        return self._seconds
 
 
 class SystemRng:

@@ -1,7 +1,7 @@
 """Pages of background reads end at rows, bytes or time, and a slow disk makes their tasks rest."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import count
 from math import inf
 
@@ -72,6 +72,16 @@ def test_rows_in_memory_and_one_slow_read_cause_no_rest() -> None:
     for seconds in [5e-6] * 100 + [0.006]:
         disk.budget.page("a", disk.rows(seconds), 256)
         assert disk.rate.turn(disk.now, "a")
+
+
+def test_waiting_for_a_cpu_causes_no_rest() -> None:
+    class BusyHost(Disk):
+        def blocked_timer(self) -> Callable[[], float]:
+            return lambda: 0.0
+
+    host = BusyHost()
+    host.budget.page("a", host.rows(1), 1)
+    assert host.rate.turn(host.now, "a")
 
 
 def test_a_hand_over_does_not_rest() -> None:

@@ -215,7 +215,7 @@ LOST_WRITES = (
         "a copy begins with leftovers",
         Edit(
             "dynamokv.protocol.repair.range_transfer.leftovers:Leftovers.delete_some",
-            "if page:",
+            "if page.rows:",
             "if False:",
         ),
         "protocol/repair/range_transfer/test_leftovers.py::"

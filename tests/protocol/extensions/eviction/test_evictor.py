@@ -193,3 +193,16 @@ def test_a_larger_ring_keeps_every_bound(is_atomic):
         cache.put(key, via=cache.members[key % 4])
         assert max(map(cache.share, cache.members)) < 1.05
     assert cache.get(key) == cache.value(key)
+
+
+def test_sampling_goes_on_after_its_rest(monkeypatch):
+    monkeypatch.setattr(evictor, "JITTER", 0)
+    cache = Cache(bounds=(BYTES_MAX,))
+    cache.fill_to_start()
+    now = cache.first.state.clock.monotonic()
+    cache.first.state.load.background_rate.rest(now, "sampling", now + 0.5)
+    cache.fill("ab")
+    cache.run(0.1)
+    assert not cache.count("evicted")
+    cache.run(0.6)
+    assert cache.count("evicted")

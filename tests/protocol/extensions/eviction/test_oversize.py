@@ -80,3 +80,10 @@ def test_a_batch_is_taken_apart_so_that_its_other_values_are_stored():
     calls = [cache.writing("small"), cache.writing("large", BYTES_MAX)]
     batch = AtomicBatch(0, 0, 5000, [it.names[0] for it in calls], [*map(encode_call, calls)], [])
     assert cache.cluster.ask(cache.first, batch).code == m.FailedCode.REGROUP
+
+
+def test_a_survey_that_runs_out_of_time_counts_only_what_it_has_seen(monkeypatch):
+    monkeypatch.setattr(oversize, "READ_SECONDS_MAX", -1)
+    cache = with_pages()
+    assert is_refused(cache, cache.writing("large", 2 * BYTES_MAX))
+    cache.put("large", BYTES_MAX * 3 // 5)

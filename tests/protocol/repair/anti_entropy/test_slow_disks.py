@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from dynamokv import limits
-from dynamokv.merkle.messages import StillReading
+from dynamokv.merkle.messages import Compared, CompareKeys, StillReading
 from dynamokv.protocol.base import effects as e
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import FEATURE_LEVEL, PREVIOUS_LEVEL
@@ -116,3 +116,24 @@ def test_an_exchange_ends_if_each_step_reads_one_row(monkeypatch: pytest.MonkeyP
     assert pair.equal
     assert pair.one.rows == ours | theirs
     assert pair.sent["Fetch"] == pair.sent["Replicate"] == 6
+
+
+def test_a_step_without_a_record_to_push_is_not_the_last(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "EXCHANGE_KEYS", 1)
+    pair = Pair(some(2), {})
+    visible = pair.one.store.visible
+    monkeypatch.setattr(pair.one.store, "visible", lambda it: None if it == row(0) else visible(it))
+    pair.run(1)
+    assert pair.other.rows == some(1, 1)
+    assert pair.one.count("repaired_by_exchange_pushed") == 1
+
+
+def test_a_listing_that_rests_has_no_part_to_answer_with() -> None:
+    side = Side(0, some(3))
+    side.after(1)
+    now = side.state.clock.monotonic()
+    side.state.features.levels.clear()
+    side.state.load.background_rate.rest(now, "exchanges of peers", now + 2)
+    side.receive(side.peers[0], CompareKeys(7, 1, 3, [0], 9, b"", b"", [], []))
+    assert not sent(Compared, side.after(1.5))
+    assert sent(Compared, side.after(1))
