@@ -15,7 +15,7 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Final
 
-SLOW_SECONDS: Final = 0.0005
+SLOW_SECONDS: Final = 0.0003
 """A quicker read costs an event loop little more than to pass it to a thread."""
 
 BYTES_PER_SECOND: Final = 500e6
@@ -46,7 +46,7 @@ class PageCache:
     Attributes:
         thread: while a thread clears its ``may_wait``, its cold reads raise ``WouldBlock``.
         on_loop: returns something true on the thread of an event loop.
-        on_wait: called on that thread, if it has to wait for the disk.
+        on_wait: called on that thread, after a slow read.
         assumed_cold: how many more reads are assumed to wait, without asking the kernel.
     """
 
@@ -66,34 +66,35 @@ class PageCache:
 
     def read(self, descriptor: int, offset: int, size_bytes: int) -> bytes:
         """``os.pread`` for an event loop. Raises ``WouldBlock`` or ``OSError``."""
-        if self.assumed_cold:
-            self.check_assumption()
-        began = perf_counter()
+        began, limit = perf_counter(), SLOW_SECONDS + size_bytes / BYTES_PER_SECOND
+        if self.thread.may_wait:
+            data = os.pread(descriptor, size_bytes, offset)
+            if perf_counter() - began > limit:
+                self.on_wait()
+            return data
+        self.check_assumption()
         data = self._read_cached(descriptor, offset, size_bytes)
-        if data is None:
-            if not self.thread.may_wait:
-                raise WouldBlock
-            self.on_wait()
-            return os.pread(descriptor, size_bytes, offset)
-        if (seconds := perf_counter() - began) > SLOW_SECONDS + size_bytes / BYTES_PER_SECOND:
+        if (seconds := perf_counter() - began) > limit:
             self._on_slow_read(descriptor, seconds)
         elif self._score > 0:
             self._score -= QUICK_READ
         return data
 
-    def _read_cached(self, descriptor: int, offset: int, size_bytes: int) -> bytes | None:
-        """The bytes, or ``None`` if the kernel says that some are not in the page cache."""
+    def _read_cached(self, descriptor: int, offset: int, size_bytes: int) -> bytes:
+        """Raises ``WouldBlock`` if the kernel says that some bytes are not in the page cache."""
         if self._no_wait:
             buffer = bytearray(size_bytes)
             try:
                 count = os.preadv(descriptor, (buffer,), offset, self._no_wait)
             except BlockingIOError:
-                return None
+                raise WouldBlock from None
             except (OSError, NotImplementedError):
                 # If a plain read succeeds, the flag was the cause, and not the disk.
                 data, self._no_wait = os.pread(descriptor, size_bytes, offset), 0
                 return data
-            return bytes(buffer) if count == size_bytes else None
+            if count < size_bytes:
+                raise WouldBlock
+            return bytes(buffer)
         return os.pread(descriptor, size_bytes, offset)
 
     def _on_slow_read(self, descriptor: int, seconds: float) -> None:
@@ -106,4 +107,4 @@ class PageCache:
         self._score = min(self._score + 1, SLOW_READS)
         if self._score == SLOW_READS:
             self.assumed_cold = ASSUMED_READS
-            self.on_wait()
+        self.on_wait()

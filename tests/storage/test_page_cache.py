@@ -47,9 +47,11 @@ FLAGS = "works", "reads a part", "missing", "refused", "ignored"
 @pytest.mark.parametrize("flag", FLAGS)
 def test_a_slow_disk_blocks_only_a_few_reads(monkeypatch, flag):
     system = System(monkeypatch, flag, disk_seconds=0.005)
-    assert {system.cache.read(0, 0, 4) for _ in range(SLOW_READS)} == {b"data"}
+    assert system.cache.read(0, 0, 4) == b"data"
     assert system.waits
     system.cache.thread.may_wait = False
+    for _ in range(0 if flag in ("works", "reads a part") else SLOW_READS):
+        system.cache.read(0, 0, 4)
     with pytest.raises(WouldBlock):
         system.cache.read(0, 0, 4)
 

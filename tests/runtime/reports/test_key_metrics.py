@@ -213,24 +213,24 @@ def test_the_hit_rate_is_the_share_of_reads_without_a_file(tmp_path, monkeypatch
         fill(kv, 1000)
         until(lambda: kv.metrics()["storage"]["tables"], "a flush")
 
-    calls = {"get": 0, "read_block": 0}
+    calls = {"get": 0, "read_piece": 0}
 
     def count(cls, name):
         real = getattr(cls, name)
 
         def counted(*arguments):
             # On a slow machine, the store begins to sample its tables meanwhile.
-            calls[name] += sys._getframe(1).f_code.co_name != "row_at"
+            calls[name] += sys._getframe(1).f_code.co_name != "read_block"
             return real(*arguments)
 
         monkeypatch.setattr(cls, name, counted)
 
     count(LSMEngine, "get")
-    count(TableFile, "read_block")
+    count(TableFile, "read_piece")
     with dynamokv.join(data_dir=tmp_path, read_lease=0) as kv:
         for number in [*range(300)] * 3:
             kv.get(f"key {number}")
-        expected = 1 - calls["read_block"] / calls["get"]
+        expected = 1 - calls["read_piece"] / calls["get"]
         assert 0.5 < expected < 0.9
         assert kv.metrics()["cache_hit_rate"] == pytest.approx(expected, abs=0.03)
 
