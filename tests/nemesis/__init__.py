@@ -27,6 +27,7 @@ Besides a workload's check, a run fails if:
 - a process crashes, or a write that was reported as not applied becomes visible;
 - the ring does not serve within two minutes of the last repair;
 - a mere cut between regions fails a call at ``LOCAL_QUORUM``;
+- one hanging disk alone fails a get or put at ``QUORUM`` that begins five seconds later;
 - too few calls succeeded to check a promise;
 - under half of the clients' reads between faults were local, as happens on a starved machine;
 - with ``--bounded``, nothing was evicted, or a member's files exceed its bound by a tenth.

@@ -21,6 +21,7 @@ from dynamokv.storage.lsm.file_names import FileType
 from tests.nemesis import damage
 from tests.nemesis.durations import Period
 from tests.nemesis.machines import dropping, filled
+from tests.nemesis.slow_disk import slowed
 from tests.waiting import pass_time
 
 MEMBERS_MIN = 3
@@ -42,6 +43,11 @@ FREEZE_SECONDS = (0.1, 1.0)
 """Around the term of a loan, so that a borrower wakes just before or after its end."""
 REGION_CUT_SECONDS = (0.0, 15.0)
 """Beyond the time of other faults, so that both sides collect writes, and leases and locks end."""
+NOTICE_SECONDS = 5.0
+"""For the ring to go on without a hanging disk."""
+SLOW_WRITE_SECONDS = (0.02, 0.3, 2.5)
+"""The longest one counts as a stall."""
+SLOW_READ_SECONDS = 0.005
 STOP_SECONDS = 0.2
 """For SIGSTOP to reach all threads."""
 
@@ -203,6 +209,33 @@ def full_disk(ring, machines):
         yield
 
 
+@contextmanager
+def _slowed(ring, victims, *seconds):
+    """Afterwards, the members have to return by themselves."""
+    how = f"take {seconds} s to write and read" if seconds else "hang"
+    ring.note(f"the disks of {_names(victims)} {how}")
+    with ExitStack() as stack:
+        for victim in victims:
+            stack.enter_context(slowed(victim.disk, *seconds))
+        pass_time(NOTICE_SECONDS)
+        yield
+    ring.wait_until_ready()
+
+
+def hanging_disk(ring, machines):
+    return _slowed(ring, [ring.random.choice(ring.members)])
+
+
+def hanging_disks(ring, machines):
+    count = ring.random.randint(2, len(ring.members))
+    return _slowed(ring, ring.random.sample(ring.members, count))
+
+
+def slow_disks(ring, machines):
+    victims = ring.random.choice((_victims(ring, ring.members), ring.members))
+    return _slowed(ring, victims, ring.random.choice(SLOW_WRITE_SECONDS), SLOW_READ_SECONDS)
+
+
 def _set_clock(ring, machine, offset):
     """A member and its worker have one clock."""
     processes = ring.sharing(ring.host if machine == ring.worker else machine)
@@ -355,7 +388,9 @@ OVERLAPPING = (*OF_MACHINES, *OF_REGIONS)
 """The faults that may happen during another one."""
 DAMAGING = (damaged_log, shortened_log, lost_log, damaged_table, older_copy)
 OF_READERS = (lone_worker, long_absence, frozen_borrower, killed_borrower)
-ALL = (*OF_MACHINES, *OF_READERS, near_clocks, far_clock, lost_disk, join, leave, *DAMAGING)
+STALLING = (hanging_disk, hanging_disks, slow_disks)
+OF_DISKS = (lost_disk, *DAMAGING, *STALLING)
+ALL = (*OF_MACHINES, *OF_READERS, *OF_DISKS, near_clocks, far_clock, join, leave)
 """Of a ring without regions."""
 BETWEEN_REGIONS = (*OF_REGIONS * 4, *(fault for fault in ALL if fault not in OF_READERS))
 """A third are cuts between regions."""

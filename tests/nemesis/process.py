@@ -19,6 +19,7 @@ import dynamokv
 from dynamokv.runtime.reports.local_reads import with_own_reads
 from dynamokv.runtime.startup import boot, client
 from dynamokv.storage.lsm import engine
+from tests.nemesis import slow_disk
 from tests.nemesis.caller import FAILED, Caller
 from tests.nemesis.history import Recorder
 from tests.nemesis.workloads import WORKLOADS
@@ -144,7 +145,7 @@ class Application:
                 members=sorted(status["members"]),
                 changes=status["changes"],
                 ready=status["ready"],
-                in_touch=all(it["state"] == "up" for it in status["members"].values()),
+                in_touch=all(map(_takes_part, status["members"].values())),
                 reads={kind: counted[kind] for kind in ("local", "other")},
                 evicted=counted["evicted"],
                 **_loans(status["local_reads"]),
@@ -180,6 +181,10 @@ class Application:
                 await caller.rest(RETRY_SECONDS)
 
 
+def _takes_part(member):
+    return member["state"] == "up" and not member["disk_stalled"]
+
+
 def _counts(reads):
     return {"local": reads["hits"], "other": sum(reads["misses"].values())}
 
@@ -208,6 +213,8 @@ async def main():
     settings = json.loads(await commands.readline())
     recorder = Recorder(Path(settings.pop("folder")), settings["name"], settings.pop("origin"))
     log_in_the_time_of(recorder)
+    if data_dir := settings["options"].get("data_dir"):
+        slow_disk.obey(Path(data_dir).parent)
     await Application(**settings, recorder=recorder).run(commands)
     recorder.close()
 

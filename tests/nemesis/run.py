@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from random import Random
 
 from tests.nemesis import faults, history
-from tests.nemesis.availability import judge_cuts
+from tests.nemesis.availability import judge_cuts, judge_hangs
 from tests.nemesis.durations import Period, longest_calls, measuring_stalls
 from tests.nemesis.ring import Ring, Stuck
 from tests.nemesis.space import Space
@@ -77,6 +77,7 @@ def run(plan, machines, folder):
     verdict.judge_reads(ring.reads, plan.local_share_min if plan.has_lulls else 0)
     if len(ring.regions) > 1:
         judge_cuts(calls, ring.faults, stalls + ring.pauses, verdict)
+    judge_hangs(calls, ring.faults, stalls + ring.pauses, verdict)
     verdict.judge(
         calls, workloads, plan.seconds * plan.pace * (BUSY_SHARE if plan.has_lulls else 1)
     )
@@ -99,8 +100,8 @@ def _disturb(ring, plan, verdict):
 
 
 def _round(ring, plan, fault, injected):
-    if fault in faults.OF_REGIONS:
-        ring.wait_until_ready()  # No earlier fault is to be blamed on the cut.
+    if fault in (*faults.OF_REGIONS, faults.hanging_disk):
+        ring.wait_until_ready()  # No earlier fault is to be blamed on this one.
     before, began = dict(ring.running), {}
     ring.set_lull(plan.has_lulls and ring.random.random() < plan.lull_share)
     with ExitStack() as repairs:
@@ -116,8 +117,8 @@ def _round(ring, plan, fault, injected):
         others = [one for one in plan.faults if one in faults.OVERLAPPING and one is not fault]
         # The second fault leaves alone the processes that the first one has ended or started.
         machines = [one for one in ring.machines if ring.running.get(one, 0) is before.get(one)]
-        # A paused process could not be stopped in good order.
-        if fault in (faults.pause, faults.lone_worker):
+        # A process that is paused, or whose disk hangs, could not be stopped in good order.
+        if fault in (faults.pause, faults.lone_worker, *faults.STALLING):
             others = [one for one in others if one is not faults.restart]
         if ring.random.random() < OVERLAP_SHARE and others and len(machines) > 1:
             inject(ring.random.choice(others), machines)

@@ -1,0 +1,71 @@
+"""Slow and hanging disks, by delays inside the processes that use them.
+
+The run's disks are in memory, and cannot be frozen or throttled. So the run leaves a note on a
+disk, which its processes look at before each access to the store's files. The note is the target of
+a symbolic link, which is read atomically, and fits on a full disk.
+
+A hang stops writes, as a frozen file system does. The child processes of compactions are exempt.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from contextlib import contextmanager
+from functools import partial
+
+from dynamokv.storage.files import RealAppendFile, RealFiles
+from tests.waiting import pass_time
+
+NOTE = "delays"
+LOOK_SECONDS = 0.05
+WRITES = {
+    RealAppendFile: ("append", "append_synced", "truncate", "sync"),
+    RealFiles: ("open_append", "replace", "remove", "link", "sync_dir"),
+}
+
+
+@contextmanager
+def slowed(disk, write_seconds=math.inf, read_seconds=0.0):
+    """Each access to this disk takes so long, or until the end of the block."""
+    (disk / NOTE).symlink_to(f"{write_seconds} {read_seconds}")
+    try:
+        yield
+    finally:
+        (disk / NOTE).unlink()
+
+
+def obey(disk, replace=setattr):
+    """Let this process wait whenever this disk is ``slowed``."""
+    write_seconds, read_seconds = (partial(_seconds, disk / NOTE, at) for at in range(2))
+    for kind, names in WRITES.items():
+        for name in names:
+            replace(kind, name, _delayed(getattr(kind, name), write_seconds))
+    replace(os, "pread", _delayed(os.pread, read_seconds))
+    if hasattr(os, "RWF_NOWAIT"):
+        replace(os, "preadv", partial(_read_if_cached, os.preadv, read_seconds))
+
+
+def _seconds(note, at):
+    try:
+        return float(note.readlink().name.split()[at])
+    except FileNotFoundError:
+        return 0.0
+
+
+def _delayed(function, seconds):
+    def delayed(*arguments):
+        began = time.perf_counter()
+        while (left := began + seconds() - time.perf_counter()) > 0:
+            pass_time(min(left, LOOK_SECONDS))
+        return function(*arguments)
+
+    return delayed
+
+
+def _read_if_cached(preadv, seconds, descriptor, buffers, offset, flags=0):
+    """While reads are slow, nothing is in the page cache."""
+    if flags & os.RWF_NOWAIT and seconds():
+        raise BlockingIOError
+    return preadv(descriptor, buffers, offset, flags & ~os.RWF_NOWAIT)
