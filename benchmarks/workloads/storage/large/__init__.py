@@ -159,6 +159,8 @@ async def _cold_gets(members: dict[str, Members], counts: Counts, found: Found) 
     for _ in range(counts.repeats):
         for name, value in (await children["lsm"].run(LargeMember.slow_gets, counts.turn)).items():
             found[f"slow.{name}"].append(value)
+    # The next start needs the trees that this saves, and ``stop`` kills a member that is slow.
+    await children["lsm"].run(LargeMember.aclose)
     await asyncio.gather(*(child.stop() for child in children.values()))
 
 
