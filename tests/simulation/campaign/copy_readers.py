@@ -114,7 +114,7 @@ class CopyReaders(Application):
     ) -> None:
         if isinstance(state, DynamoKVError):
             return
-        value = state.value(self._scope(host), [])
+        value = state.value(self._scope(host), [], KEY)
         shown = Shown(
             [encode_value(it, CBOR) for it in (value if type(value) is list else [value])]
         )
