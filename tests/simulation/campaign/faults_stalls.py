@@ -66,8 +66,9 @@ class HangingDisk(_Stall):
             return False
         random, machine = self.random, self.random.choice(self.world.machines)
         hangs = [machine.write_hang, machine.read_hang][: random.randint(1, 2)]
-        # Alone, it outlasts the time to notice. A shorter one lets its member return under load.
-        beyond = (1.0, 2.5) if len(self.world.families) == 1 else (-1.5, 0.0)
+        # Alone, it outlasts the timeouts of the judged calls, which would otherwise succeed by
+        # waiting. A shorter one lets its member return under load.
+        beyond = (3.0, 3.7) if len(self.world.families) == 1 else (-1.5, 0.0)
         afterwards = self._hang(hangs, NOTICE_SECONDS + random.uniform(*beyond))
         if random.random() < 0.3:
             afterwards(self._cut_power, machine)

@@ -527,7 +527,7 @@ def draw_for_disks(seed: int) -> Plan:
         begins_with_leases=bool(read_lease),
         budget_ms=15_000 if is_single and stall == "all disks slow" else 1_500,
         operations_per_second=7.0,
-        seconds=9.0,
+        seconds=10.0 if is_single else 9.0,
         families=tuple(families),
         aftermath=random.random() < 0.2,
     )
