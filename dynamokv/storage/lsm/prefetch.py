@@ -83,6 +83,8 @@ class Prefetcher:
             results[1].put(key, _NO_ROW)
             return
         results[1].put(key, value)
+        if view.frozen and any(key in memtable.rows for memtable in view.frozen):
+            return  # Its flush may have updated the row cache already, and this value is older.
         if blocks.hits != hits and blocks.misses == misses and not view.lost:
             # As in ``get``: the rows of a cached block are read repeatedly.
             self._store.remember(view, key, value)

@@ -39,3 +39,16 @@ def test_later_writes_hide_a_prefetched_row(engine):
 def test_a_dropped_range_takes_its_prefetched_rows_along(engine):
     engine.drop(b"a", b"b")
     assert engine.get(b"a") is None
+
+
+def test_a_fetch_during_a_flush_does_not_cache_the_replaced_row(engine, monkeypatch):
+    refresh = engine.store._refresh_cached
+
+    def refresh_and_fetch(memtable):
+        refresh(memtable)
+        engine.prefetcher.fetch(b"a")
+
+    monkeypatch.setattr(engine.store, "_refresh_cached", refresh_and_fetch)
+    engine.apply([(b"a", b"new")], sync=False)
+    flush(engine)
+    assert engine.get(b"a") == b"new"
