@@ -215,7 +215,8 @@ class Scans(Mechanism):
             return False
         # Pages with values queue for the rate, and pages of keys have a share beside them.
         # Otherwise an application's listing would time out behind the large pages of a backup.
-        if page.content != Content.RECORDS:
+        # Nothing in the queue gets a turn while the disk is stalled.
+        if page.content != Content.RECORDS or self._state.health.holds_off_writes:
             return rate.take(now, PAGE_BYTES)
         if not rate.turn(now, "pages with values"):
             return False

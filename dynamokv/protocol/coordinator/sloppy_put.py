@@ -88,7 +88,7 @@ class SloppyPut(PutOp):
         self, state: NodeState, keys: list[bytes], owners: tuple[NodeId, ...]
     ) -> bool:
         """Whether this node is an owner, and enough owners are up."""
-        up, groups = state.peers.up, state.needs(self.request.level, owners)
+        up, groups = state.peers.up - state.peers.withdrawn, state.needs(self.request.level, owners)
         is_able = state.node_id in owners and not why_not_here(state, keys)
         return is_able and all(len(up.intersection(it)) >= needed for it, needed in groups)
 
@@ -195,6 +195,12 @@ class SloppyPut(PutOp):
         return effects
 
     def _advance(self, state: NodeState) -> list[Effect]:
+        waits_for_stall = not self.stored and state.node_id in state.peers.stalled
+        if waits_for_stall and self.quorum.result is WON:
+            # W other members will do, as in ``on_withdrawn``. The own copy may still be read, and
+            # lacks the write, so the put counts as sloppy.
+            self.spreads = self.stored = True
+            self.hinted = self.hinted or tuple(map(NodeId, self.fallbacks.hinted))
         if not self.spreads:
             return super()._advance(state)
         if (result := self.quorum.result) is LOST:

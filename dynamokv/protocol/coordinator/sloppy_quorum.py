@@ -123,12 +123,13 @@ def first_reachable(
     listed, replicas = state.preference_list(level, owners), replicas_of(owners)
     # A member that has yet to name its release might not know what a fallback replica is asked.
     unfit = {*passed_over, *state.features.awaited.difference(replicas)}
-    unfit |= state.peers.withdrawn - {state.node_id}
+    unfit |= (withdrawn := state.peers.withdrawn - {state.node_id})
     able = [it for it in listed if it in state.peers.up and it not in unfit]
     # During a move, more than N members take the writes. A region that owns nothing has no N.
     n = min(state.ring.record.n, sum([it in listed for it in owners]))
     count = n and max(n, sum([it in replicas for it in able])) + extra
     quorum = Quorum(able[:count], replicas_needed(level, n))
+    quorum.failed |= {it: NotAsked.STALLED.value for it in replicas if it in withdrawn}
     quorum.failed |= {it: NotAsked.DOWN.value for it in replicas if it not in state.peers.up}
     quorum.failed |= passed_over
     return quorum
