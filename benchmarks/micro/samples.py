@@ -120,8 +120,11 @@ class Rows:
     def quarantined(self) -> tuple[tuple[bytes, bytes], ...]:
         return ()
 
+    def disk_waits(self) -> list[Any]:
+        return []
+
     can_stream = False
-    queued_bytes = 0
+    queued_bytes = backlog_bytes = 0
     on_stage: Callable[[Staged], None] | None = None
     extender: BatchExtender | None = None
 

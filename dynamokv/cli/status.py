@@ -103,8 +103,8 @@ def show_status(arguments: argparse.Namespace) -> int:
     lines += _eviction(status)
     if "rollback" in status:  # earlier releases do not report it
         lines.append(rollback_text(status["rollback"]))
-    for target, hints in status["hints"].items():
-        keys, oldest = hints["keys"], duration(hints["oldest_seconds"])
+    for target, kept in status["hints"].items():
+        keys, oldest = kept["keys"], duration(kept["oldest_seconds"])
         lines.append(f"{status['node_id'][:8]} keeps {keys} hints for {target[:8]}, {oldest} old")
     lines += _changes(status)
     for node_id, why in status.get("away", {}).items():  # earlier releases do not report it

@@ -40,7 +40,7 @@ _OUT_OF_MEMORY: Final = "out of memory: free some memory, or raise this process'
 def table_descriptors() -> int:
     """How many SSTables a store keeps open by default: a quarter of this process's descriptor
     limit. The rest is for connections and for the application."""
-    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0] if resource else -1
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0] if resource is not None else -1
     # Linux reports "unlimited" as -1.
     return TABLES_MAX if limit < 0 else min(max(limit // 4, TABLES_MIN), TABLES_MAX)
 

@@ -134,7 +134,7 @@ def a_write_beside_a_lost_holder(fault):
     return write_after(FAULTS[fault])
 
 
-@nearly("consistency: writes wait once for its read lease, up to [0.6 s]", each=FAULTS)
+@nearly("local-reads: writes wait once for its lease, up to [0.6 s]", each=FAULTS)
 def an_atomic_write_beside_a_lost_holder(fault):
     return write_after(FAULTS[fault], is_atomic=True)
 
@@ -214,7 +214,6 @@ def failover_of_an_atomic_key(fault):
 
 @within(
     "operations: Reads ask other owners after [30 ms]",
-    "architecture: or than `hedge_after` ([30 ms],",
     each=("ordinary", "atomic"),
 )
 def a_hedged_read(kind):

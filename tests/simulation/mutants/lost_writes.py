@@ -35,10 +35,9 @@ LOST_WRITES = (
     Mutant(
         "a receipt covers the siblings",
         Edit(
-            "dynamokv.protocol.coordinator.new_versions:make",
-            "return NewVersion(record, token_after(token, version.dot, key, context_key))",
-            "seal = seal_of(records.context_bytes(record), key, context_key)\n"
-            "    return NewVersion(record, token_of(record, seal))",
+            "dynamokv.protocol.coordinator.new_versions:_make_over",
+            "if siblings == 1:",
+            "if True:",
         ),
         "protocol/coordinator/test_put_versions.py::"
         "test_the_context_of_a_receipt_leaves_the_siblings_that_its_writer_never_saw",
@@ -370,7 +369,7 @@ LOST_WRITES = (
     Mutant(
         "acknowledged before the fsync",
         Edit(
-            "dynamokv.runtime.commits.commit_queue:CommitQueue.commit",
+            "dynamokv.runtime.commits.commit_queue:CommitQueue._apply",
             "rows, sync=synced",
             "rows, sync=False",
         ),

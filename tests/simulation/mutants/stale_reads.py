@@ -102,7 +102,7 @@ STALE_READS = (
     ),
     Mutant(
         "a put waits for no holder",
-        Edit("dynamokv.protocol.coordinator.put:PutOp._reply", "if is_seen and", "if False and"),
+        Edit("dynamokv.protocol.coordinator.put:PutOp._reply", "elif is_seen:", "elif False:"),
         "simulation/schedules/test_leases.py::test_a_holder_is_cut_off_from_the_writer",
     ),
     Mutant(
