@@ -358,7 +358,8 @@ class LSMEngine:
         return [_path_of(self.directory, kind, it) for kind, it in numbers.items() if it]
 
     def fence(self, reason: str) -> None:
-        """Refuse all further writes, and begin no flush or compaction. Reads go on."""
+        """Refuse all further writes, and begin no flush or compaction. Reads go on, but those of
+        a table that has no open file fail until the directory is back."""
         self._fenced = True
         self.log.stop(reason)
         self.store.failure = reason

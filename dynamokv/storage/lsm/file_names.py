@@ -20,7 +20,8 @@ SYNCED: Final = "SYNCED"
 """Says how far the logs were on the disk."""
 
 TEMPORARY: Final = ".tmp"
-"""Suffix of unfinished files. No reader uses them, and the next opening deletes them."""
+"""Suffix of unfinished files, and of replaced tables that still have a reader. The next opening
+deletes them."""
 
 DAMAGED: Final = ".damaged"
 """Suffix of damaged files that were set aside for inspection. The store never reads them again."""

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -32,7 +32,9 @@ from dynamokv.errors import CorruptionError, DiskFull, StorageError
 from dynamokv.ports import FileSystem
 from dynamokv.storage.lsm.cache import BlockCache, Cache, RowCache
 from dynamokv.storage.lsm.compaction.jobs import LogPart, Merge
+from dynamokv.storage.lsm.faults import UNREADABLE
 from dynamokv.storage.lsm.file_names import DAMAGED, TEMPORARY, FileType, build_name, file_name
+from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind, decode_header, salt_seed
 from dynamokv.storage.lsm.manifest.manifest import Manifest
 from dynamokv.storage.lsm.memtable import Memtable
 from dynamokv.storage.lsm.open_files import OpenFiles
@@ -109,6 +111,24 @@ class TableStore:
         table.pin(index=False, filter=False)
         self.folder.in_use[meta.number] = table.file
         return table
+
+    def check_directory(self) -> None:
+        """Raise ``StorageError`` unless the directory has the manifest that this store writes.
+        Only the thread that rewrites the manifest may call this."""
+        writer = self.manifest.writer
+        path, size_bytes = self.folder.path(FileType.MANIFEST, writer.number), writer.size_bytes
+        if not writer.number:
+            return  # the disk was too full to begin one
+        try:
+            with closing(self.files.open_read(path)) as file:
+                header = decode_header(file.read_at(0, HEADER_BYTES), FileKind.MANIFEST)
+                is_old_copy = file.size() < size_bytes
+        except OSError as error:
+            if error.errno in UNREADABLE:
+                return  # damage is no sign of another directory
+            raise storage_error(f"cannot read {path}", error) from error
+        if is_old_copy or not (header.fault or salt_seed(header.salt) == writer.seed):
+            raise StorageError(f"{path} is not the manifest file of the open store")
 
     # Changes.
 

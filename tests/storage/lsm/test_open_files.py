@@ -11,6 +11,7 @@ from weakref import WeakSet
 
 import pytest
 
+from dynamokv.errors import StorageError
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
@@ -117,3 +118,18 @@ def test_a_table_without_parts_is_rewritten_if_it_is_not_pinned(monkeypatch, cac
         assert engine.get(b"0001") == ROWS[b"0001"]
         engine.write_stall.work_off()
         assert engine.stats()["merges"] == rewrites
+
+
+@pytest.mark.parametrize("in_its_place", ["nothing", "another store"])
+def test_a_read_while_the_directory_is_moved_away_loses_no_table(tmp_path, in_its_place):
+    home, away = tmp_path / "home", tmp_path / "away"
+    options, rows = replace(OPTIONS, open_tables_max=1), dict(list(ROWS.items())[:60])
+    with closing(fill(LSMEngine(home, options, background=False), rows)) as engine:
+        home.rename(away)
+        if in_its_place == "another store":
+            fill(LSMEngine(home, options, background=False), rows).close()
+        with pytest.raises(StorageError):
+            engine.get(b"0001")
+        engine.write_stall.work_off()
+    with closing(LSMEngine(away, options, background=False)) as engine:
+        assert rows_of(engine) == rows

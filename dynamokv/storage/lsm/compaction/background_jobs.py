@@ -266,6 +266,9 @@ class BackgroundJobs:
         return None
 
     def _run_merge_job(self, job: Job) -> bool:
+        if isinstance(job, Salvage):
+            # Tables are opened by path, so in a directory that was moved, sound ones look missing.
+            self._store.check_directory()
         task = self._task(job)
         outcome = self._perform_merge(task)
         if isinstance(outcome, JobFailed):
@@ -293,6 +296,11 @@ class BackgroundJobs:
         return True
 
     def _install_salvage(self, table: TableMeta, tag: str, outcome: Built) -> None:
+        try:
+            self._store.check_directory()  # it may have moved during the job
+        except StorageError:
+            self._store.folder.discard(tag, len(outcome.tables))
+            raise
         name = file_name(FileType.TABLE, table.number)
         lost = [LostRange(name, x.start, x.end, x.reason) for x in outcome.lost]
         self._store.install_salvage(table, tag, outcome.tables, lost)
