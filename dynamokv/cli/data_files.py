@@ -101,6 +101,8 @@ def _abandon(engine: LSMEngine) -> list[str]:
             # Without these rows, this copy would hide writes that the other owners acknowledged.
             lines.append(f"partition {partition} was left as it is: other members bring it back")
             continue
+        # A saved Merkle tree includes the lost rows, and only the quarantine keeps it out of use.
+        engine.apply([(row_keys.tree_row(partition), None)], sync=True)
         engine.heal(lost)
         told = ", ".join(f"{a!r} to {b!r}" for a, b in lost)
         lines.append(f"partition {partition}: given up from {told}")

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,7 +23,14 @@ from dynamokv.storage.lsm.framing import HEADER_BYTES, FileKind
 from dynamokv.storage.lsm.options import Compression, LSMOptions
 from dynamokv.types import Actor
 from dynamokv.wire import codec
-from dynamokv.wire.stored.keys import IDENTITY_ROW, TOPOLOGY_ROW, name_of, partition_range, row_key
+from dynamokv.wire.stored.keys import (
+    IDENTITY_ROW,
+    TOPOLOGY_ROW,
+    name_of,
+    partition_range,
+    row_key,
+    tree_row,
+)
 from tests.ring import rings
 from tests.ring.records import ids, settled_record
 from tests.storage.lsm.sstable.tables import flip
@@ -92,6 +100,15 @@ def test_a_lone_member_gives_up_what_cannot_be_read(
     engine.close()
     assert main(["abandon", str(tmp_path)]) == 0
     assert "nothing of this member's" in capsys.readouterr().out
+
+
+def test_the_saved_trees_of_the_lost_rows_are_deleted(tmp_path: Path) -> None:
+    with closing(damaged(tmp_path, settled_record(1))) as engine:
+        engine.apply([(tree_row(partition), b"tree") for partition in range(8)], sync=True)
+    lost = unreadable(tmp_path)
+    assert main(["abandon", str(tmp_path)]) == 0
+    with closing(LSMEngine(tmp_path, OPTIONS, background=False)) as engine:
+        assert {it for it in range(8) if engine.get(tree_row(it)) is None} == lost
 
 
 @pytest.mark.parametrize("filled", [True, False])
