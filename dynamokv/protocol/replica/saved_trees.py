@@ -114,6 +114,8 @@ class SavedTrees:
         self._behind: dict[int, int] = {}
         # The trees that the next batch saves, as far as it has room.
         self._wanted: list[int] = []
+        # The trees that the clean stop has saved.
+        self._saved_by_stop: set[int] = set()
         # Grows with the journal. Each ``JOURNAL_BYTES`` of it pay for saving one tree again.
         self._credit = 0
         self._pause = 0
@@ -144,8 +146,11 @@ class SavedTrees:
             return False  # Leave the remaining space to the record of the clean shutdown.
         trees = self._trees.by_partition
         changed = [it for it in trees if it in self._behind or it not in self._saved]
-        self._want(sorted(changed, key=self._trees.rows, reverse=True))
-        return self._has_space and any(map(self._trees.rows, changed))
+        # Peers may keep writing, so a tree that has changed again waits for the last batch.
+        first = [it for it in changed if it not in self._saved_by_stop]
+        needs_batch = self._has_space and any(map(self._trees.rows, first))
+        self._want(sorted(first if needs_batch else changed, key=self._trees.rows, reverse=True))
+        return needs_batch
 
     def _want(self, partitions: list[int]) -> None:
         self._wanted = partitions
@@ -242,6 +247,8 @@ class SavedTrees:
                 break
             rows[tree_row(partition)] = data = header + _encode(known[partition])
             room -= len(data)
+            if self._is_stopping:
+                self._saved_by_stop.add(partition)
             self._saved[partition] = partition in large
             self._behind.pop(partition, None)
         # To overwrite an obsolete row is as good as to delete it.

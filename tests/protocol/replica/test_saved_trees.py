@@ -215,6 +215,16 @@ def test_a_clean_stop_saves_all_trees_in_several_batches(monkeypatch: pytest.Mon
         assert (run.next_start(), run.journal()) == (ALL, [])
 
 
+def test_a_clean_stop_ends_although_peers_keep_writing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(saved_trees, "STOP_BYTES", 1)
+    run = busy()
+    for _ in ALL:
+        run.saved.stop()
+        run.write(*((key_of(partition), swept.LASTING) for partition in ALL))
+    assert not run.saved.stop()
+    assert run.next_start() == ALL
+
+
 def test_a_store_with_little_space_saves_the_largest_trees(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(saved_trees, "STOP_BYTES", 1)
     run = busy(bounded=SimpleNamespace(limit_bytes=1 << 20))
