@@ -212,10 +212,7 @@ async def _member(
     copied = runtime.startup.progress
     runtime.startup.progress = lambda: (copied(), node.life.transfers.steps)
     _follow_space(runtime, committer, is_new=known.topology is None)
-    _start_disk_jobs(runtime, committer, config)
-    apply_limits(runtime, config)
-    forward_after_leaving(runtime, config)
-    warn_of_others(config)
+    _apply_settings(runtime, committer, config)
     if keys is not None:
         keys.follow(runtime)
     return runtime
@@ -255,6 +252,13 @@ def _follow_space(runtime: Runtime, committer: Committer, *, is_new: bool) -> No
         engine.watch_bound(on_full)
     if isinstance(engine, LSMEngine):
         engine.space.on_garbage = partial(on_garbage, engine.reclaim)
+
+
+def _apply_settings(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:
+    _start_disk_jobs(runtime, committer, config)
+    apply_limits(runtime, config)
+    forward_after_leaving(runtime, config)
+    warn_of_others(config)
 
 
 def _start_disk_jobs(runtime: Runtime, committer: Committer, config: NodeConfig) -> None:

@@ -18,7 +18,7 @@ from unittest.mock import patch
 from dynamokv.api.calls import Scope
 from dynamokv.api.sessions.scheduler import Task
 from dynamokv.api.sets import calls as sets
-from dynamokv.errors import QuorumError
+from dynamokv.errors import Overloaded, QuorumError
 from dynamokv.testing.session import LockedCluster, SimulatedScheduler
 from dynamokv.types import Consistency
 from dynamokv.wire import messages as m
@@ -154,7 +154,7 @@ class Users:
                     request = call.send(reply)
             except StopIteration as done:
                 return done.value, saw
-            except QuorumError as error:
+            except (QuorumError, Overloaded) as error:
                 return error, saw
             if type(request) is m.PutRequest:
                 self._changes.append((request.values[0], change._replace(saw=saw)))
@@ -252,7 +252,11 @@ class Users:
         counted = set(reply.replicas) - {m.FALLBACKS_FOLLOW}
         if not reply.sloppy:
             counted &= self._owners(at, request, reply)
-        if len(counted) < (NEEDED.get(level, reply.needed) if reply.sloppy else reply.needed):
+        # In a ring that is still growing, a partition may have one owner, whose majority is one.
+        table = self.histories.owners.get(reply.epoch)
+        is_lone = table and len(table[_partition(at, request.names[0])]) == 1
+        is_fixed = reply.sloppy and not is_lone
+        if len(counted) < (NEEDED.get(level, reply.needed) if is_fixed else reply.needed):
             self._report(at, level, f"too few replicas: {reply}")
         return True
 
