@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from benchmarks.harness.child import ROOT
 from benchmarks.harness.figures import progress
+from dynamokv.bench.child import ROOT
 
 NAMES_IN_0_4: Final = {
     "dynamokv.protocol.base": "dynamokv.protocol",
@@ -59,6 +59,7 @@ def unpacked(revision: str) -> Iterator[Path]:
         subprocess.run(command, cwd=ROOT, check=True)
         shutil.unpack_archive(archive, root)
         shutil.copytree(ROOT / "benchmarks", root / "benchmarks")
+        shutil.copytree(ROOT / "dynamokv/bench", root / "dynamokv/bench", dirs_exist_ok=True)
         if not (root / "dynamokv/protocol/base").exists():
             _use_names_of_0_4(root / "benchmarks/workloads")
             _use_names_of_0_4(root / "benchmarks/micro")

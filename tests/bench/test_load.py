@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from benchmarks.harness import load
-from benchmarks.harness.load import STEP, Load, Outcomes, merged
+from dynamokv.bench import load
+from dynamokv.bench.load import STEP, Load, Outcomes, merged
 
 
 async def succeed(key):
@@ -69,6 +69,27 @@ def test_a_phase_includes_its_calls_in_flight():
 def test_a_closed_loop_ends_even_if_every_call_fails_at_once():
     assert asyncio.run(Load({"get": fail}).saturate(0.01)) == 0
     assert asyncio.run(Load({"get": succeed}).saturate(0.01)) > 0
+
+
+def test_a_closed_loop_ends_even_if_no_call_yields():
+    async def local_read(key):
+        pass
+
+    assert asyncio.run(Load({"get": local_read}).saturate(0.01)) > 0
+
+
+def test_a_closed_loop_with_a_rate_counts_latency_from_its_schedule(monkeypatch):
+    """The first call stalls for 4.5 s. The four calls that became due meanwhile take no time."""
+    now = 0.0
+
+    async def get(key):
+        nonlocal now
+        now = 4.5
+
+    monkeypatch.setattr(load, "perf_counter", lambda: now)
+    outcomes = asyncio.run(Load({"get": get}).run(0.01, callers=1, rate=1))
+    assert outcomes.calls == 5
+    assert outcomes.percentile_ms(0.5) == pytest.approx(2500, rel=STEP)
 
 
 def test_merged_percentiles_are_those_of_all_calls():
