@@ -1,4 +1,4 @@
-"""The entry point of all benchmarks: ``python -m benchmarks [WORKLOAD] [OPTIONS]``."""
+"""The entry point of all benchmarks: ``python -m benchmarks [WORKLOAD] [PART] [OPTIONS]``."""
 
 from __future__ import annotations
 
@@ -14,34 +14,29 @@ from types import ModuleType
 from typing import Any, Final
 
 from benchmarks.harness import against, report, revisions, stores
-from benchmarks.harness.figures import Results, Row
+from benchmarks.harness.figures import Results, Row, progress
 from benchmarks.harness.machine import OtherProcesses
-from benchmarks.workloads import DEFAULT, NEEDS, WORKLOADS
+from benchmarks.workloads import ALIASES, DEFAULT, MODULES, NEEDS, SUMMARIES, with_parts
 from dynamokv import ConfigError
 
 LATEST: Final = Path(__file__).parent / "results" / "latest.json"
 
-OVERVIEW: Final = "\n".join(
-    (
-        "Measure dynamokv. WORKLOAD --help describes a workload and its own options.\n",
-        f"  {'all':11}{', '.join(DEFAULT)} (the default)",
-        *(f"  {name:11}{summary}" for name, summary in WORKLOADS.items()),
-    )
-)
+OVERVIEW: Final = f"""Measure dynamokv. NAME --help describes a workload or a part, and its options.
+Without a name, these run: {", ".join(DEFAULT)}.
+"""
 
 
 def main(given: Sequence[str]) -> int:
-    """Run the workload that the command line names, and return the exit status."""
-    what = next((argument for argument in given if argument in WORKLOADS), "all")
-    names = DEFAULT if what == "all" else (what,)
+    """Run the workload or part that the command line names, and return the exit status."""
+    what, given = _named(given)
+    names = DEFAULT if what == "all" else with_parts(what) if "--all" in given else [what]
+    is_alone = names == [what]
     skipped = {name: reason for name in names if (reason := _lacking(name))}
-    if what in skipped:
+    if is_alone and skipped:
         print(skipped[what], file=sys.stderr)
         return 2
-    workloads = [
-        importlib.import_module(f"benchmarks.workloads.{it}") for it in names if it not in skipped
-    ]
-    options = _parse(given, None if what == "all" else workloads[0])
+    workloads = [importlib.import_module(MODULES[it]) for it in names if it not in skipped]
+    options = _parse(given, workloads[0] if is_alone else None)
 
     document = report.begin(what, quick=options.size == "QUICK")
     document["command"] = _command(given, options.output)
@@ -68,6 +63,8 @@ def main(given: Sequence[str]) -> int:
         rows += results.rows()
         notes += results.notes
         document |= results.details
+    if options.size == "QUICK":
+        rows = [row.unjudged() for row in rows]
     document["others_share"] = share = others.cpu_share()
     print(*report.table(rows), "", *report.missed(rows), *notes, report.noise(share), sep="\n")
 
@@ -81,6 +78,30 @@ def main(given: Sequence[str]) -> int:
     print(f"written to {', '.join(map(str, files))}")
     missed = [row.target for row in rows if row.target and row.verdict != "met"]
     return int(any(options.check or target.required for target in missed))
+
+
+def _named(given: Sequence[str]) -> tuple[str, list[str]]:
+    """The name of what is to run, and the arguments with that name for a part or an alias."""
+    for at, word in enumerate(given):
+        before, after = given[:at], given[at + 1 :]
+        if word in ALIASES:
+            progress(f"{word} runs as: {ALIASES[word]}")
+            return _named([*before, *ALIASES[word].split(), *after])
+        if word in MODULES:
+            if after and ALIASES.get(after[0], after[0]).partition(" ")[0] in with_parts(word):
+                return _named([*before, *after])
+            return word, list(given)
+    return "all", list(given)
+
+
+def _listing(workload: ModuleType | None) -> str:
+    """The parts of a workload, or all workloads with their parts, for ``--help``."""
+    lines = [
+        f"{'  ' * path.count('.') + path.rpartition('.')[2]:14}{summary}"
+        for path, summary in SUMMARIES.items()
+        if workload is None or f"benchmarks.workloads.{path}".startswith(f"{workload.__name__}.")
+    ]
+    return "\n".join(["further parts:"] * bool(workload and lines) + lines)
 
 
 def _lacking(name: str) -> str:
@@ -101,11 +122,13 @@ def _parse(given: Sequence[str], workload: ModuleType | None) -> argparse.Namesp
     parser = argparse.ArgumentParser(
         "python -m benchmarks",
         description=workload.__doc__ if workload else OVERVIEW,
+        epilog=_listing(workload),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.set_defaults(size="FULL", write_docs=False)
     add, add_exclusive = parser.add_argument, parser.add_mutually_exclusive_group().add_argument
-    add("what", nargs="?", choices=("all", *WORKLOADS), metavar="WORKLOAD")
+    add("what", nargs="?", choices=("all", *MODULES), metavar="NAME")
+    add("--all", action="store_true", help="also run the further parts of the workload")
     add("--check", action="store_true", help="exit with status 1 if a target is missed")
     add("--output", type=Path, default=LATEST, metavar="PATH", help="where the JSON is written")
     compare = "alternate with a git revision, or a setting NAME=VALUE of the members; print ratios"

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import median
 from typing import Any, Final, NamedTuple
 
@@ -74,6 +74,11 @@ class Row:
         if self.target.met_by(self.median):
             return "met"
         return "at best" if any(map(self.target.met_by, self.values)) else "missed"
+
+    def unjudged(self) -> Row:
+        """This row for a run that is too short for verdicts. A wrong result still fails it."""
+        is_wrong = self.target and self.target.required and self.verdict != "met"
+        return self if is_wrong else replace(self, target=None)
 
 
 Rows = Mapping[str, Row]

@@ -84,7 +84,8 @@ def source(document: Mapping[str, Any]) -> str:
 def table(rows: Sequence[Row]) -> list[str]:
     """One line for each row, under the headings of the groups."""
     widths = [max(map(len, column)) for column in zip(COLUMNS, *map(_cells, rows), strict=True)]
-    lines = [_aligned(COLUMNS, widths)]
+    head = COLUMNS if any(row.target for row in rows) else (*COLUMNS[:-2], "", "")
+    lines = [_aligned(head, widths)]
     for group, grouped in itertools.groupby(rows, lambda row: row.figure.group):
         lines += ["", group, *(_aligned(_cells(row), widths) for row in grouped)]
     return lines

@@ -3,7 +3,7 @@
 import asyncio
 
 from benchmarks.harness.figures import Results
-from benchmarks.workloads import borrowers
+from benchmarks.workloads.scale import borrowers
 from dynamokv.protocol.extensions.leases import lender
 
 

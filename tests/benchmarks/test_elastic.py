@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from benchmarks.workloads.elastic import CheckedLoad, value_of
+from benchmarks.workloads.joining.elastic import CheckedLoad, value_of
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,9 @@ import pytest
 from benchmarks.__main__ import main
 from benchmarks.harness import page
 from benchmarks.harness.figures import Row
-from benchmarks.workloads import eviction, peers
-from benchmarks.workloads.eviction import traces
+from benchmarks.workloads import peers
+from benchmarks.workloads.pages import eviction
+from benchmarks.workloads.pages.eviction import traces
 
 
 def test_the_model_evicts_the_page_that_was_used_longest_ago():

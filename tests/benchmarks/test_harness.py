@@ -12,7 +12,8 @@ from benchmarks.__main__ import _parse, main
 from benchmarks.harness import report
 from benchmarks.harness.child import ChildFailed, Processes
 from benchmarks.harness.figures import Figure, Results, Row, Target
-from benchmarks.workloads import latency, newcomer, overload, ring
+from benchmarks.workloads import latency, overload, ring
+from benchmarks.workloads.joining import newcomer
 
 
 @pytest.fixture
@@ -46,7 +47,13 @@ def test_a_missed_speed_target_fails_only_with_check(faked, microseconds, option
 
 @pytest.mark.parametrize(("copied", "status"), [(1.0, 0), (1.6, 1)])
 def test_a_missed_correctness_target_always_fails(faked, copied, status):
-    assert faked(newcomer, {"newcomer.copied.over_rows": copied})[0] == status
+    assert faked(newcomer, {"newcomer.copied.over_rows": copied}, "--quick")[0] == status
+
+
+@pytest.mark.parametrize("microseconds", [1.0, 9.0])
+def test_a_quick_run_has_no_verdicts(faked, microseconds, capsys):
+    assert faked(ring, {"local.blocking": microseconds}, "--quick", "--check")[0] == 0
+    assert {"verdict", "met", "missed", "<="}.isdisjoint(capsys.readouterr().out.split())
 
 
 def test_options_override_the_counts_of_the_chosen_size(faked):

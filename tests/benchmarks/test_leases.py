@@ -5,7 +5,8 @@ import json
 import pytest
 
 from benchmarks.__main__ import main
-from benchmarks.workloads import latency, leases, peers
+from benchmarks.workloads import latency, peers
+from benchmarks.workloads.ring import leases
 
 pytestmark = [pytest.mark.program, pytest.mark.timeout(240)]
 

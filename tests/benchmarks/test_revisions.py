@@ -48,8 +48,7 @@ def test_every_workload_imports_with_the_modules_of_0_4():
     """Five workloads failed there, because the modules that they import had moved."""
     if not revisions.exists(RELEASE_0_4):
         pytest.skip(f"the commit {RELEASE_0_4} is not in this checkout's history")
-    names = [it.name for it in pkgutil.iter_modules(workloads.__path__)]
-    program = f"from benchmarks.workloads import {', '.join(names)}"
+    program = f"import {', '.join(workloads.MODULES.values())}"
     with revisions.unpacked(RELEASE_0_4) as root:
         subprocess.run([sys.executable, "-Ec", program], cwd=root, check=True)
 

@@ -6,9 +6,10 @@ import pytest
 
 from benchmarks.__main__ import main
 from benchmarks.harness import network
-from benchmarks.workloads import services, timeline
-from benchmarks.workloads.timeline.path import Step, follow
-from benchmarks.workloads.timeline.probes import Event
+from benchmarks.workloads import services
+from benchmarks.workloads.writes import timeline
+from benchmarks.workloads.writes.timeline.path import Step, follow
+from benchmarks.workloads.writes.timeline.probes import Event
 
 PATH = (
     Step("log", "", "replica", "log"),

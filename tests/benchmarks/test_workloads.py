@@ -4,6 +4,7 @@ import ast
 import asyncio
 import importlib
 import json
+import pkgutil
 import re
 import subprocess
 import sys
@@ -17,7 +18,9 @@ from benchmarks.harness import report
 from benchmarks.harness.child import ROOT
 from benchmarks.harness.figures import Results
 from benchmarks.harness.machine import HAS_PROC
-from benchmarks.workloads import NEEDS, WORKLOADS, elastic, latency, peers, ring, trees
+from benchmarks.workloads import MODULES, NEEDS, WORKLOADS, latency, peers, ring
+from benchmarks.workloads.joining import elastic
+from benchmarks.workloads.micro import trees
 from tests import waiting
 from tests.support.handles import runtime_of
 
@@ -32,7 +35,7 @@ NEEDS_REDIS = re.compile(
 def workload(name):
     for module in NEEDS.get(name, ("", ()))[1]:
         pytest.importorskip(module)
-    return importlib.import_module(f"benchmarks.workloads.{name}")
+    return importlib.import_module(MODULES[name])
 
 
 def expected(module):
@@ -63,13 +66,13 @@ def zeros(medians):
 
 
 def test_every_workload_is_listed():
-    modules = {path.stem for path in (ROOT / "benchmarks" / "workloads").glob("[a-z]*")}
-    assert modules == WORKLOADS.keys()
+    modules = {it.name for it in pkgutil.iter_modules([ROOT / "benchmarks" / "workloads"])}
+    assert modules == set(WORKLOADS)
     readme = (ROOT / "benchmarks" / "README.md").read_text("utf-8")
-    assert [name for name in WORKLOADS if f"| `{name}` |" not in readme] == []
+    assert [name for name in MODULES if f"| `{name}` |" not in readme] == []
 
 
-@pytest.mark.parametrize("name", WORKLOADS)
+@pytest.mark.parametrize("name", MODULES)
 def test_a_workload_has_help_and_a_figure_for_each_target(name, capsys):
     module = workload(name)
     assert module.TARGETS.keys() <= module.FIGURES.keys()
@@ -89,7 +92,7 @@ def test_ring_prints_and_writes_every_figure_from_the_command_line(tmp_path):
     unmeasured = [name for name, row in rows.items() if not 0 < row["low"] <= row["high"]]
     # A replica that a few quick gets did not need has used no CPU time.
     assert [name for name in unmeasured if not re.fullmatch(r"cpu\.\w+\.get\.[bc]", name)] == []
-    assert {name for name, row in rows.items() if row["verdict"]} == ring.TARGETS.keys()
+    assert not any(row["verdict"] for row in rows.values())
     for row in rows.values():
         cells = (row["label"], report.shown(row["median"]), row["unit"])
         assert any(all(cell in line for cell in cells) for line in lines), row["name"]

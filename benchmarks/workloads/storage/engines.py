@@ -13,11 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-import rocksdict
-
 from benchmarks.harness.machine import HAS_PROC, PROC
 from dynamokv.limits import MiB
-from dynamokv.storage import rocksdb
 from dynamokv.storage.lsm.compaction.picker import pick
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
@@ -99,6 +96,11 @@ class RocksDict:
     """RocksDB through rocksdict, in raw mode."""
 
     def __init__(self, directory: Path, budget: Budget) -> None:
+        import rocksdict  # Here, because the other parts of the workload run without it.
+
+        from dynamokv.storage import rocksdb
+
+        self._rocksdict = rocksdict
         options = rocksdict.Options(raw_mode=True)
         options.create_if_missing(True)
         tune = rocksdb.tuned(budget.cache_bytes, budget.memtable_bytes, BLOOM_BITS, None)
@@ -110,14 +112,14 @@ class RocksDict:
         self.close = self._store.close
 
     def put_synced(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
-        batch = rocksdict.WriteBatch(raw_mode=True)
+        batch = self._rocksdict.WriteBatch(raw_mode=True)
         for key, value in zip(keys, values, strict=True):
             batch.put(key, value)
         self._store.write(batch)
         self._store.flush_wal(True)
 
     def scan(self, start: bytes, end: bytes) -> Iterable[tuple[bytes, Any]]:
-        bounds = rocksdict.ReadOptions()
+        bounds = self._rocksdict.ReadOptions()
         bounds.set_iterate_upper_bound(end)
         rows: Any = self._store.items(from_key=start, read_opt=bounds)
         found: Iterable[tuple[bytes, Any]] = rows

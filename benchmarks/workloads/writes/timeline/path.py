@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from benchmarks.workloads.timeline.probes import Event
+from benchmarks.workloads.writes.timeline.probes import Event
 
 WORKER: Final = "worker"
 

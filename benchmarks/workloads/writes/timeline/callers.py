@@ -9,8 +9,8 @@ from typing import Any, Final
 from benchmarks.harness import calls, servers, stores
 from benchmarks.harness.calls import VALUE
 from benchmarks.harness.writer import Writer, writer
-from benchmarks.workloads.timeline import probes
-from benchmarks.workloads.timeline.path import WORKER
+from benchmarks.workloads.writes.timeline import probes
+from benchmarks.workloads.writes.timeline.path import WORKER
 from dynamokv import Node
 
 READ_KEY: Final = "read"

@@ -20,7 +20,7 @@ from benchmarks.harness import calls
 from benchmarks.harness.child import ROOT
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.workloads.listing import Counts, writer_figures, writes_compared, writing
+from benchmarks.workloads.joining.listing import Counts, writer_figures, writes_compared, writing
 from dynamokv import DistributedKVStore
 
 GROUP: Final = "a full backup, and a second backup after 1 % of the keys changed"

@@ -36,8 +36,8 @@ from benchmarks.harness.cluster import Cluster, free_ports
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
 from benchmarks.harness.servers import HOST
 from benchmarks.workloads import peers
-from benchmarks.workloads.eviction import host, traces
-from benchmarks.workloads.eviction.host import Tally
+from benchmarks.workloads.pages.eviction import host, traces
+from benchmarks.workloads.pages.eviction.host import Tally
 from dynamokv.limits import MiB
 from dynamokv.protocol.extensions.eviction.evictor import START
 from dynamokv.storage.lsm.small_space import HEADROOM

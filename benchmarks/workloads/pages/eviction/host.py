@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, Final
 
 from benchmarks.harness import servers, stores
-from benchmarks.workloads.eviction.traces import Entry
+from benchmarks.workloads.pages.eviction.traces import Entry
 from dynamokv import DynamoKVError
 from dynamokv.runtime.shared import directory
 from dynamokv.runtime.system.user_folder import IN_MEMORY, folder_of_user

@@ -28,10 +28,10 @@ from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.harness.network import LOOPBACK, Network
 from benchmarks.workloads import services
-from benchmarks.workloads.timeline import callers
-from benchmarks.workloads.timeline.callers import Caller
-from benchmarks.workloads.timeline.path import PATHS, WORKER, follow
-from benchmarks.workloads.timeline.probes import Event
+from benchmarks.workloads.writes.timeline import callers
+from benchmarks.workloads.writes.timeline.callers import Caller
+from benchmarks.workloads.writes.timeline.path import PATHS, WORKER, follow
+from benchmarks.workloads.writes.timeline.probes import Event
 
 WRITE: Final = "one write, without probes"
 CHECKS: Final = "what was measured"
