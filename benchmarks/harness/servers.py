@@ -6,8 +6,10 @@ The functions block, so they are called in a child: a server then ends with that
 from __future__ import annotations
 
 import contextlib
-import importlib
+import importlib.metadata
+import importlib.util
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -25,9 +27,31 @@ HOST: Final = "127.0.0.1"
 START_SECONDS: Final = 60.0
 REPLICAS: Final = 2
 
+SOFTWARE: Final = {
+    "redis": ("redis-server", "apt-get install redis-server", "redis"),
+    "etcd": ("etcd", "apt-get install etcd-server", "aetcd"),
+    "mongodb": ("mongod", "conda install -c conda-forge mongodb", "pymongo"),
+}
+"""Each store's server, the command that installs it, and the package of its client."""
+
 
 class ServerFailed(Exception):
     """A server did not start."""
+
+
+def missing(store: str) -> str:
+    """The commands that install what is missing of a store; empty if nothing is."""
+    program, install, package = SOFTWARE[store]
+    commands = [] if shutil.which(program) else [install]
+    commands += [] if importlib.util.find_spec(package) else ["pip install -e '.[bench]'"]
+    return " and ".join(commands)
+
+
+def versions(store: str) -> dict[str, str]:
+    """The versions of a store's server and client."""
+    program, _, package = SOFTWARE[store]
+    numbers = re.findall(r"\d+\.[\d.]+", subprocess.check_output([program, "--version"], text=True))
+    return {program: numbers[0], package: importlib.metadata.version(package)}
 
 
 @contextlib.contextmanager
