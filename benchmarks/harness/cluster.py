@@ -8,10 +8,11 @@ import shutil
 import socket
 import string
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 from benchmarks.harness import stores
-from benchmarks.harness.child import Child, Processes
+from benchmarks.harness.child import ROOT, Child, Processes
 from dynamokv import AsyncNode, ClientConfig, DistributedKVStore
 
 
@@ -26,8 +27,8 @@ class Cluster(Processes):
 
     node: AsyncNode
 
-    def __init__(self, **settings: Any) -> None:
-        super().__init__()
+    def __init__(self, root: Path = ROOT, /, **settings: Any) -> None:
+        super().__init__(root)
         self.members: dict[str, Child] = {}
         self.addresses: dict[str, str] = {}
         self._settings = settings

@@ -6,6 +6,7 @@
 from typing import Final
 
 SUMMARIES: Final = {
+    "ycsb": "YCSB's workloads, against Redis, etcd and MongoDB with three synced copies",
     "peers": "against Redis, memcached, PySyncObj and etcd",
     "latency": "the rate at which p99 stays under 10 ms for reads, against Redis",
     "sustained": "64 calls at once, over flushes and compactions, against Redis",

@@ -1,0 +1,218 @@
+"""The workloads of YCSB, against other stores with three synced copies, or against a revision.
+
+Three asyncio instances make the calls of `dynamokv bench`. Each is a member with the default
+settings, or a client of another store. The stores take short turns, and each ratio compares two
+turns of one round. A store that is not installed is named and skipped.
+
+  peers      A, B, C, D and F on loopback, against Redis, etcd and MongoDB. A1 is A with one caller.
+  latency    the highest rate of A with a p99 of 10 ms for reads and 50 ms for writes, against
+             Redis. With --mostly-reads, that of B.
+  sustained  one long turn of A, over flushes and compactions, against Redis.
+  network    A, B and F with a round trip of 1 ms, against the three peers.
+  rings      A, B and F against a ring of six, of which three call, and a ring with a secret.
+
+With --against REVISION, a ring of that revision is the only other store, and the default parts are
+`peers` and `latency`.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from benchmarks.harness import background, network, page, servers
+from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
+from benchmarks.harness.network import LOOPBACK, Network
+from benchmarks.harness.report import shown
+from benchmarks.workloads.ycsb import deployments
+from benchmarks.workloads.ycsb.deployments import OURS, TITLES, Deployment
+from benchmarks.workloads.ycsb.peers import PEERS
+from dynamokv.bench.child import Processes
+from dynamokv.bench.load import CALLERS, Outcomes
+from dynamokv.bench.ycsb import P99_TARGETS_MS
+
+CASES: Final = {
+    "A1": "A, one caller",
+    "A": "A, half writes",
+    "B": "B, 95 % reads",
+    "C": "C, only reads",
+    "D": "D, latest records",
+    "F": "F, read-modify-write",
+}
+"""Each name begins with the letter of its workload."""
+
+
+class Part(NamedTuple):
+    """A comparison of a ring of three with the stores ``others``."""
+
+    title: str
+    cases: Sequence[str]
+    others: Sequence[str]
+    network: str = LOOPBACK
+
+
+PARTS: Final = {
+    "peers": Part("loopback", tuple(CASES), tuple(PEERS)),
+    "latency": Part("within p99 targets", ("A", "B"), ("redis",)),
+    "sustained": Part("sustained", ("A",), ("redis",)),
+    "network": Part("1 ms", ("A1", "A", "B", "F"), tuple(PEERS), "1ms"),
+    "rings": Part("other rings", ("A", "B", "F"), ("six", "secret")),
+}
+GROUPS: Final = {
+    f"ycsb.{name}.{case}": f"{part.title}: {CASES[case]}"
+    for name, part in PARTS.items()
+    for case in part.cases
+}
+ROWS: Final = {store: (title, "ops/s") for store, title in TITLES.items()} | {
+    f"{store}.ratio": (f"dynamokv / {title}", "x") for store, title in TITLES.items()
+}
+WORK: Final = "background work in the sustained turn, of the member that did least"
+
+FIGURES: Final = {
+    **{f"{it}.{name}": Figure(GROUPS[it], *row) for it in GROUPS for name, row in ROWS.items()},
+    **{f"ycsb.{name}": Figure(WORK, label, "times") for name, label in background.JOBS.items()},
+    **network.figures("ycsb"),
+    "ycsb.failed": Figure("all stores and turns", "failed", "calls"),
+    "ycsb.wrong": Figure("all stores and turns", "read a wrong value", "calls"),
+}
+TARGETS: Final = {
+    **{
+        f"ycsb.network.{case}.redis.ratio": Target("a member saves a round trip", at_least=1)
+        for case in PARTS["network"].cases
+    },
+    **{f"ycsb.{it}": Target("a sustained rate has them", at_least=1) for it in background.JOBS},
+    "ycsb.failed": Target("no store is offered more than its peak rate", at_most=0),
+    "ycsb.wrong": Target("a read returns a value that was written", at_most=0, required=True),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Counts:
+    """
+    seconds: a turn. Before the rounds, each store has one more turn, to warm up.
+    callers: in each instance.
+    steps: the turns of one search for the highest rate. Each halves the range that is left.
+    """
+
+    rounds: int = 5
+    seconds: float = 1.0
+    sustained_seconds: float = 60.0
+    keys: int = 100_000
+    callers: int = 16
+    steps: int = 6
+    mostly_reads: bool = False
+    parts: Sequence[str] = tuple(PARTS)
+    cases: Sequence[str] = tuple(CASES)
+    stores: Sequence[str] = (*PEERS, *PARTS["rings"].others)
+    revision: str = ""
+
+
+FULL: Final = Counts()
+SHORT: Final = Counts(rounds=3, keys=30_000, steps=5)
+QUICK: Final = Counts(rounds=1, seconds=0.1, sustained_seconds=0.2, keys=300, callers=4, steps=2)
+
+Stores = Mapping[str, Deployment]
+
+
+async def measure(counts: Counts, results: Results) -> None:
+    parts = ("peers", "latency") if counts.revision and counts.parts == FULL.parts else counts.parts
+    others = {
+        it: ["revision"] if counts.revision else _installed(it, counts, results) for it in parts
+    }
+    failures = Outcomes()
+    # Parts with the same stores share them, because loading takes as long as many turns.
+    for (where, names), same in itertools.groupby(parts, lambda p: (PARTS[p].network, others[p])):
+        async with Processes() as processes:
+            net, stores = await Network(processes, where).start(), {}
+            for name in (OURS, *names):
+                progress(f"loading {counts.keys:,} records: {TITLES[name]}")
+                ring, instances = await deployments.start(name, processes, net, counts.revision)
+                stores[name] = Deployment(name, ring, instances, counts.keys, failures)
+                await stores[name].load()
+            for part in same:
+                compare = {"latency": _latency, "sustained": _sustained}.get(part, _throughput)
+                await compare(part, stores, counts, results)
+                net.report("ycsb", results)
+    results.add("ycsb.failed", failures.errors.total())
+    results.add("ycsb.wrong", failures.errors["WrongValue"])
+    results.notes = [*dict.fromkeys(results.notes), *failures.error_lines()]
+
+
+def _installed(part: str, counts: Counts, results: Results) -> list[str]:
+    """The other stores of a part that can run. The notes get each peer's promise or absence."""
+    names = [name for name in PARTS[part].others if name in counts.stores]
+    for name in [name for name in names if name in PEERS]:
+        if how := servers.missing(name):
+            results.notes.append(f"skipped: {TITLES[name]} is not installed: {how}")
+            names.remove(name)
+        else:
+            results.notes.append(f"{TITLES[name]}: {PEERS[name].promise}")
+            results.details.setdefault("stores", {}).update(servers.versions(name))
+    return names
+
+
+async def _throughput(part: str, stores: Stores, counts: Counts, results: Results) -> None:
+    order = list(stores)
+    for case in (case for case in PARTS[part].cases if case in counts.cases):
+        progress(GROUPS[group := f"ycsb.{part}.{case}"])
+        callers = 1 if case == "A1" else counts.callers
+        for number in range(1 + counts.rounds):
+            await results.turns.next()
+            order.reverse()
+            rates = {it: await stores[it].peak(case[0], counts.seconds, callers) for it in order}
+            if number:  # The first round warms up.
+                _report(group, rates, results)
+
+
+async def _sustained(part: str, stores: Stores, counts: Counts, results: Results) -> None:
+    progress(GROUPS[group := f"ycsb.{part}.A"])
+    seconds = counts.sustained_seconds
+    async with background.counted(stores[OURS].ring) as done:
+        rates = {it: await stores[it].peak("A", seconds, counts.callers) for it in stores}
+    _report(group, rates, results)
+    for name, count in done.items():
+        results.add(f"ycsb.{name}", count)
+
+
+async def _latency(part: str, stores: Stores, counts: Counts, results: Results) -> None:
+    """Each round is a binary search between zero and the store's peak rate."""
+    order, workload = list(stores), "B" if counts.mostly_reads else "A"
+    progress(GROUPS[group := f"ycsb.{part}.{workload}"])
+    peaks = {it: await stores[it].peak(workload, counts.seconds, CALLERS) for it in order}
+    for _ in rounds(counts.rounds):
+        held = dict.fromkeys(stores, 0.0)
+        for step in range(1, counts.steps + 1):
+            await results.turns.next()
+            order.reverse()
+            for name in order:
+                rate = held[name] + peaks[name] / 2**step
+                if _meets_targets(await stores[name].offer(workload, counts.seconds, rate)):
+                    held[name] = rate
+        _report(group, held, results)
+
+
+def _meets_targets(outcomes: Outcomes) -> bool:
+    return not outcomes.errors and all(
+        outcomes.percentile_ms(0.99, kind) <= P99_TARGETS_MS[kind] for kind in outcomes.histograms
+    )
+
+
+def _report(group: str, rates: Mapping[str, float], results: Results) -> None:
+    for name, rate in rates.items():
+        results.add(f"{group}.{name}", rate)
+        if name != OURS and rate:
+            results.add(f"{group}.{name}.ratio", rates[OURS] / rate)
+
+
+def pages(rows: Rows, source: str) -> dict[Path, str]:
+    """The measured rows of the table on the performance page."""
+    medians = {name: shown(row.median) for name, row in rows.items()}
+    lines = [
+        (title, *(medians.get(f"{group}.{store}", "") for store in (OURS, *FULL.stores)))
+        for group, title in GROUPS.items()
+        if f"{group}.{OURS}" in rows
+    ]
+    return {page.PERFORMANCE: page.with_rows(page.PERFORMANCE, "ycsb", lines, source)}

@@ -1,0 +1,120 @@
+"""A store with the three instances that call it: its start, its records, and its turns."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from benchmarks.harness import background, revisions, stores
+from benchmarks.harness.cluster import Cluster
+from benchmarks.harness.network import Network
+from benchmarks.workloads.ycsb.peers import PEERS, PeerBinding
+from dynamokv import AsyncNode
+from dynamokv.bench.child import ROOT, Child, Processes
+from dynamokv.bench.load import Load, Outcomes, merged
+from dynamokv.bench.ycsb import Binding, RingBinding, YcsbLoad, initial_records
+
+INSTANCES: Final = 3
+BATCH_RECORDS: Final = 128
+"""Records are loaded in batches. A transaction of etcd takes no more than this."""
+
+OURS: Final = "dynamokv"
+TITLES: Final = {
+    OURS: "dynamokv",
+    "revision": "other revision",
+    "six": "six members",
+    "secret": "with a secret",
+} | {name: peer.title for name, peer in PEERS.items()}
+
+Loop = Callable[..., Awaitable[Outcomes]]
+"""A method of ``Load`` that generates load for a time."""
+
+
+@dataclass(frozen=True, slots=True)
+class Deployment:
+    """A running store.
+
+    Attributes:
+        ring: has no members if the store is a peer.
+        failures: collects the errors of all turns.
+    """
+
+    name: str
+    ring: Cluster
+    instances: Sequence[Child]
+    records: int
+    failures: Outcomes
+
+    async def load(self) -> None:
+        """Write all records, a share from each instance."""
+        jobs = (it.run(_load, n, self.records) for n, it in enumerate(self.instances))
+        await asyncio.gather(*jobs)
+        await background.wait_until_done(self.ring)
+
+    async def peak(self, workload: str, seconds: float, callers: int) -> float:
+        """The calls per second of a closed loop, with this many callers in each instance."""
+        return (await self._turn(workload, Load.run, seconds, callers)).rate
+
+    async def offer(self, workload: str, seconds: float, rate: float) -> Outcomes:
+        """Run an open loop, at this rate of all instances together."""
+        return await self._turn(workload, Load.offer, rate / INSTANCES, seconds)
+
+    async def _turn(self, workload: str, loop: Loop, *args: float) -> Outcomes:
+        jobs = (it.run(_generate, workload, self.records, loop, *args) for it in self.instances)
+        outcomes = merged(await asyncio.gather(*jobs))
+        self.failures.errors += outcomes.errors
+        for error, message in outcomes.examples.items():
+            self.failures.examples[error] = f"{message} ({TITLES[self.name]})"
+        await background.wait_until_done(self.ring)  # A compaction would slow the next store.
+        return outcomes
+
+
+async def start(
+    name: str, parent: Processes, net: Network, revision: str
+) -> tuple[Cluster, list[Child]]:
+    """Start a store of ``TITLES``, and return its ring and instances. They end with ``parent``."""
+    root = parent.enter_context(revisions.unpacked(revision)) if name == "revision" else ROOT
+    ring = await parent.enter_async_context(Cluster(root))
+    if peer := PEERS.get(name):
+        port = await peer.start(ring, net)
+        return ring, [await ring.spawn(peer.connect, port) for _ in range(INSTANCES)]
+    hosts = await net.hosts(ring, 6 if name == "six" else INSTANCES)
+    members = await asyncio.gather(*(ring.spawn(_member, it, name == "secret") for it in hosts))
+    ring.members.update(zip((host["address"] for host in hosts), members, strict=True))
+    return ring, members[:INSTANCES]
+
+
+class MemberBinding(RingBinding):
+    """The binding of a member, which also loads records."""
+
+    def __init__(self, node: AsyncNode) -> None:
+        super().__init__(node)
+        self.handle = node
+
+    async def insert_all(self, records: Mapping[str, bytes]) -> None:
+        (await self.handle.batch_put(records)).raise_for_errors()
+
+
+@contextlib.asynccontextmanager
+async def _member(host: Mapping[str, Any], has_secret: bool) -> AsyncIterator[MemberBinding]:
+    settings = {"durability": "fsync", **host, "shared": False}
+    if not has_secret:
+        del settings["secret_file"]
+    async with AsyncNode(config=stores.node_config(settings)) as node:
+        yield MemberBinding(node)
+
+
+async def _load(store: MemberBinding | PeerBinding, instance: int, records: int) -> None:
+    share = initial_records(range(instance, records, INSTANCES))
+    while batch := dict(itertools.islice(share, BATCH_RECORDS)):
+        await store.insert_all(batch)
+
+
+async def _generate(
+    store: Binding, workload: str, records: int, loop: Loop, *args: float
+) -> Outcomes:
+    return await loop(YcsbLoad(store, workload, records), *args)

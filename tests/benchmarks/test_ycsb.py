@@ -1,0 +1,95 @@
+"""The workload ``ycsb``: its turns, its search for the highest rate, and each store."""
+
+import asyncio
+import json
+from dataclasses import dataclass, field, replace
+
+import pytest
+
+from benchmarks.__main__ import main
+from benchmarks.harness import revisions, servers
+from benchmarks.harness.figures import Results
+from benchmarks.workloads import ycsb
+from dynamokv.bench.load import Outcomes
+
+
+@dataclass
+class FakeStore:
+    """Above the rate ``limit``, one more call has the outcome ``excess``."""
+
+    rate: float
+    limit: float = 0
+    excess: object = None
+    turns: list = field(default_factory=list)
+
+    async def peak(self, workload, seconds, callers):
+        self.turns.append((self.rate, workload, callers))
+        return self.rate
+
+    async def offer(self, workload, seconds, rate):
+        outcomes = Outcomes(seconds)
+        outcomes.succeeded("read", 0.009, 0)
+        outcomes.succeeded("update", 0.049, 0)
+        if rate > self.limit:
+            self.excess(outcomes)
+        return outcomes
+
+
+def compared(method, part, ours, theirs, **counts):
+    results, stores = Results(ycsb.FIGURES, ycsb.TARGETS), {"dynamokv": ours, "redis": theirs}
+    asyncio.run(method(part, stores, replace(ycsb.FULL, **counts), results))
+    return {row.name.split(".", 3)[3]: row.values for row in results.rows()}
+
+
+def test_stores_alternate_and_the_first_round_is_not_counted():
+    turns = []
+    stores = FakeStore(6, turns=turns), FakeStore(3, turns=turns)
+    found = compared(ycsb._throughput, "peers", *stores, rounds=2, cases=["A1"])
+    assert turns == [(rate, "A", 1) for rate in (3, 6, 6, 3, 3, 6)]
+    assert found == {"dynamokv": (6, 6), "redis": (3, 3), "redis.ratio": (2, 2)}
+
+
+@pytest.mark.parametrize(
+    "excess",
+    [
+        lambda outcomes: outcomes.succeeded("read", 0.011, 0),
+        lambda outcomes: outcomes.succeeded("update", 0.051, 0),
+        lambda outcomes: outcomes.failed(TimeoutError()),
+    ],
+)
+def test_the_search_finds_the_highest_rate_without_slow_or_failed_calls(excess):
+    stores = FakeStore(6400, 2750, excess), FakeStore(6400, 0, excess)
+    found = compared(ycsb._latency, "latency", *stores, rounds=1)
+    assert found == {"dynamokv": (2700,), "redis": (0,)}
+
+
+def test_a_missing_peer_is_named_with_its_install_command(monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    results = Results({}, {})
+    assert ycsb._installed("peers", ycsb.FULL, results) == []
+    for name, note in zip(ycsb.PEERS, results.notes, strict=True):
+        assert f"{ycsb.TITLES[name]} is not installed: {servers.SOFTWARE[name][1]}" in note
+
+
+@pytest.mark.program
+@pytest.mark.parametrize(
+    ("command", "figure"),
+    [
+        ("ycsb --parts network --stores redis", "network.F.redis"),
+        ("ycsb --parts network --stores etcd", "network.F.etcd"),
+        ("ycsb --parts network --stores mongodb", "network.F.mongodb"),
+        ("ycsb --parts rings", "rings.F.six"),
+        ("ycsb --parts latency sustained", "sustained.A.redis"),
+        ("ycsb --against=a8c0bafc", "peers.F.revision"),
+    ],
+)
+def test_a_store_returns_what_was_written_and_is_compared(command, figure, tmp_path):
+    store, output = figure.split(".")[-1], tmp_path / "latest.json"
+    if store in ycsb.PEERS and (how := servers.missing(store)):
+        pytest.skip(how)
+    if store == "revision" and not revisions.exists("a8c0bafc"):
+        pytest.skip("release 0.4.0 is not in this checkout's history")
+    assert main([*command.split(), "--quick", "--cases=F", f"--output={output}"]) == 0
+    found = {row["name"]: row["median"] for row in json.loads(output.read_bytes())["rows"]}
+    assert found[f"ycsb.{figure}.ratio"] > 0
+    assert found["ycsb.failed"] == 0
