@@ -8,6 +8,7 @@ top level of a module or class.
 Rules:
     - A child exits when its connection to the parent closes, so it never outlives the parent.
     - Every wait for a child has a timeout.
+    - Pickles travel only over an unnamed socket pair, which no other process can connect to.
 """
 
 from __future__ import annotations
@@ -100,11 +101,14 @@ class Processes(contextlib.AsyncExitStack):
 
     Args:
         root: the folder from which the children import ``benchmarks`` and ``dynamokv``.
+        options: arguments of ``subprocess.Popen``, for each child.
     """
 
-    def __init__(self, root: Path = ROOT) -> None:
+    def __init__(self, root: Path = ROOT, **options: Any) -> None:
         super().__init__()
         self._root = root
+        environment = os.environ | {"PYTHONSAFEPATH": ""}  # It would hide the folder ``root``.
+        self._options: dict[str, Any] = {"cwd": root, "env": environment, **options}
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory("", "dynamokv-bench-")))
         self._started = 0
 
@@ -120,12 +124,11 @@ class Processes(contextlib.AsyncExitStack):
         with theirs, log.open("wb") as output:
             process = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-m", __name__, str(theirs.fileno())),
-                cwd=self._root,
-                env=os.environ | {"PYTHONSAFEPATH": ""},  # It would hide that folder.
                 pass_fds=[theirs.fileno()],
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
+                **self._options,
             )
         child = Child(process, ours, log)
         self.push_async_callback(child.stop)

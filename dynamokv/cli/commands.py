@@ -23,6 +23,7 @@ from typing import Any, Final, NoReturn
 from dynamokv import DynamoKVError, NodeConfig, UsageError, __version__
 from dynamokv.cli import (
     backups,
+    bench,
     data_files,
     demo,
     drain,
@@ -75,6 +76,8 @@ COMMANDS: Final = (
     Command("demo", demo.add_arguments, demo.run,
             "start a three-member ring on this machine, and show how it survives failures",
             add_json=False),
+    Command("bench", bench.add_arguments, bench.run,
+            "run the YCSB benchmark on a running ring, or without RING on a temporary one"),
     Command("member", member.add_arguments, member.run,
             "run a ring member in this process until Ctrl-C or SIGTERM", add_json=False),
     Command("get", keys.get_arguments, keys.get,

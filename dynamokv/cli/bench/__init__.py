@@ -1,0 +1,143 @@
+"""``dynamokv bench``: YCSB's workloads, on a temporary ring or on a running one.
+
+A running ring is written only in a bucket with a random name. That bucket is cleared after the
+instances have exited, so that none of them can write to it again.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import secrets
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from dynamokv import Consistency, DynamoKVError, UsageError, __version__
+from dynamokv.bench.child import ChildFailed
+from dynamokv.bench.ycsb import CHECKSUM_BYTES, RECORD_BYTES, WORKLOADS
+from dynamokv.cli import connection
+from dynamokv.cli.bench import report
+from dynamokv.cli.bench.instances import Benchmark, RingConfig
+from dynamokv.cli.demo.process import exit_on_sigterm
+from dynamokv.cli.text import ProgressBar, show
+
+CLEAR_ATTEMPTS: Final = 3
+"""Clearing goes on after an error or a Ctrl-C, but a user who insists can end it."""
+
+_COUNTS: Final = (
+    ("records", 1, 10_000, "records to load"),
+    ("size", CHECKSUM_BYTES, RECORD_BYTES, "bytes of a record"),
+    ("instances", 1, 3, "processes that call the ring; without RING, they are its members"),
+    ("callers", 1, 16, "concurrent callers in each instance"),
+)
+"""The name, minimum, default and help of options."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("ring", metavar="RING", nargs="?", help=connection.RING)
+    parser.add_argument(
+        "--workloads",
+        type=_workloads,
+        default="".join(WORKLOADS),
+        metavar="LETTERS",
+        help="A: half updates, B: 5%% updates, C: only reads, D: 5%% inserts and reads of the "
+        "latest, F: half read-modify-writes (default: all; E needs ordered scans)",
+    )
+    for name, least, default, text in _COUNTS:
+        text += f" (default: {default})"
+        parser.add_argument(
+            f"--{name}", type=_at_least(least), default=default, metavar="N", help=text
+        )
+    parser.add_argument(
+        "--duration",
+        type=connection.seconds,
+        default=1.5,
+        help="length of each run, and of a workload's warm-up (default: 1.5s)",
+    )
+    parser.add_argument(
+        "--rate",
+        type=_at_least(1),
+        action="append",
+        metavar="N",
+        help="calls a second of all instances together; repeat it for several runs (default: "
+        "unlimited, and then 75%%, 50%% and 25%% of the rate reached)",
+    )
+    parser.add_argument(
+        "--output",
+        type=Path,
+        metavar="DIR",
+        help="write bench.json there, and bench.html, whose plots need dynamokv[plot]",
+    )
+    connection.add_arguments(parser)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Measure and report. The exit status is 1 if any call failed or read a wrong value."""
+    if arguments.output:
+        arguments.output.mkdir(parents=True, exist_ok=True)
+    bucket = f"dynamokv-bench-{secrets.token_hex(6)}"
+    with exit_on_sigterm():
+        if arguments.ring is None:
+            if arguments.config or arguments.cluster or arguments.region or arguments.secret_file:
+                raise UsageError("these options are for a running ring: pass its URL or '-' too")
+            return _measure(arguments, None, bucket)
+        with connection.connected(arguments, [arguments.ring]) as store:
+            print(f"Writing to the temporary bucket {bucket}.", file=sys.stderr)
+            try:
+                return _measure(arguments, store.config, bucket)
+            finally:
+                _clear(store, bucket)
+
+
+def _measure(arguments: argparse.Namespace, ring: RingConfig | None, bucket: str) -> int:
+    code = ring.consistency if ring else Consistency.parse(arguments.consistency or "quorum")
+    level = next((it.name.lower() for it in Consistency if it == code), code)
+    with ProgressBar(sys.stderr) as bar:
+        benchmark = Benchmark(arguments, bar)
+        try:
+            asyncio.run(benchmark.run(ring, bucket, level))
+        except ChildFailed as error:
+            raise DynamoKVError(f"the benchmark failed, because {error}") from error
+    result = {
+        "version": __version__,
+        "ring": ring.cluster if ring else None,
+        "consistency": level,
+        **{name: getattr(arguments, name) for name, *_ in _COUNTS},
+        "runs": benchmark.runs,
+        "errors": benchmark.total.error_lines(),
+    }
+    show(arguments, report.summary(result), result)
+    if arguments.output:
+        report.write(result, arguments.output)
+    return 1 if benchmark.total.errors else 0
+
+
+def _clear(store: connection.Store, bucket: str) -> None:
+    for _ in range(CLEAR_ATTEMPTS):
+        try:
+            # The benchmark's own level may miss keys, or need a member that is down.
+            store.bucket(bucket, consistency="quorum").clear()
+            return
+        except (DynamoKVError, KeyboardInterrupt, SystemExit) as error:
+            cause = repr(error)
+    raise DynamoKVError(f"records remain after {cause}: call kv.bucket({bucket!r}).clear()")
+
+
+def _workloads(word: str) -> list[str]:
+    letters = list(dict.fromkeys(word.upper().replace(",", "")))
+    if not letters or not WORKLOADS.keys() >= set(letters):
+        raise argparse.ArgumentTypeError(
+            f"choose among {''.join(WORKLOADS)}, not {word!r}. {report.WITHOUT_E}"
+        )
+    return letters
+
+
+def _at_least(least: int) -> Callable[[str], int]:
+    def integer(word: str) -> int:
+        if int(word) < least:
+            raise argparse.ArgumentTypeError(f"it must be at least {least}, not {word}")
+        return int(word)
+
+    return integer
