@@ -129,7 +129,7 @@ class Load:
 
     def start_open_loop(self, rate: float) -> None:
         """Start ``rate`` calls per second until ``stop``."""
-        self._start(self._open_loop(rate, math.inf))
+        self._start(self._open_loop([(rate, math.inf)]))
 
     def start_closed_loop(self, callers: int = CALLERS, rate: float | None = None) -> None:
         """Run ``callers`` callers until ``stop``, together at ``rate`` calls per second at most."""
@@ -138,7 +138,11 @@ class Load:
 
     async def offer(self, rate: float, seconds: float) -> Outcomes:
         """Run an open loop for the given time."""
-        self._start(self._open_loop(rate, int(rate * seconds)))
+        return await self.offer_in_steps([(rate, seconds)])
+
+    async def offer_in_steps(self, steps: Iterable[tuple[float, float]]) -> Outcomes:
+        """Run an open loop at each rate for its seconds. No step waits for the calls of another."""
+        self._start(self._open_loop((rate, int(rate * seconds)) for rate, seconds in steps))
         await asyncio.gather(*self._loops)
         return await self.end_phase()
 
@@ -175,8 +179,14 @@ class Load:
         self._stopping, self._phase_began = False, perf_counter()
         self._loops = [asyncio.create_task(loop) for loop in loops]
 
-    async def _open_loop(self, rate: float, count: float) -> None:
-        began, started = perf_counter(), 0
+    async def _open_loop(self, steps: Iterable[tuple[float, float]]) -> None:
+        began = perf_counter()
+        for rate, count in steps:
+            await self._start_calls(began, rate, count)
+            began += count / rate
+
+    async def _start_calls(self, began: float, rate: float, count: float) -> None:
+        started = 0
         while started < count and not self._stopping:
             now = perf_counter()
             while started < count and (due := began + started / rate) <= now:
