@@ -12,12 +12,9 @@ import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from statistics import median
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from benchmarks.harness.turns import Turns
-
-PERCENTILES: Final = {"p50": ("p50", 0.5), "p99": ("p99", 0.99), "p999": ("p99.9", 0.999)}
-"""How a percentile ends a figure's name, with its label and fraction."""
 
 
 class Figure(NamedTuple):

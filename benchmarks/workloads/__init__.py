@@ -10,13 +10,10 @@ SUMMARIES: Final = {
     "peers": "against Redis, memcached, PySyncObj and etcd",
     "latency": "the rate at which p99 stays under 10 ms for reads, against Redis",
     "sustained": "64 calls at once, over flushes and compactions, against Redis",
-    "overload": "goodput at three times the peak throughput, and recovery",
-    "overload.spike": "the latency of new calls during and after a spike",
+    "overload": "the latency of new calls during and after a spike of load",
     "overload.limited": "a client at its rate limit, and the effect on another client",
-    "overload.many": "100,000 keys, three writers, 10,000 concurrent calls",
     "ring": "latency, throughput and CPU time of three members, against bare sockets",
-    "ring.leases": "a warm get against Redis; what read leases cost writes and an idle ring",
-    "ring.copies": "a get from a local copy, against Redis; the cost of idle watches",
+    "ring.leases": "a warm get against Redis; what read leases cost writes",
     "ring.watch": "how soon another process learns of a put, a message or a released lock",
     "ring.encrypted": "an encrypted ring against a plain ring",
     "ring.shared": "a process that shares a member against a client; failover time",
@@ -24,7 +21,6 @@ SUMMARIES: Final = {
     "micro": "the parts of a request, each alone",
     "micro.startup": "time to import, connect and restart",
     "micro.stdlib": "our named tuples and event loop, against those of the standard library",
-    "micro.trees": "what Merkle trees cost a put",
     "pages": "what a Django page spends in its cache, against Redis and PostgreSQL",
     "pages.eviction": "a full Django cache: hit ratio, space and the time of a set, against Redis",
     "pages.clearing": "Django's cache.clear() of 100,000 entries, against the time to write them",
@@ -32,18 +28,13 @@ SUMMARIES: Final = {
     "services": "a call in applications that also compute, against Redis and PostgreSQL",
     "services.switching": "what threads that compute lose to a lowered switch interval",
     "writes": "each kind of write from a worker, against a replicated Redis and another revision",
-    "writes.timeline": "one atomic write from a worker: each step, and against a replicated Redis",
-    "writes.synced": "what fsync costs a put",
+    "writes.timeline": "one atomic write from a worker, step by step",
     "storage": "the LSM engine against RocksDB",
     "storage.collecting": "expiries beside ten times the data; a listing among dead keys",
     "healing": "repair of a member that was killed or lost its disk",
     "healing.idle": "CPU time and disk writes of a ring without calls; how soon it notices a death",
-    "joining": "the rate of a join, against a Redis replica; a join under load",
+    "joining": "the rate of a join, against a Redis replica; changes of members under load",
     "joining.bulk": "speed of a listing, a backup and a restore, against Redis",
-    "joining.listing": "write latency while a million keys are listed",
-    "joining.backup": "write latency during a backup; size of an incremental backup",
-    "joining.elastic": "latency and correctness while members join, leave and are replaced",
-    "joining.newcomer": "a joining member is killed repeatedly and must resume its copy",
     "regions": "round trips, traffic, a cut and the first copy between distant regions",
     "scale": "gossip, joins and memory of up to 1,000 members, in virtual time",
     "scale.borrowers": "messages for leases and loans with 30 members and 300 clients",
@@ -55,7 +46,17 @@ WORKLOADS: Final = tuple(path for path in SUMMARIES if "." not in path)
 MODULES: Final = {path.rpartition(".")[2]: f"{__name__}.{path}" for path in SUMMARIES}
 """The module that each name on the command line runs."""
 
-ALIASES: Final[dict[str, str]] = {}
+ALIASES: Final = {
+    "spike": "overload",
+    "many": "ycsb",
+    "copies": "leases --parts copies",
+    "trees": "micro",
+    "synced": "writes --against durability=os --networks loopback --kinds ordinary concurrent",
+    "listing": "bulk",
+    "backup": "bulk",
+    "elastic": "joining",
+    "newcomer": "joining",
+}
 """Further names, with the arguments that each stands for."""
 
 NEEDS: Final = {
@@ -69,7 +70,7 @@ NEEDS: Final = {
 }
 """The workloads that measure nothing without an extra: its name, and the modules that they need."""
 
-DEFAULT: Final = ("ring", "micro", "peers", "many")
+DEFAULT: Final = ("ring", "micro", "peers")
 """What runs when no workload is named."""
 
 

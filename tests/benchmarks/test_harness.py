@@ -12,8 +12,7 @@ from benchmarks.__main__ import _parse, main
 from benchmarks.harness import report
 from benchmarks.harness.child import ChildFailed, Processes
 from benchmarks.harness.figures import Figure, Results, Row, Target
-from benchmarks.workloads import latency, overload, ring
-from benchmarks.workloads.joining import newcomer
+from benchmarks.workloads import joining, latency, overload, ring
 
 
 @pytest.fixture
@@ -45,9 +44,9 @@ def test_a_missed_speed_target_fails_only_with_check(faked, microseconds, option
     assert faked(ring, {"local.blocking": microseconds}, *options)[0] == status
 
 
-@pytest.mark.parametrize(("copied", "status"), [(1.0, 0), (1.6, 1)])
-def test_a_missed_correctness_target_always_fails(faked, copied, status):
-    assert faked(newcomer, {"newcomer.copied.over_rows": copied}, "--quick")[0] == status
+@pytest.mark.parametrize(("wrong", "status"), [(0, 0), (1, 1)])
+def test_a_missed_correctness_target_always_fails(faked, wrong, status):
+    assert faked(joining, {"joining.wrong": wrong}, "--quick")[0] == status
 
 
 @pytest.mark.parametrize("microseconds", [1.0, 9.0])
@@ -58,8 +57,8 @@ def test_a_quick_run_has_no_verdicts(faked, microseconds, capsys):
 
 def test_options_override_the_counts_of_the_chosen_size(faked):
     assert faked(overload, {})[1] == overload.FULL
-    _, counts = faked(overload, {}, "--short", "--clients", "7")
-    assert (counts.clients, counts.during) == (7, overload.SHORT.during)
+    _, counts = faked(overload, {}, "--short", "--members", "7")
+    assert (counts.members, counts.times) == (7, overload.SHORT.times)
 
 
 @pytest.mark.parametrize(

@@ -1,19 +1,29 @@
-"""The whole workload ``joining``, which is too long for the tests of every change."""
+"""The client of the workload ``joining`` detects lost and stale reads."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
-from benchmarks.harness.figures import Results
-from benchmarks.workloads import joining
+from benchmarks.workloads.joining.dataset import CheckedLoad, value_of
+
+FIRST = value_of("key-0")
 
 
-@pytest.mark.chaos
-def test_a_member_that_joins_under_load_has_every_row():
-    results = Results(joining.FIGURES, joining.TARGETS)
-    asyncio.run(joining.measure(joining.QUICK, results))
-    medians = {row.name: row.median for row in results.rows()}
-    assert medians["joining.loaded.missing"] == 0
-    assert medians["joining.loaded.over_idle"] > 0
-    assert medians["joining.crowded.p99"] > 0
-    assert medians["joining.loaded.p99.over_steady"] > 0
+@pytest.mark.parametrize(
+    ("answer", "errors"),
+    [(None, {"WrongValue": 1}), (FIRST, {"WrongValue": 1}), (FIRST + b"1", {})],
+    ids=["lost", "stale", "current"],
+)
+def test_a_read_is_checked_against_the_acknowledged_write(answer, errors):
+    store = AsyncMock(**{"get.return_value": answer})
+    outcomes = asyncio.run(CheckedLoad(store, keys=1).offer(1000.0, 0.002))
+    assert (outcomes.calls, outcomes.errors) == (2, errors)
+
+
+def test_a_key_whose_put_failed_is_only_read():
+    """That put may still take effect, and then replace a later put."""
+    store = AsyncMock(**{"put.side_effect": TimeoutError, "get.return_value": FIRST})
+    outcomes = asyncio.run(CheckedLoad(store, keys=1).offer(1000.0, 0.004))
+    assert (outcomes.calls, outcomes.errors) == (4, {"TimeoutError": 1})
+    assert store.put.await_count == 1

@@ -33,9 +33,12 @@ def figures(*parts):
 def test_a_warm_get_is_compared_with_redis(quick):
     found = quick("leases", "--parts", "get")
     assert found.keys() == figures("get")
-    for kind in leases.KINDS:
-        speedup = found["leases.get.redis"] / found[f"leases.get.{kind}"]
-        assert found[f"leases.get.{kind}.speedup"] == pytest.approx(speedup)
+    assert all(found.values())
+
+
+def test_each_reader_is_timed_on_local_copies(quick):
+    found = quick("copies")
+    assert all(found[name] > 0 for name in leases.GETS["copies"])
 
 
 def test_distant_members_talk_through_the_proxy(quick):
@@ -49,13 +52,6 @@ def test_writes_are_timed_while_a_holder_restarts_and_is_killed(quick):
     assert found.keys() == figures("restart", "kill")
     assert found["leases.restart.longest"] > 0
     assert found["leases.kill.longest"] > 0
-
-
-def test_an_idle_ring_is_compared_with_one_without_leases(quick):
-    found = quick("leases", "--parts", "idle")
-    # In so short a time the other ring may use nothing, and then there is no ratio.
-    unused = {name.removesuffix(".off") for name, value in found.items() if not value}
-    assert found.keys() == figures("idle") - {f"{name}.ratio" for name in unused}
 
 
 @needs_redis

@@ -33,16 +33,11 @@ def test_the_path_leads_through_the_last_replica_before_the_answer(answered, sec
 
 @pytest.mark.program
 @pytest.mark.timeout(240)
-def test_a_quick_run_reports_each_step_of_both_paths_and_the_ratios(tmp_path):
+def test_a_quick_run_reports_each_step_of_both_paths(tmp_path):
     output = tmp_path / "latest.json"
     assert main(["timeline", "--quick", f"--output={output}"]) == 0
     found = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
-    absent = ("redis", "durable") if "redis" in services.missing() else ()
-    names = (name for name in timeline.ON_EACH_NETWORK if not name.startswith(absent))
-    assert found.keys() == {f"timeline.{name}" for name in names}
-    if not absent:
-        ratio = found["timeline.dynamokv.mean"] / found["timeline.durable.mean"]
-        assert found["timeline.durable.ratio"] == pytest.approx(ratio)
+    assert found.keys() == {f"timeline.{name}" for name in timeline.ON_EACH_NETWORK}
 
 
 @pytest.mark.program
@@ -54,9 +49,9 @@ def test_each_hop_of_each_store_passes_the_delay_line(tmp_path, monkeypatch):
     monkeypatch.setitem(network.ROUND_TRIPS, "1ms", 0.02)
     monkeypatch.setattr(network, "CALIBRATIONS", 0)
     monkeypatch.setattr(network, "PINGS", 3)
-    output, options = tmp_path / "latest.json", ["--networks=1ms", "--parts=write", "--calls=5"]
-    assert main(["timeline", "--quick", *options, f"--output={output}"]) == 0
+    output, options = tmp_path / "latest.json", ["--networks=1ms", "--calls=5"]
+    assert main(["writes", "--quick", *options, f"--output={output}"]) == 0
     found = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
-    assert "timeline.1ms.round_trip" in found
+    assert "writes.1ms.round_trip" in found
     for store, round_trips in {"redis": 1, "durable": 2, "dynamokv": 1}.items():
-        assert found[f"timeline.1ms.{store}.p50"] >= round_trips * 20_000, store
+        assert found[f"writes.1ms.atomic.{store}.mean"] >= round_trips * 20_000, store

@@ -12,24 +12,17 @@ from dataclasses import replace
 
 import pytest
 
-import dynamokv
 from benchmarks.__main__ import main
 from benchmarks.harness import report
 from benchmarks.harness.child import ROOT
 from benchmarks.harness.figures import Results
 from benchmarks.harness.machine import HAS_PROC
-from benchmarks.workloads import MODULES, NEEDS, WORKLOADS, latency, peers, ring
-from benchmarks.workloads.joining import elastic
-from benchmarks.workloads.micro import trees
-from tests import waiting
-from tests.support.handles import runtime_of
+from benchmarks.workloads import ALIASES, MODULES, NEEDS, WORKLOADS, latency, peers, ring
 
 pytestmark = pytest.mark.program
 
 NEEDS_PROC = re.compile(r"\bcpu|\.memory\.|rocksdict\.amplification")
-NEEDS_REDIS = re.compile(
-    r"copies\.(redis|.*\.speedup)|joining\.redis\..*|bulk\.(scan|save|.*redis).*"
-)
+NEEDS_REDIS = re.compile(r"joining\.redis\..*|bulk\.(scan|save|.*redis).*")
 
 
 def workload(name):
@@ -69,7 +62,7 @@ def test_every_workload_is_listed():
     modules = {it.name for it in pkgutil.iter_modules([ROOT / "benchmarks" / "workloads"])}
     assert modules == set(WORKLOADS)
     readme = (ROOT / "benchmarks" / "README.md").read_text("utf-8")
-    assert [name for name in MODULES if f"| `{name}` |" not in readme] == []
+    assert [name for name in MODULES | ALIASES if f"`{name}`" not in readme] == []
 
 
 @pytest.mark.parametrize("name", MODULES)
@@ -122,30 +115,22 @@ def test_micro_reports_every_micro_benchmark(quick):
     [
         ("encrypted", ()),
         ("shared", ()),
-        ("copies", (".before", ".member", ".client")),
         ("watch", ()),
-        ("idle", (".written", ".files")),
-        ("limited", (".wait",)),
+        ("idle", (".written", ".files", ".cpu")),
+        ("limited", ()),
         ("switching", ()),
         ("stdlib", ()),
         ("clearing", (".left",)),
         ("collecting", (".wrong", ".read", ".cpu")),
         ("bulk", (".wrong", "cpu")),
-        ("many", (".failed",)),
-        ("trees", (".cost",)),
         ("storage", (".working",)),
-        ("overload", (".during", ".after", ".over_before", ".refused", ".growth")),
-        ("spike", (".quick", ".recovery", ".failed")),
+        ("overload", (".quick", ".recovery", ".failed", ".growth")),
+        ("healing", (".failed",)),
+        ("joining", (".missing", ".failed", ".wrong")),
     ],
 )
 def test_a_quick_run_reports_positive_figures(quick, name, may_be_zero):
     assert [figure for figure in zeros(quick(name)) if not figure.endswith(may_be_zero)] == []
-
-
-def test_healing_leaves_nothing_for_read_repair(quick):
-    medians = quick("healing")
-    assert medians["healing.simulated.repairs"] == 0
-    assert medians["healing.missed.whole"] > 0
 
 
 needs_redis = pytest.mark.skipif(
@@ -196,33 +181,6 @@ def test_the_ring_is_offered_a_third_of_the_highest_rate_of_redis(monkeypatch):
     assert medians["latency.2500.ours.put.p99"] > 0
 
 
-def test_no_read_is_lost_or_stale_while_members_change(quick):
-    medians = quick("elastic")
-    calls = {name: value for name, value in medians.items() if name.endswith(".calls")}
-    assert len(calls) == 8
-    assert not zeros(calls)
-    assert calls["elastic.final_read.calls"] == elastic.QUICK.keys
-    assert (medians["elastic.lost"], medians["elastic.stale"]) == (0, 0)
-
-
-def test_a_newcomer_that_is_killed_repeatedly_resumes_its_copy(quick):
-    medians = quick("newcomer")
-    assert medians["newcomer.starts"] > 1
-    assert medians["newcomer.missing"] == 0
-    assert 0 < medians["newcomer.copied.over_rows"] <= 1.1
-
-
-def test_a_member_that_joins_an_idle_ring_has_every_row(tmp_path):
-    output = tmp_path / "latest.json"
-    assert main(["joining", "--quick", "--idle-only", f"--output={output}"]) == 0
-    medians = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
-    names = expected(workload("joining"))
-    assert medians.keys() == {
-        name for name in names if not re.search("loaded|steady|crowded", name)
-    }
-    assert zeros(medians) == {"joining.idle.missing"}
-
-
 def measured_peers(*names):
     results = Results(peers.FIGURES, peers.TARGETS)
     asyncio.run(peers.measure(replace(peers.QUICK, peers=names), results))
@@ -250,13 +208,3 @@ def test_a_missing_store_is_skipped_with_its_install_command(monkeypatch):
     assert tuple(results.details["missing"]) == names
     for name, note in zip(names, results.notes, strict=True):
         assert f"apt-get install {peers.PEERS[name].debian}" in note
-
-
-def test_a_member_that_dropped_its_trees_builds_no_new_ones():
-    with dynamokv.join(partitions=16) as node:
-        kept = runtime_of(node).state.trees
-        waiting.until(lambda: len(kept.by_partition) == 16, "the trees are built")
-        trees.drop_trees(node)
-        node["key"] = 1
-        assert node["key"] == 1
-        assert (kept.by_partition, kept.unknown) == ({}, {})

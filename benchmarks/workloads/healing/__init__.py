@@ -2,7 +2,7 @@
 
 Three members sync every write. A client calls in an open loop all the time, so that its latency
 before and during the repair can be compared. A member is repaired when its own replica has every
-acknowledged value. Both cases are then repeated in the simulator.
+acknowledged value.
 """
 
 from __future__ import annotations
@@ -20,8 +20,6 @@ from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.load import Load, merged
-from benchmarks.workloads.healing import simulated
-from benchmarks.workloads.healing.simulated import value_of
 from dynamokv import Consistency, DistributedKVStore, Indeterminate, Node
 from dynamokv.limits import PARTITIONS_DEFAULT
 
@@ -33,7 +31,6 @@ PAUSE_SECONDS: Final = 0.002
 
 MISSED: Final = "a member was killed, missed writes, and restarted on its data"
 WIPED: Final = "a member lost its disk, and restarted on an empty disk"
-SIMULATED: Final = "both cases in virtual time: how long repair waits, on any machine"
 
 
 def _client_figures(name: str, group: str) -> dict[str, Figure]:
@@ -54,18 +51,11 @@ FIGURES: Final = {
     "healing.wiped.rows": Figure(WIPED, "rows in the ring", "rows"),
     "healing.wiped.whole": Figure(WIPED, "from its start until it has all rows", "s"),
     **_client_figures("healing.wiped", WIPED),
-    "healing.simulated.rows": Figure(SIMULATED, "rows in the ring", "rows"),
-    "healing.simulated.missed.whole": Figure(SIMULATED, "killed: until replicas are equal", "s"),
-    "healing.simulated.wiped.whole": Figure(SIMULATED, "disk lost: until replicas are equal", "s"),
-    "healing.simulated.repairs": Figure(SIMULATED, "read repairs afterwards", "repairs"),
 }
 TARGETS: Final = {
     "healing.missed.whole": Target("the hints take about 40 round trips", at_most=10.0),
     "healing.wiped.whole": Target("a replica is copied in pages of many rows", at_most=60.0),
     "healing.wiped.busy.over_idle": Target("repair yields to requests", at_most=3.0),
-    "healing.simulated.missed.whole": Target("repair starts without delay", at_most=60.0),
-    "healing.simulated.wiped.whole": Target("repair starts without delay", at_most=60.0),
-    "healing.simulated.repairs": Target("equal replicas need no repair", at_most=0.0),
 }
 
 
@@ -100,8 +90,6 @@ async def measure(counts: Counts, results: Results) -> None:
         started = cluster(3, blocking=True, durability="fsync", partitions=counts.partitions)
         async with started as ring:
             await case(ring, await ring.client_here(), counts, results)
-    progress("both cases in virtual time")
-    simulated.measure(counts.rows, counts.missed, counts.partitions, results)
 
 
 async def _missed(
@@ -196,6 +184,11 @@ async def _until_zero(poll: Callable[[], Awaitable[int]], what: str) -> None:
         if time.perf_counter() > deadline:
             raise TimeoutError(f"{left} {what} after {TIMEOUT_SECONDS:.0f} s")
         await asyncio.sleep(POLL_SECONDS)
+
+
+def value_of(number: int) -> bytes:
+    """A different value of about 100 bytes for each row."""
+    return b"%d " % number + bytes(92)
 
 
 def _missing(node: Node, numbers: list[int]) -> list[int]:

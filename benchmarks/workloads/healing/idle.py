@@ -3,9 +3,10 @@
 The members have the default settings. They get ordinary and atomic keys, half of which expire after
 a day, and each member reads them until it holds read leases. A client stays connected.
 
-Ten seconds after the last call, the counts of disk writes begin. CPU time counts from a minute
-after that call. Then one member is frozen and killed, several times, while another polls its own
-status.
+In the ten seconds after the last call, the members still renew their leases. Then the counts of
+disk writes begin. Idle CPU time counts from a minute after that call. Next, the client keeps local
+copies of 10,000 keys that do not change. At last, one member is frozen and killed, several times,
+while another polls its own status.
 """
 
 from __future__ import annotations
@@ -32,18 +33,22 @@ POLL_SECONDS: Final = 0.01
 PATIENCE_SECONDS: Final = 60.0
 
 COSTS: Final = "three idle members together"
+BUSIEST: Final = "CPU time of the busiest member"
 DEATHS: Final = "time until another member notices"
 FIGURES: Final = {
     "idle.cpu": Figure(COSTS, "CPU time", "% of a core"),
-    "idle.frames": Figure(COSTS, "frames received", "1/s"),
+    "idle.leases.cpu": Figure(COSTS, "CPU time while they renew leases", "% of a core"),
     "idle.written": Figure(COSTS, "written to the disk", "MB/day"),
     "idle.files": Figure(COSTS, "files that have changed", "files"),
+    "idle.busiest.cpu": Figure(BUSIEST, "without local copies", "% of a core"),
+    "idle.copies.cpu": Figure(BUSIEST, "while a client keeps local copies", "% of a core"),
     "idle.frozen.slow": Figure(DEATHS, "a frozen member is asked last", "ms"),
     "idle.frozen.down": Figure(DEATHS, "a frozen member is down", "ms"),
     "idle.killed.down": Figure(DEATHS, "a killed member is down", "ms"),
 }
 TARGETS: Final = {
     "idle.cpu": Target("a ring should not keep a small host busy", at_most=3.0),
+    "idle.copies.cpu": Target("one poll confirms all keys of a session", at_most=5.0),
     "idle.files": Target("a disk can sleep only if nothing is written", at_most=0),
     "idle.frozen.down": Target("the heartbeats time out within two seconds", at_most=2000.0),
     "idle.killed.down": Target("its connections break at once", at_most=100.0),
@@ -56,6 +61,7 @@ class Counts:
     `rounds` of `seconds` each. Then a member is frozen and killed `deaths` times."""
 
     keys: int = 200
+    copies: int = 10_000
     settle: float = 10.0
     rest: float = 60.0
     rounds: int = 2
@@ -64,7 +70,7 @@ class Counts:
 
 
 FULL: Final = Counts()
-QUICK: Final = Counts(keys=20, settle=0.0, rest=0.0, rounds=1, seconds=1.0, deaths=1)
+QUICK: Final = Counts(keys=20, copies=50, settle=0.3, rest=0.3, rounds=1, seconds=0.5, deaths=1)
 
 
 async def measure(counts: Counts, results: Results) -> None:
@@ -73,31 +79,30 @@ async def measure(counts: Counts, results: Results) -> None:
         await client.run(_write, counts.keys)
         await asyncio.gather(*(it.run(_read, counts.keys) for it in ring.members.values()))
         progress(f"no calls for {counts.rest:.0f} seconds")
-        await asyncio.sleep(counts.settle)
+        results.add("idle.leases.cpu", sum(await _cpu_percent(ring, counts.settle)))
         began, files, written = time.monotonic(), _files(ring), _written_bytes(ring)
         await asyncio.sleep(counts.rest - counts.settle)
         for _ in rounds(counts.rounds):
-            await _costs(ring, counts.seconds, results)
+            shares = await _cpu_percent(ring, counts.seconds)
+            results.add("idle.cpu", sum(shares))
+            results.add("idle.busiest.cpu", max(shares))
         results.add("idle.files", len(dict(files.items() ^ _files(ring).items())))
         days = (time.monotonic() - began) / DAY_SECONDS
         results.add("idle.written", (_written_bytes(ring) - written) / 1e6 / days)
+        await client.run(_copy, counts.copies)
+        results.add("idle.copies.cpu", max(await _cpu_percent(ring, counts.seconds / 3)))
+        await client.stop()
         progress(f"freezing and killing a member {counts.deaths} times")
         for _ in range(counts.deaths):
             await _die(ring, results)
 
 
-async def _costs(ring: Cluster, seconds: float, results: Results) -> None:
-    frames, began = await _frames(ring), time.monotonic()
-    cpu = machine.cpu_seconds(*ring.pids.values())
+async def _cpu_percent(ring: Cluster, seconds: float) -> list[float]:
+    """The share of a core that each member uses during the next seconds."""
+    before, began = {pid: machine.cpu_seconds(pid) for pid in ring.pids.values()}, time.monotonic()
     await asyncio.sleep(seconds)
-    cpu, passed = machine.cpu_seconds(*ring.pids.values()) - cpu, time.monotonic() - began
-    results.add("idle.frames", (await _frames(ring) - frames) / passed)
-    if machine.HAS_PROC:
-        results.add("idle.cpu", 100 * cpu / passed)
-
-
-async def _frames(ring: Cluster) -> int:
-    return sum([(await it.run(stores.counters))["frames_received"] for it in ring.members.values()])
+    passed = time.monotonic() - began
+    return [100 * (machine.cpu_seconds(pid) - used) / passed for pid, used in before.items()]
 
 
 def _files(ring: Cluster) -> dict[Path, tuple[int, int]]:
@@ -149,6 +154,17 @@ async def _read(store: stores.Store, keys: int) -> None:
     for call in ("get", "atomic.get"):
         for key in calls.names(keys):
             calls.check(await _admitted(partial(store.calls[call], key)))
+
+
+async def _copy(store: stores.Store, keys: int) -> None:
+    """Get new keys until nearly all gets are hits. On a busy machine, a few may always miss."""
+    bucket, names, hits = store.handle.bucket("copied", max_stale=1.0), calls.names(keys), 0
+    await calls.put_all(bucket, ((name, calls.VALUE) for name in names))
+    async with asyncio.timeout(PATIENCE_SECONDS):
+        while hits < 0.9 * keys:
+            before = (await store.handle.metrics())["local_copy_hits"]
+            await _admitted(partial(calls.throughput, bucket.get, names))
+            hits = (await store.handle.metrics())["local_copy_hits"] - before
 
 
 async def _admitted(call: Callable[[], Awaitable[Any]]) -> Any:

@@ -9,19 +9,18 @@ The fourth member leaves, and another one joins under the same load. For compari
 members also get that load beside an unrelated process that computes at the lowest priority. If that
 alone raises their latency, the machine has no processor time to spare for a join.
 
-The exit status is 1 if a newcomer's own store lacks a value of its partitions.
+At last, a member is killed, loses its disk, and is replaced. The client checks every read. The exit
+status is 1 if one was lost or stale, or if a newcomer's own store lacks a value of its partitions.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
-import itertools
 import os
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -31,8 +30,11 @@ from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.load import Load
-from benchmarks.workloads import peers
+from benchmarks.harness.redis_client import has_redis, port_of, redis_client
+from benchmarks.workloads.joining.dataset import CheckedLoad, load_redis, value_of
 from dynamokv import AsyncNode
+from dynamokv.bench.load import merged
+from dynamokv.bench.ycsb import WrongValue
 from dynamokv.limits import MiB
 from dynamokv.ring.consistent_hashing import partition_of
 from dynamokv.wire.stored import keys as row_keys
@@ -44,11 +46,11 @@ RATE_MIN: Final = 20.0
 """Calls per second. Every phase has some, however low the peak was."""
 
 POLL_SECONDS: Final = 0.01
-REDIS_BATCH: Final = 1000
 LOWEST_PRIORITY: Final = 19
 
 IDLE: Final = "a fourth member joins an idle ring"
 LOADED: Final = "a fourth member joins under a quarter of the peak throughput"
+CHANGES: Final = "other changes under that load"
 FIGURES: Final = {
     "joining.idle.seconds": Figure(IDLE, "until join() returns", "s"),
     "joining.idle.rate": Figure(IDLE, "values copied", "MB/s"),
@@ -66,6 +68,9 @@ FIGURES: Final = {
     "joining.crowded.p99": Figure(LOADED, "p99 without a change, beside a busy process", "ms"),
     "joining.loaded.failed": Figure(LOADED, "failed calls", "calls"),
     "joining.loaded.missing": Figure(LOADED, "values that the newcomer lacks", "rows"),
+    "joining.leave.p99": Figure(CHANGES, "p99 while a member leaves", "ms"),
+    "joining.replace.p99": Figure(CHANGES, "p99 while a killed member is replaced", "ms"),
+    "joining.wrong": Figure(CHANGES, "lost or stale reads, in all phases", "calls"),
 }
 _COMPLETE: Final = Target("a newcomer has every row of its partitions", at_most=0, required=True)
 TARGETS: Final = {
@@ -74,6 +79,7 @@ TARGETS: Final = {
     "joining.loaded.over_idle": Target("a join takes what the requests leave free", at_most=4),
     "joining.loaded.p99.over_steady": Target("a join yields to requests", at_most=3),
     "joining.loaded.missing": _COMPLETE,
+    "joining.wrong": Target("a quorum read sees each acknowledged write", at_most=0, required=True),
 }
 
 
@@ -98,13 +104,15 @@ QUICK: Final = Counts(keys=500, finding=0.1, share=0.03, steady=0.3)
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    redis_rate = await _redis_rate(counts.keys, results)
+    redis_rate = await _redis_rate(counts.keys) if has_redis(results) else None
     async with cluster(3) as ring:
         progress(f"writing {counts.keys:,} keys")
-        await calls.put_all(await ring.client_here(), _items(counts.keys), 4096)
+        items = ((key, value_of(key)) for key in calls.names(counts.keys))
+        await calls.put_all(await ring.client_here(), items, 4096)
         await background.wait_until_done(ring)
         seconds, rate = await _join_idle(ring, counts.keys, results)
         if redis_rate is not None:
+            results.add("joining.redis.rate", redis_rate)
             results.add("joining.redis.ratio", rate / redis_rate)
         if not counts.idle_only:
             await _join_loaded(ring, counts, seconds, results)
@@ -141,18 +149,27 @@ async def _join_loaded(ring: Cluster, counts: Counts, idle: float, results: Resu
     await neighbour.stop()
 
     progress("the fourth member leaves")
+    await client.run(Load.start_open_loop, offered)
     await (await ring.client_here()).leave(ring.addresses["d"])
     await ring.stop("d", wipe=True)
+    leave = await client.run(Load.stop)
     await background.wait_until_done(ring)
 
     progress("a member joins under load")
     newcomer = await _spawn(ring, "e")
     await client.run(Load.start_open_loop, offered)
-    await client.run(Load.end_phase, counts.steady / 2)  # The members learn their usual latency.
+    before = await client.run(Load.end_phase, counts.steady / 2)  # Members learn its latency.
     seconds = await _join(ring, "e")
     during = await client.run(Load.stop)
     _, missing = await newcomer.run(check_store, counts.keys)
 
+    progress("a member is killed and replaced")
+    await client.run(Load.start_open_loop, offered)
+    await ring.join("f", replace=await ring.stop("b", kill=True, wipe=True))
+    replace = await client.run(Load.stop)
+    await client.run(CheckedLoad.check_written)
+
+    total = merged((steady, crowded, leave, before, during, replace))
     usual, p99 = steady.percentile_ms(0.99), during.percentile_ms(0.99)
     results.add("joining.loaded.offered", offered)
     results.add("joining.loaded.seconds", seconds)
@@ -163,7 +180,10 @@ async def _join_loaded(ring: Cluster, counts: Counts, idle: float, results: Resu
     results.add("joining.crowded.p99", crowded.percentile_ms(0.99))
     results.add("joining.loaded.failed", during.errors.total())
     results.add("joining.loaded.missing", missing)
-    results.notes += during.error_lines()
+    results.add("joining.leave.p99", leave.percentile_ms(0.99))
+    results.add("joining.replace.p99", replace.percentile_ms(0.99))
+    results.add("joining.wrong", total.errors[WrongValue.__name__])
+    results.notes += total.error_lines()
 
 
 async def _spawn(ring: Cluster, name: str) -> Child:
@@ -176,15 +196,6 @@ async def _join(ring: Cluster, name: str) -> float:
     seconds = await ring.members[name].run(_start)
     ring.addresses[name] = await ring.members[name].run(stores.address_of)
     return seconds
-
-
-def value_of(key: bytes) -> bytes:
-    """Incompressible, and different for each key."""
-    return hashlib.shake_128(key).digest(calls.VALUE_BYTES)
-
-
-def _items(keys: int) -> Iterator[tuple[str, bytes]]:
-    return ((name, value_of(name.encode())) for name in calls.names(keys))
 
 
 # --- in the children ------------------------------------------------------------------------------
@@ -223,7 +234,7 @@ async def check_store(store: stores.Store, keys: int) -> tuple[int, int]:
     for partition, owners in enumerate(state.ring.owners):
         if state.node_id in owners:
             rows = engine.scan(*row_keys.partition_range(partition))
-            found += sum(value_of(row[key_at:]) in record for row, record in rows)
+            found += sum(value_of(row[key_at:].decode()) in record for row, record in rows)
             owned += written[partition]
             await asyncio.sleep(0)
     return found, abs(owned - found)
@@ -232,55 +243,29 @@ async def check_store(store: stores.Store, keys: int) -> tuple[int, int]:
 @contextlib.asynccontextmanager
 async def _client(nodes: Sequence[str], keys: int) -> AsyncIterator[Load]:
     async with stores.client(nodes) as store:
-
-        async def put(key: str) -> None:
-            await store.handle.put(key, value_of(key.encode()))
-
-        yield Load({"put": put, "get": store.handle.get}, keys)
+        yield CheckedLoad(store.handle, keys)
 
 
 # --- Redis ----------------------------------------------------------------------------------------
 
 
-async def _redis_rate(keys: int, results: Results) -> float | None:
-    """The MB/s of a replica's first copy; None if Redis is not installed."""
-    if how := peers.how_to_install(peers.PEERS["redis"]):
-        results.notes.append(f"Redis is left out: {how}")
-        return None
+async def _redis_rate(keys: int) -> float:
+    """The MB/s of a replica's first copy."""
     progress("a Redis replica makes its first copy")
     async with Processes() as processes:
-        pair = await processes.spawn(_two_servers, processes.folder)
-        rate = keys * calls.VALUE_BYTES / 1e6 / await pair.run(_first_copy, keys)
-    results.add("joining.redis.rate", rate)
-    return rate
+        primary = await processes.spawn(redis_client, processes.folder)
+        await primary.run(load_redis, keys)
+        return keys * calls.VALUE_BYTES / 1e6 / await primary.run(_first_copy, processes.folder)
 
 
-@contextlib.contextmanager
-def _two_servers(folder: Path) -> Iterator[tuple[int, int]]:
-    for name in ("primary", "replica"):
-        (folder / name).mkdir()
-    with servers.redis(folder / "primary") as primary, servers.redis(folder / "replica") as replica:
-        yield primary, replica
-
-
-def _first_copy(ports: tuple[int, int], keys: int) -> float:
-    """Fill the first server, and return the seconds until the second one has loaded its copy."""
-    import redis
-
-    primary: Any = redis.Redis(servers.HOST, ports[0], socket_timeout=None)
-    replica: Any = redis.Redis(servers.HOST, ports[1], socket_timeout=None)
-    with primary, replica:
-        for server in (primary, replica):
-            # A rewrite of the log would delay the copy, and so would the wait for more replicas.
-            server.config_set("appendonly", "no")
-            server.config_set("repl-diskless-sync-delay", 0)
-        items = _items(keys)
-        while batch := dict(itertools.islice(items, REDIS_BATCH)):
-            primary.mset(batch)
+def _first_copy(primary: Any, folder: Path) -> float:
+    """The seconds until a new replica has loaded its copy."""
+    primary.config_set("repl-diskless-sync-delay", 0)  # It would wait for more replicas.
+    with redis_client(folder) as replica:
         began = time.perf_counter()
-        replica.replicaof(servers.HOST, ports[0])
+        replica.replicaof(servers.HOST, port_of(primary))
         while replica.info("replication")["master_link_status"] != "up":
             time.sleep(POLL_SECONDS)
         seconds = time.perf_counter() - began
-        calls.check(replica.dbsize(), keys)
+        calls.check(replica.dbsize(), primary.dbsize())
     return seconds

@@ -12,26 +12,21 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Any, Final
-
-from xxhash import xxh3_64_intdigest
+from typing import Any, Final
 
 import dynamokv
-from benchmarks.harness import background, calls, machine, servers, stores
+from benchmarks.harness import background, calls, machine, stores
 from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.workloads import peers
+from benchmarks.harness.redis_client import has_redis, redis_client
+from benchmarks.workloads.joining.dataset import BATCH, batches, load_redis, value_of
 from dynamokv import backup
 
-if TYPE_CHECKING:
-    import redis
-
-BATCH: Final = 1000
 SAMPLE: Final = 1000
 """Keys whose restored values are compared."""
 
@@ -86,7 +81,7 @@ async def measure(counts: Counts, results: Results) -> None:
     async with contextlib.AsyncExitStack() as stack:
         ring = await stack.enter_async_context(cluster(counts.members))
         run, place = _Run(counts.keys, results), ring.folder / "backups"
-        client = await ring.spawn(connected, ring.seeds)
+        client = await ring.spawn(dynamokv.connect, ring.seeds)
         await run.step("load", ring, client, load, counts.keys)
         await background.wait_until_done(ring)
         await run.step("listing", ring, client, list_keys, counts.keys)
@@ -98,12 +93,10 @@ async def measure(counts: Counts, results: Results) -> None:
         await newcomer.kill()
         for name in list(ring.members):
             await ring.stop(name, kill=True, wipe=True)
-        if missing := peers.how_to_install(peers.PEERS["redis"]):
-            results.notes.append(f"two ratios need Redis: {missing}")
-        else:
+        if has_redis(results):
             await run.compare_with_redis(await ring.spawn(redis_client, ring.folder))
         second = await stack.enter_async_context(cluster(counts.members))
-        client = await second.spawn(connected, second.seeds)
+        client = await second.spawn(dynamokv.connect, second.seeds)
         await run.step("restore", second, client, restore, place, counts.keys)
         run.check("the restored ring", is_right=await client.run(has_sample, counts.keys))
     results.add("bulk.restore.over_load", run.rates["restore"] / run.rates["load"])
@@ -159,25 +152,11 @@ class _Run:
 Check = Callable[[], bool]
 """What a job returns: the check of its result, which is not timed."""
 
-_NOISE: Final = Random(0).randbytes(16 << 20)
-"""Values are slices of this. Neighbours in a block or a file hardly ever overlap."""
-
 
 def timed(subject: Any, job: Callable[..., Check], *arguments: Any) -> tuple[float, bool]:
     started = time.perf_counter()
     check = job(subject, *arguments)
     return time.perf_counter() - started, check()
-
-
-def _value(key: str) -> bytes:
-    start = xxh3_64_intdigest(key.encode()) % (len(_NOISE) - calls.VALUE_BYTES)
-    return _NOISE[start : start + calls.VALUE_BYTES]
-
-
-def _batches(count: int) -> Iterator[dict[str, bytes]]:
-    for first in range(0, count, BATCH):
-        keys = [f"key-{number}" for number in range(first, min(count, first + BATCH))]
-        yield {key: _value(key) for key in keys}
 
 
 def _each_once(keys: Iterator[Any], count: int) -> Check:
@@ -188,12 +167,8 @@ def _each_once(keys: Iterator[Any], count: int) -> Check:
     return lambda: times.count(1) == count
 
 
-def connected(nodes: Sequence[str]) -> dynamokv.Client:
-    return dynamokv.connect(nodes)
-
-
 def load(kv: dynamokv.Client, count: int) -> Check:
-    for batch in _batches(count):
+    for batch in batches(count):
         kv.batch_put(batch, timeout=60).raise_for_errors()
     return lambda: True
 
@@ -220,30 +195,15 @@ def restore(kv: dynamokv.Client, place: Path, count: int) -> Check:
 def has_sample(kv: dynamokv.Client, count: int) -> bool:
     """Whether the ring has every key once, and a sample of them with their values."""
     keys = [f"key-{number}" for number in Random(0).sample(range(count), min(count, SAMPLE))]
-    return dict(kv.batch_get(keys)) == {key: _value(key) for key in keys} and list_keys(kv, count)()
+    return (
+        dict(kv.batch_get(keys)) == {key: value_of(key) for key in keys} and list_keys(kv, count)()
+    )
 
 
-@contextlib.contextmanager
-def redis_client(folder: Path) -> Iterator[redis.Redis]:
-    import redis
-
-    with (
-        servers.redis(folder) as port,
-        redis.Redis(servers.HOST, port, socket_timeout=None) as client,
-    ):
-        client.config_set("appendonly", "no")  # or a rewrite of its log would compete with SAVE
-        yield client
-
-
-def load_redis(client: redis.Redis, count: int) -> None:
-    for batch in _batches(count):
-        client.mset(batch)
-
-
-def scan(client: redis.Redis, count: int) -> Check:
+def scan(client: Any, count: int) -> Check:
     return _each_once(client.scan_iter(count=BATCH), count)
 
 
-def save(client: redis.Redis, count: int) -> Check:
+def save(client: Any, count: int) -> Check:
     client.save()
     return lambda: client.dbsize() == count

@@ -11,9 +11,10 @@ import os
 import subprocess
 import sys
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
-from benchmarks.harness.child import ROOT, ChildFailed
+from benchmarks.harness.child import ROOT
 from benchmarks.harness.cluster import Cluster, cluster, free_ports
 from benchmarks.harness.figures import Figure, Results, Target, rounds
 
@@ -104,14 +105,12 @@ async def measure(counts: Counts, results: Results) -> None:
 
 
 def _round(ring: Cluster, address: str) -> dict[str, float]:
-    """The milliseconds that each script reports."""
-    environment = os.environ | {"PYTHONPYCACHEPREFIX": str(ring.folder / "compiled")}
+    return {name: reported(it, ring.folder, address, *ring.seeds) for name, it in SCRIPTS.items()}
+
+
+def reported(script: str, folder: Path, address: str = "", *seeds: str) -> float:
+    """The milliseconds that a script reports in a new interpreter."""
+    environment = os.environ | {"PYTHONPYCACHEPREFIX": str(folder / "compiled")}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    arguments, taken = (str(ring.folder / "lone"), address, *ring.seeds), {}
-    for name, script in SCRIPTS.items():
-        command = [sys.executable, "-c", PRELUDE + script, *arguments]
-        done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
-        if done.returncode:
-            raise ChildFailed(f"the script {name} failed: {done.stderr}")
-        taken[name] = float(done.stdout)
-    return taken
+    command = [sys.executable, "-c", PRELUDE + script, str(folder / "lone"), address, *seeds]
+    return float(subprocess.check_output(command, cwd=ROOT, env=environment))

@@ -8,9 +8,6 @@ machine: a thread competes for the GIL only while it has a core.
 from __future__ import annotations
 
 import asyncio
-import os
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -24,21 +21,15 @@ from typing import Final, TypeAlias
 from unittest.mock import patch
 
 import dynamokv
-from benchmarks.harness.child import ROOT
 from benchmarks.harness.figures import Figure, Results, Target, rounds
+from benchmarks.workloads.micro.startup import SCRIPTS, reported
 from benchmarks.workloads.services.apps import compute
 from dynamokv.runtime.threads import event_loop
 
 Handle: TypeAlias = dynamokv.Node | dynamokv.Client
 
-IMPORT: Final = """
-import sys, time
-sys.hexversion = int(sys.argv[1])
-began = time.process_time()
-import dynamokv
-print(time.process_time() - began)
-"""
-UNKNOWN_VERSION: Final = 0x03_63_00F0
+IMPORT: Final = SCRIPTS["import"]
+UNKNOWN_VERSION: Final = "sys.hexversion = 0x03_63_00F0; "
 
 PAUSE_SECONDS: Final = 0.002
 """Before each put, so that the loops have finished the last one."""
@@ -74,23 +65,16 @@ async def measure(counts: Counts, results: Results) -> None:
 
 
 def _measure(folder: Path, counts: Counts, results: Results) -> None:
-    _import_seconds(folder, sys.hexversion)  # compiles the modules
+    reported(IMPORT, folder)  # compiles the modules
     with _handles(keeps_gil=False) as standard, _handles(keeps_gil=event_loop.KEEPS_GIL) as ours:
         for _ in rounds(counts.rounds):
-            seconds = _import_seconds(folder, UNKNOWN_VERSION)
-            results.add("stdlib.import", seconds / _import_seconds(folder, sys.hexversion))
+            slower = reported(UNKNOWN_VERSION + IMPORT, folder)
+            results.add("stdlib.import", slower / reported(IMPORT, folder))
             for role in ours:
                 ratio = partial(_put_ratio, standard[role], ours[role], counts.puts)
                 results.add(f"stdlib.{role}", ratio())
                 with _computing():
                     results.add(f"stdlib.{role}.busy", ratio())
-
-
-def _import_seconds(folder: Path, version: int) -> float:
-    environment = os.environ | {"PYTHONPYCACHEPREFIX": str(folder / "compiled")}
-    environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    command = [sys.executable, "-c", IMPORT, str(version)]
-    return float(subprocess.check_output(command, cwd=ROOT, env=environment))
 
 
 @contextmanager

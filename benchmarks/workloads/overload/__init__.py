@@ -1,61 +1,67 @@
-"""Goodput at three times a ring's peak throughput, and the recovery afterwards.
+"""The latency of new calls during a spike of load, and right after it.
 
-A closed loop finds the peak. Then open loops offer 0.6, 3 and again 0.6 times the peak. Goodput
-counts the calls that succeed within their timeout of one second. It must recover within ten
-seconds, and the members' memory must stay bounded. A call counts as refused whether a member or
-the client itself raised Overloaded.
+The members have one core, and the caller has another. A closed loop of 64 callers finds the peak
+throughput. Then an open loop offers half of the peak, a multiple of it, and half of it again, on
+one schedule. A call is *quick* if it succeeds within 250 ms of the time at which it was due.
+
+At a high multiple, the caller's own core is full, and the generator starts calls late. That delay
+counts as latency, though the store has not seen those calls yet, so it is shown too.
+
+For a long overload, add `--times 2 --during 60 --after 25`.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Sequence
+import itertools
+import math
+import os
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from statistics import mean
+from time import perf_counter
 from typing import Final
 
-from benchmarks.harness import stores
-from benchmarks.harness.calls import VALUE
-from benchmarks.harness.cluster import cluster
+from benchmarks.harness import machine, stores
+from benchmarks.harness.calls import MILLISECONDS, Call
+from benchmarks.harness.child import Child
+from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.harness.load import Load, Outcomes, merged
-from benchmarks.harness.machine import HAS_PROC, resident_bytes, with_peak_memory
-from dynamokv import Overloaded
+from benchmarks.harness.load import Load
 from dynamokv.limits import MiB
 
-NORMAL: Final = 0.6
-EXCESSIVE: Final = 3.0
-"""The offered loads, as multiples of the peak."""
+QUICK_SECONDS: Final = 0.25
 
+NORMAL: Final = 0.5
+"""The load before and after a spike, as a multiple of the peak."""
+
+SLOT_SECONDS: Final = 0.1
 RECOVERED: Final = 0.95
-"""The fraction of the earlier goodput at which the ring has recovered."""
+"""The spike is over when this share of the calls is quick in each further slot."""
 
-RATE_MIN: Final = 10.0
-"""Calls per second of a client. Every phase has some, however low the peak was."""
+RATE_MIN: Final = 50.0
+"""Calls per second. Every slot has some, however low the peak was."""
 
-CALLERS_PER_CLIENT: Final = 32
-SAMPLE_SECONDS: Final = 0.5
+MULTIPLES: Final = ("2", "4")
 
-GROUP: Final = "three members, two clients, half puts of 1 KB and half gets at QUORUM"
+_ROWS: Final = {
+    "peak": ("peak throughput, 64 callers", "ops/s"),
+    "quick": ("answered within 250 ms, of the peak", "x"),
+    "recovery": ("until new calls are quick again", "s"),
+    "late": ("the generator was late by at most", "ms"),
+    "longest": ("the longest call", "s"),
+    "failed": ("calls that failed", "%"),
+    "memory.growth": ("largest growth of a member's memory", "MiB"),
+}
 FIGURES: Final = {
-    "overload.sustained": Figure(GROUP, "peak throughput, 64 callers", "ops/s"),
-    "overload.before": Figure(GROUP, "goodput at 0.6 times the peak", "ops/s"),
-    "overload.during": Figure(GROUP, "goodput at 3 times the peak", "ops/s"),
-    "overload.after": Figure(GROUP, "goodput at 0.6 again, ten seconds later", "ops/s"),
-    "overload.after.over_before": Figure(GROUP, "goodput after / before", "x"),
-    "overload.recovery": Figure(GROUP, "until goodput is back at 95 %", "s"),
-    "overload.refused": Figure(GROUP, "calls refused during the overload", "%"),
-    "overload.memory.before": Figure(GROUP, "memory of the largest member, before", "MiB"),
-    "overload.memory.peak": Figure(GROUP, "memory of the largest member, peak", "MiB"),
-    "overload.memory.growth": Figure(GROUP, "largest growth of a member's memory", "MiB"),
+    f"spike.{times}.{name}": Figure(f"{times} times the peak, half puts of 1 KB", *row)
+    for times in MULTIPLES
+    for name, row in _ROWS.items()
 }
 TARGETS: Final = {
-    "overload.after.over_before": Target("overload leaves no lasting harm", at_least=RECOVERED),
-    "overload.recovery": Target("a ring drops its backlog quickly", at_most=10.0),
-    "overload.memory.growth": Target(
-        "only two memtables, 64 MiB of requests and 32 MiB per peer may be added", at_most=256.0
-    ),
+    "spike.2.quick": Target("new calls go first while a queue stands", at_least=0.7),
+    "spike.2.recovery": Target("the backlog of a spike delays no new call", at_most=0.5),
+    "spike.2.memory.growth": Target("a member's memtables and queues are bounded", at_most=256.0),
 }
 
 
@@ -63,87 +69,138 @@ TARGETS: Final = {
 class Counts:
     """
     finding, before, during, after: the seconds of each phase.
-    settled: the second of the last phase from which goodput must be back.
-    share: scales every load. Below 1, the run says nothing about overload.
-    timeout: the seconds within which a call must succeed.
+    times: the multiples of the peak.
+    share: scales every load. Below 1, the run says nothing about a spike.
+    atomic: call atomic keys.
+    from_member, from_worker: the caller is the third member, or shares the first. Else a client.
     """
 
-    finding: float = 10.0
-    before: int = 15
-    during: int = 60
-    after: int = 25
-    settled: int = 10
+    finding: float = 2.0
+    before: float = 0.5
+    during: float = 4.0
+    after: float = 3.0
+    times: tuple[str, ...] = MULTIPLES
+    keys: int = 1000
     members: int = 3
-    clients: int = 2
+    rounds: int = 1
     share: float = 1.0
-    timeout: float = 1.0
+    atomic: bool = False
+    from_member: bool = False
+    from_worker: bool = False
 
 
 FULL: Final = Counts()
-SHORT: Final = Counts(finding=5.0, before=8, during=10, after=18)
-QUICK: Final = Counts(
-    finding=0.2,
-    before=2,
-    during=2,
-    after=2,
-    settled=1,
-    members=1,
-    clients=1,
-    share=0.05,
-    timeout=30,
-)
+SHORT: Final = Counts(times=("2",))
+QUICK: Final = Counts(finding=0.1, before=0.1, during=0.3, after=0.2, members=1, share=0.02)
+
+Report = tuple[dict[str, float], list[str]]
+"""The figures of ``_ROWS``, and a line for each kind of error."""
+
+
+class SpikeLoad(Load):
+    """Judges each call by the time at which it was due, however late it ends."""
+
+    def __init__(self, store: stores.Store, counts: Counts) -> None:
+        super().__init__(_calls(store, counts), counts.keys)
+        self._counts = counts
+        self._late = self._longest = 0.0
+        # Calls by their slot. Slot 0 begins at the end of the spike.
+        self._started, self._quick = Counter[int](), Counter[int]()
+
+    async def spike(self, peak: float, times: int) -> Report:
+        """Offer the three phases."""
+        counts = self._counts
+        phases = ((NORMAL, counts.before), (times, counts.during), (NORMAL, counts.after))
+        self._end = perf_counter() + counts.before + counts.during
+        outcomes = await self.offer_in_steps(
+            (max(RATE_MIN, multiple * counts.share * peak), seconds) for multiple, seconds in phases
+        )
+        during = range(-round(counts.during / SLOT_SECONDS), 0)
+        slow = [
+            it + 1 for it, calls in self._started.items() if self._quick[it] < RECOVERED * calls
+        ]
+        figures = {
+            "peak": peak,
+            "quick": sum(self._quick[slot] for slot in during) / counts.during / peak,
+            "recovery": max([0, *slow]) * SLOT_SECONDS,
+            "late": self._late * MILLISECONDS,
+            "longest": self._longest,
+            "failed": 100 * outcomes.errors.total() / self._started.total(),
+        }
+        return figures, outcomes.error_lines()
+
+    async def _call(self, due: float) -> None:
+        # Without a histogram, because the caller's CPU time limits the result.
+        self._late = max(self._late, perf_counter() - due)
+        self._started[slot := math.floor((due - self._end) / SLOT_SECONDS)] += 1
+        _, call = next(self._turns)
+        try:
+            await call(self._next_key())
+        except Exception as error:
+            self._outcomes.failed(error)
+        else:
+            latency = perf_counter() - due
+            self._quick[slot] += latency <= QUICK_SECONDS
+            self._longest = max(self._longest, latency)
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    async with cluster(counts.members, blocking=True) as ring:
-        clients = [
-            await ring.spawn(_client, ring.seeds, counts.timeout) for _ in range(counts.clients)
-        ]
-
-        async def saturate(seconds: float) -> float:
-            jobs = (client.run(Load.saturate, seconds, CALLERS_PER_CLIENT) for client in clients)
-            return sum(await asyncio.gather(*jobs))
-
-        async def offer(multiple: float, seconds: int) -> Outcomes:
-            progress(f"{multiple} times the peak of {peak:,.0f} calls per second")
-            rate = max(RATE_MIN, multiple * counts.share * peak / len(clients))
-            jobs = (client.run(Load.offer, rate, seconds) for client in clients)
-            return merged(await asyncio.gather(*jobs))
-
-        async def overload() -> tuple[Outcomes, Outcomes]:
-            return await offer(EXCESSIVE, counts.during), await offer(NORMAL, counts.after)
-
-        progress("finding the peak throughput")
-        await saturate(counts.finding / 2)  # warms up
-        peak = await saturate(counts.finding)
-        before = await offer(NORMAL, counts.before)
-        held = {pid: resident_bytes(pid) for pid in ring.pids.values()}
-        (during, after), most = await with_peak_memory(overload(), held, SAMPLE_SECONDS)
-
-    # The first second of a phase is left out, because its load is still building up.
-    normal = mean(before.goodput[second] for second in range(1, counts.before)) or before.rate
-    back = mean(after.goodput[second] for second in range(counts.settled, counts.after))
-    recovered = (n + 1 for n in range(counts.after) if after.goodput[n] >= RECOVERED * normal)
-    results.add("overload.sustained", peak)
-    results.add("overload.before", normal)
-    results.add("overload.during", mean(during.goodput[n] for n in range(1, counts.during)))
-    results.add("overload.after", back)
-    results.add("overload.after.over_before", back / normal)
-    results.add("overload.recovery", next(recovered, 2 * counts.after))
-    results.add("overload.refused", 100 * during.errors[Overloaded.__name__] / during.calls)
-    results.notes += merged((before, during, after)).error_lines()
-    if HAS_PROC:
-        results.add("overload.memory.before", max(held.values()) / MiB)
-        results.add("overload.memory.peak", max(most.values()) / MiB)
-        results.add("overload.memory.growth", max(most[pid] - held[pid] for pid in held) / MiB)
-
-
-@contextlib.asynccontextmanager
-async def _client(nodes: Sequence[str], timeout: float) -> AsyncIterator[Load]:
-    async with stores.client(nodes) as store:
-        yield Load(
-            {
-                "put": lambda key: store.handle.put(key, VALUE, timeout=timeout),
-                "get": lambda key: store.handle.get(key, timeout=timeout),
+    cores = sorted(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else []
+    if len(cores) < 2:
+        results.notes.append("the members and the caller could not be given a core each")
+    async with contextlib.AsyncExitStack() as stack:
+        with _on(cores[:1]):
+            size = counts.members - counts.from_member
+            ring = await stack.enter_async_context(cluster(size, shared=counts.from_worker))
+        with _on(cores[-1:]):
+            caller = await _caller(ring, counts)
+        await caller.run(_peak, counts)  # warms up
+        for _, times in itertools.product(range(counts.rounds), counts.times):
+            peak = await caller.run(_peak, counts)
+            progress(f"{times} times the peak of {peak:,.0f} calls per second")
+            held = {
+                pid: machine.resident_bytes(pid) for pid in ring.pids.values() if pid != caller.pid
             }
-        )
+            spike = caller.run(_spike, counts, peak, int(times))
+            (figures, errors), most = await machine.with_peak_memory(spike, held, interval=2.0)
+            if machine.HAS_PROC and held:
+                figures["memory.growth"] = max(most[pid] - held[pid] for pid in held) / MiB
+            for name, value in figures.items():
+                results.add(f"spike.{times}.{name}", value)
+            results.notes += [f"at {times} times the peak, {line}" for line in errors]
+
+
+@contextlib.contextmanager
+def _on(cores: Sequence[int]) -> Iterator[None]:
+    """Children that start within it run on these cores, with all their threads."""
+    if not cores:
+        yield
+        return
+    before = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, cores)
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, before)
+
+
+async def _caller(ring: Cluster, counts: Counts) -> Child:
+    if counts.from_worker:
+        return await ring.join("worker", data_dir=ring.folder / "a", seeds=())
+    return await (ring.join("caller") if counts.from_member else ring.client())
+
+
+# Jobs of the caller.
+
+
+def _calls(store: stores.Store, counts: Counts) -> dict[str, Call]:
+    prefix = "atomic." if counts.atomic else ""
+    return {kind: store.calls[prefix + kind] for kind in ("put", "get")}
+
+
+async def _peak(store: stores.Store, counts: Counts) -> float:
+    return await Load(_calls(store, counts), counts.keys).saturate(counts.finding)
+
+
+async def _spike(store: stores.Store, counts: Counts, peak: float, times: int) -> Report:
+    return await SpikeLoad(store, counts).spike(peak, times)

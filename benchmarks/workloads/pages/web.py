@@ -5,18 +5,16 @@ from __future__ import annotations
 import contextlib
 import itertools
 import random
-import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from threading import Event
 from typing import Any, Final, NamedTuple
 
 from benchmarks.harness import calls, servers
-from benchmarks.harness.cluster import free_ports
-from benchmarks.workloads.pages.hosts import Gunicorn, User
+from benchmarks.harness.gunicorn import Gunicorn, User, serving
 
+SITE: Final = f"{__package__}.site"
 WORKERS: Final = 2
 OWNERS: Final = 3
 FRAGMENTS_PER_PAGE: Final = 10
@@ -179,17 +177,9 @@ def site(
     store: str, options: Sequence[Mapping[str, Any]], elsewhere: Sequence[Mapping[str, Any]] = ()
 ) -> Iterator[Site]:
     """Start one gunicorn for each host's options, and for each member that runs elsewhere."""
-    with tempfile.TemporaryDirectory("", "dynamokv-bench-") as ready, contextlib.ExitStack() as end:
-
-        def start(group: Sequence[Mapping[str, Any]], workers: int) -> list[Gunicorn]:
-            hosts = []
-            for of_host, port in zip(group, free_ports(len(group)), strict=True):
-                hosts.append(Gunicorn(store, of_host, port, workers, Path(ready, str(port))))
-                end.callback(hosts[-1].kill)
-            for host in hosts:
-                host.wait()
-            return hosts
-
-        members, hosts = start(elsewhere, 1), start(options, WORKERS)
+    with (
+        serving(SITE, store, elsewhere, 1) as members,
+        serving(SITE, store, options, WORKERS) as hosts,
+    ):
         hosts[0].get("/install")
         yield Site(hosts, members)

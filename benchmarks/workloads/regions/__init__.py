@@ -19,7 +19,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import chain, cycle, product
+from itertools import cycle, product
 from statistics import median
 from typing import Final
 
@@ -30,6 +30,7 @@ from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.wan import WideAreaNetwork
 from benchmarks.workloads.regions import jobs
 from benchmarks.workloads.regions.world import COPIES, PLACES, POLL_SECONDS, World, founded
+from dynamokv.bench.load import merged
 from dynamokv.limits import KiB, MiB
 
 ROUND_TRIPS: Final = {"60ms": 0.06, "150ms": 0.15}
@@ -196,12 +197,10 @@ async def _cut(world: World, client: Child, counts: Counts) -> dict[str, float]:
     phases = (("before", "", counts.before_seconds), ("during", "us", counts.cut_seconds))
     for phase, isolated, seconds in phases:
         await world.network.run(WideAreaNetwork.cut_off, isolated)
-        loads = await asyncio.gather(
-            *(one.run(jobs.local_load, counts.rate, seconds) for one in clients)
-        )
-        times = sorted(chain.from_iterable(times for times, _ in loads)) or [seconds]
-        figures[f"{phase}.failed"] = sum(failed for _, failed in loads)
-        figures[f"{phase}.p99"] = times[len(times) * 99 // 100] * MILLISECONDS
+        loads = (one.run(jobs.local_load, counts.rate, seconds) for one in clients)
+        outcomes = merged(await asyncio.gather(*loads))
+        figures[f"{phase}.failed"] = outcomes.errors.total()
+        figures[f"{phase}.p99"] = outcomes.percentile_ms(0.99)
     await world.network.run(WideAreaNetwork.cut_off, "")
     await clients[0].stop()
     await world.settle()

@@ -13,7 +13,8 @@ from functools import partial
 from typing import Any, Final
 
 from benchmarks.harness import calls, wan
-from dynamokv import AsyncNode, Consistency, DistributedKVStore, DynamoKVError
+from dynamokv import AsyncNode, Consistency, DistributedKVStore
+from dynamokv.bench.load import Load, Outcomes
 from dynamokv.limits import MiB
 
 Handle = AsyncNode | DistributedKVStore
@@ -76,21 +77,10 @@ async def write_random(kv: Handle, level: str, count: int, size: int) -> int:
     return sum(await asyncio.gather(*(write() for _ in range(WRITERS))))
 
 
-async def local_load(kv: Handle, rate: float, seconds: float) -> tuple[list[float], int]:
-    """Gets and puts at ``LOCAL_QUORUM`` in an open loop: their seconds, and how many failed."""
-    turns = itertools.cycle([_call(kv, "put.LOCAL_QUORUM"), _call(kv, "get.LOCAL_QUORUM")])
-    times: list[float] = []
-
-    async def attempt(key: str) -> None:
-        with contextlib.suppress(DynamoKVError):
-            times.append(await _seconds(next(turns), key))
-
-    count, began = round(rate * seconds), time.monotonic()
-    async with asyncio.TaskGroup() as group:
-        for number in range(count):
-            await asyncio.sleep(began + number / rate - time.monotonic())
-            group.create_task(attempt(f"load {number // 2 % LOAD_KEYS}"))
-    return times, count - len(times)
+async def local_load(kv: Handle, rate: float, seconds: float) -> Outcomes:
+    """Gets and puts at ``LOCAL_QUORUM`` in an open loop."""
+    named = {method: _call(kv, f"{method}.LOCAL_QUORUM") for method in ("put", "get")}
+    return await Load(named, LOAD_KEYS).offer(rate, seconds)
 
 
 @contextlib.contextmanager

@@ -21,13 +21,14 @@ from benchmarks.harness.child import ROOT
 from benchmarks.harness.cluster import cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.load import Load, merged
-from benchmarks.workloads.latency import P99_MS_MAX
 from dynamokv.api.inspection.census import census
+from dynamokv.bench.ycsb import P99_TARGETS_MS
 
 HOT: Final = "hot"
 BUCKETS: Final = {"pages": 0.7, "sessions": 0.3}
 """With their shares of the keys."""
 
+P99_MS_MAX: Final = {"get": P99_TARGETS_MS["read"], "put": P99_TARGETS_MS["update"]}
 SCREENS_MAX: Final = 10
 PHASES: Final = {"idle": "nobody looks", "top": "during top", "buckets": "during buckets"}
 

@@ -1,50 +1,66 @@
-"""Read leases: what a warm get saves, and what leases cost writes and an idle ring.
+"""Local reads: what a warm get saves, and what read leases cost writes.
 
 Each part has its own ring of three. All reads are at QUORUM, of ordinary and of atomic keys.
 
   get      a worker of a shared member reads warm keys, by the blocking API, in turns with redis-py.
+  copies   the same for local copies, also in a client and by the asyncio API. Redis returns bytes,
+           while a get of a dict also makes a new dict for its caller.
   distant  a member reads warm keys, while a proxy makes each round trip between members longer.
   holder   member a writes in an open loop, and member c reads the same keys. c is restarted in
            order, and then killed. Latency counts from the time at which a write was due.
-  idle     two rings rest at the same time, one of them with read_lease=0: first after writes, and
-           then after reads, when the holders still renew their leases for a while.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from benchmarks.harness import calls, machine, proxy, stores
+from benchmarks.harness import calls, proxy, stores
 from benchmarks.harness.calls import MILLISECONDS
 from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster, free_ports
-from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
+from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.load import Load, Outcomes
+from benchmarks.harness.redis_client import has_redis, redis_client
 from benchmarks.harness.servers import HOST
-from benchmarks.workloads import peers
-from dynamokv import Node
+from dynamokv import connect
 
 KINDS: Final = ("ordinary", "atomic")
-RESTS: Final = {"written": "an idle ring", "read": "a ring that has just become idle after reads"}
-COSTS: Final = {"cpu": ("CPU of all members", "%"), "frames": ("frames received", "per s")}
+COPIED: Final = {
+    "bytes": calls.VALUE,
+    "dict": {"enabled": True, "percent": 25, "regions": ["eu", "us"]},
+}
+"""The values of the buckets that keep local copies."""
 
-GET: Final = "a warm get in a worker, p50"
+GETS: Final = {
+    "get": {f"leases.get.{kind}": ("worker", kind) for kind in KINDS},
+    "copies": {
+        f"copies.{reader}.{kind}": (reader, kind)
+        for reader in ("worker", "client", "async_worker", "async_client")
+        for kind in COPIED
+    },
+}
+"""For two of the parts, the reader and the kind of key of each figure."""
+
+GET: Final = "a warm get, p50"
 DISTANT: Final = "distant members"
 RESTART: Final = "writes while a holder restarts in order"
 KILL: Final = "writes while a holder is killed"
 
 FIGURES: Final = {
-    **{f"leases.get.{k}.speedup": Figure(GET, f"redis-py's GET / {k} key", "x") for k in KINDS},
-    **{f"leases.get.{kind}": Figure(GET, f"{kind} key", "µs") for kind in KINDS},
+    **{
+        name + end: Figure(GET, f"{ratio}{reader.replace('_', ' ')}, {kind}", unit)
+        for end, ratio, unit in ((".speedup", "redis-py's GET / ", "x"), ("", "", "µs"))
+        for name, (reader, kind) in (GETS["get"] | GETS["copies"]).items()
+    },
     "leases.get.redis": Figure(GET, "redis-py's GET", "µs"),
     **{f"leases.distant.{k}.local": Figure(DISTANT, f"local reads: {k} keys", "%") for k in KINDS},
-    **{f"leases.distant.{k}.get": Figure(DISTANT, f"get, p50: {k} keys", "µs") for k in KINDS},
     "leases.distant.put": Figure(DISTANT, "for comparison: an ordinary put, p50", "ms"),
     **{
         f"leases.{event}.{part}": Figure(group, label, unit)
@@ -54,16 +70,6 @@ FIGURES: Final = {
             ("longest", "the longest write", "ms"),
             ("waits", "answers that waited for a lease", "calls"),
             ("failed", "failed writes", "calls"),
-        )
-    },
-    **{
-        f"leases.idle.{rest}.{cost}.{part}": figure
-        for rest, group in RESTS.items()
-        for cost, (label, unit) in COSTS.items()
-        for part, figure in (
-            ("ratio", Figure(group, f"{label} / that with read_lease=0", "x")),
-            ("on", Figure(group, label, unit)),
-            ("off", Figure(group, f"{label}, with read_lease=0", unit)),
         )
     },
 }
@@ -80,10 +86,7 @@ TARGETS: Final = {
     },
     "leases.restart.waits": Target("a member returns its leases when it closes", at_most=0),
     "leases.kill.longest": Target("a write waits for one term", at_most=800.0),
-    **{
-        f"leases.idle.written.{cost}.ratio": Target("only reads begin leases", at_most=1.1)
-        for cost in COSTS
-    },
+    **{f"{it}.speedup": Target("a hit sends no message", at_least=20.0) for it in GETS["copies"]},
 }
 
 
@@ -94,7 +97,7 @@ class Counts:
     warm_up: seconds of reads before a measurement.
     round_trip_ms: what the proxy adds.
     rate: writes per second of member a. Member c makes ten times as many reads.
-    seconds: that writes go on after a restart or a kill, and that a round of `idle` takes.
+    seconds: that writes go on after a restart or a kill.
     """
 
     rounds: int = 3
@@ -104,7 +107,7 @@ class Counts:
     round_trip_ms: float = 50.0
     rate: float = 50.0
     seconds: float = 2.0
-    parts: Sequence[str] = ("get", "distant", "holder", "idle")
+    parts: Sequence[str] = ("get", "copies", "distant", "holder")
 
 
 FULL: Final = Counts()
@@ -112,28 +115,33 @@ QUICK: Final = Counts(rounds=1, keys=5, calls=20, warm_up=0.1, round_trip_ms=10.
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    parts = {"get": _get, "distant": _distant, "holder": _holder, "idle": _idle}
     for name in counts.parts:
         progress(name)
-        await parts[name](counts, results)
+        if name in GETS:
+            await _get(GETS[name], counts, results)
+        else:
+            await (_distant if name == "distant" else _holder)(counts, results)
 
 
-async def _get(counts: Counts, results: Results) -> None:
+async def _get(cases: Mapping[str, tuple[str, str]], counts: Counts, results: Results) -> None:
     async with cluster(3, shared=True) as ring:
         await ring.members["a"].run(_fill, counts.keys)
         attach = {"data_dir": ring.folder / "a", "shared": "attach"}
-        worker = await ring.spawn(stores.blocking_member, attach)
-        redis = await peers.redis_callers(ring, results, len(calls.KEYS), processes=1)
-        await worker.run(_warm_worker, counts)
-        for _ in rounds(counts.rounds):
-            theirs = [(await one.run(stores.latency, "get", counts.calls))[0] for one in redis]
-            for kind in KINDS:
-                ours = await worker.run(_worker_p50, kind, counts)
-                results.add(f"leases.get.{kind}", ours)
-                if redis:
-                    results.add(f"leases.get.{kind}.speedup", theirs[0] / ours)
+        openers: dict[str, Callable[[], Awaitable[Child]]] = {
+            "worker": lambda: ring.spawn(stores.blocking_member, attach),
+            "client": lambda: ring.spawn(connect, ring.seeds),
+            "async_worker": lambda: ring.spawn(stores.member, attach),
+            "async_client": ring.client,
+        }
+        readers = {reader: await openers[reader]() for reader in dict(cases.values())}
+        redis = await ring.spawn(redis_client, ring.folder) if has_redis(results) else None
+        for _, (name, (reader, kind)) in itertools.product(range(counts.rounds), cases.items()):
+            job = _async_p50 if reader.startswith("async") else _blocking_p50
+            ours: Any = await readers[reader].run(job, kind, counts)
+            results.add(name, ours)
             if redis:
-                results.add("leases.get.redis", *theirs)
+                results.add("leases.get.redis", theirs := await redis.run(_redis_p50, counts.calls))
+                results.add(f"{name}.speedup", theirs / ours)
 
 
 async def _distant(counts: Counts, results: Results) -> None:
@@ -147,10 +155,9 @@ async def _distant(counts: Counts, results: Results) -> None:
         await member.run(_warm, counts)
         for kind in KINDS:
             before = await _counters(member)
-            seconds = await member.run(_read_for_a_while, kind, counts)
+            reads = await member.run(_read_steadily, kind, counts)
             local = (await _counters(member) - before)["local_reads"]
-            results.add(f"leases.distant.{kind}.local", 100 * local / len(seconds))
-            results.add(f"leases.distant.{kind}.get", calls.p50_p99(seconds)[0])
+            results.add(f"leases.distant.{kind}.local", 100 * local / reads.calls)
         p50, _p99 = await member.run(stores.latency, "put", 5)
         results.add("leases.distant.put", p50 / 1000)
 
@@ -185,36 +192,6 @@ async def _begin_to_read(holder: Child, counts: Counts) -> float:
     return 100 * (await _counters(holder) - before)["local_reads"] / max(1, reads.calls)
 
 
-async def _idle(counts: Counts, results: Results) -> None:
-    async with cluster(3) as on, cluster(3, read_lease=0) as off:
-        for rest in RESTS:
-            if rest == "written":
-                jobs = [ring.members["a"].run(_fill, counts.keys) for ring in (on, off)]
-            else:
-                jobs = [one.run(_warm, counts) for r in (on, off) for one in r.members.values()]
-            await asyncio.gather(*jobs)
-            await asyncio.sleep(counts.seconds / 2)
-            for _ in rounds(counts.rounds):
-                used, base = await asyncio.gather(*(_costs(r, counts.seconds) for r in (on, off)))
-                for cost in COSTS:
-                    name = f"leases.idle.{rest}.{cost}"
-                    results.add(f"{name}.on", used[cost])
-                    results.add(f"{name}.off", base[cost])
-                    if base[cost]:
-                        results.add(f"{name}.ratio", used[cost] / base[cost])
-
-
-async def _costs(ring: Cluster, seconds: float) -> dict[str, float]:
-    """What the members use during the next seconds, by the names of ``COSTS``."""
-    before, began = await _counters(*ring.members.values()), time.perf_counter()
-    cpu_before = machine.cpu_seconds(*ring.pids.values())
-    await asyncio.sleep(seconds)
-    cpu = machine.cpu_seconds(*ring.pids.values()) - cpu_before
-    frames = (await _counters(*ring.members.values()) - before)["frames_received"]
-    passed = time.perf_counter() - began
-    return {"cpu": 100 * cpu / passed, "frames": frames / passed}
-
-
 async def _counters(*members: Child) -> Counter[str]:
     """The sums of the members' counters."""
     return sum([await member.run(_own_counters) for member in members], Counter[str]())
@@ -231,39 +208,25 @@ def _own_counters(store: stores.Store) -> Counter[str]:
 
 
 def _bucket(handle: Any, kind: str) -> Any:
+    if kind in COPIED:
+        return handle.bucket(kind, max_stale=1.0)
     return handle.atomic() if kind == "atomic" else handle
 
 
 async def _fill(store: stores.Store, keys: int) -> None:
-    for call in ("put", "atomic.put"):
-        await calls.throughput(store.calls[call], calls.names(keys))
+    for kind in (*KINDS, *COPIED):
+        items: dict[str, Any] = dict.fromkeys(calls.names(keys), COPIED.get(kind, calls.VALUE))
+        await calls.put_all(_bucket(store.handle, kind), items.items())
 
 
-async def _warm(store: stores.Store, counts: Counts) -> None:
+async def _warm(store: stores.Store, counts: Counts, kinds: Sequence[str] = KINDS) -> None:
     """Read all keys again and again, and once more when the time is up."""
-
-    async def read_all() -> None:
-        for kind in KINDS:
-            await calls.throughput(_bucket(store.handle, kind).get, calls.names(counts.keys))
-
-    end = time.monotonic() + counts.warm_up
-    while time.monotonic() < end:
-        await read_all()
+    end, is_last = time.monotonic() + counts.warm_up, False
+    while not is_last:
         await asyncio.sleep(0.01)
-    await read_all()
-
-
-async def _read_for_a_while(store: stores.Store, kind: str, counts: Counts) -> list[float]:
-    """The seconds of gets at a fixed pace, so that a gap between two leases would show."""
-    get = _bucket(store.handle, kind).get
-
-    async def timed(number: int, key: str) -> float:
-        await asyncio.sleep(counts.seconds * number / counts.keys)
-        began = time.perf_counter()
-        calls.check(await get(key))
-        return time.perf_counter() - began
-
-    return await asyncio.gather(*(timed(*pair) for pair in enumerate(calls.names(counts.keys))))
+        is_last = time.monotonic() >= end
+        for kind in kinds:
+            await calls.throughput(_bucket(store.handle, kind).get, calls.names(counts.keys))
 
 
 def _begin_load(store: stores.Store, call: str, rate: float, keys: int) -> None:
@@ -276,15 +239,26 @@ async def _end_phase(_: stores.Store, after: float) -> Outcomes:
     return await _loads[-1].end_phase(after)
 
 
-def _warm_worker(worker: Node, counts: Counts) -> None:
-    end = time.monotonic() + counts.warm_up
+async def _read_steadily(store: stores.Store, kind: str, counts: Counts) -> Outcomes:
+    """Gets at a fixed rate, so that a gap between two leases would show."""
+    load = Load({kind: _bucket(store.handle, kind).get}, counts.keys)
+    return await load.offer(counts.keys / counts.seconds, counts.seconds)
+
+
+def _blocking_p50(handle: object, kind: str, counts: Counts) -> float:
+    get, end = _bucket(handle, kind).get, time.monotonic() + counts.warm_up
     while time.monotonic() < end:
-        for kind in KINDS:
-            calls.blocking_latencies(_bucket(worker, kind).get, counts.keys, counts.keys)
-
-
-def _worker_p50(worker: Node, kind: str, counts: Counts) -> float:
-    get: Callable[[str], object] = _bucket(worker, kind).get
-    for key in calls.names(counts.keys):
-        calls.check(get(key))
+        for key in calls.names(counts.keys):
+            calls.check(get(key), COPIED.get(kind, calls.VALUE))
     return calls.p50_p99(calls.blocking_latencies(get, counts.calls, counts.keys))[0]
+
+
+async def _async_p50(store: stores.Store, kind: str, counts: Counts) -> float:
+    await _warm(store, counts, [kind])
+    get = _bucket(store.handle, kind).get
+    return calls.p50_p99(await calls.latencies(get, counts.calls, counts.keys))[0]
+
+
+def _redis_p50(client: Any, count: int) -> float:
+    client.mset(dict.fromkeys(calls.KEYS, calls.VALUE))
+    return calls.p50_p99(calls.blocking_latencies(client.get, count))[0]

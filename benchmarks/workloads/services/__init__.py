@@ -207,7 +207,7 @@ async def _compare(
 
 async def _take(children: Sequence[Child], turn: Turn) -> dict[str, float]:
     """Let all instances of an application work for one turn, and sum up what they did."""
-    jobs: list[Any] = [web.browse if turn.shape.gunicorn else apps.serve] * len(children)
+    jobs: list[Any] = [apps.paced if turn.shape.gunicorn else apps.serve] * len(children)
     if turn.shape.jobs:
         jobs[0] = apps.long_jobs
     tallies: list[apps.Tally] = await asyncio.gather(

@@ -85,7 +85,18 @@ def compute(seconds: float, clock: Callable[[], float] = time.thread_time) -> in
     return steps
 
 
-def paced(turn: Turn, threads: Sequence[Callable[[random.Random], Sample]]) -> Tally:
+def compute_in_threads(threads: int, seconds: float) -> int:
+    """The steps that so many threads compute together in this time."""
+    end = time.monotonic() + seconds
+
+    def job(_: int) -> int:
+        return compute(end - time.monotonic(), time.monotonic)
+
+    with ThreadPoolExecutor(threads) as pool:
+        return sum(pool.map(job, range(threads)))
+
+
+def paced(threads: Sequence[Callable[[random.Random], Sample]], turn: Turn) -> Tally:
     """Repeat each request in a thread of its own, at least once, after random pauses."""
     end = time.monotonic() + turn.seconds
 
@@ -141,14 +152,8 @@ def serve(store: Calls, turn: Turn) -> Tally:
         store.put(key, session)
         return Sample(get, time.perf_counter() - began, steps)
 
-    return paced(turn, [request] * turn.shape.threads)
+    return paced([request] * turn.shape.threads, turn)
 
 
 def long_jobs(_: Calls, turn: Turn) -> Tally:
-    end = time.monotonic() + turn.seconds
-
-    def job(_: int) -> int:
-        return compute(end - time.monotonic(), time.monotonic)
-
-    with ThreadPoolExecutor(turn.shape.jobs) as pool:
-        return Tally([], sum(pool.map(job, range(turn.shape.jobs))))
+    return Tally([], compute_in_threads(turn.shape.jobs, turn.seconds))

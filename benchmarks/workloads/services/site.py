@@ -42,7 +42,7 @@ class PlainSessions(SessionInterface):
 
 
 class Timed(SessionInterface):
-    """Adds the seconds of opening and saving the session to the response, as a header."""
+    """Adds the seconds of opening and saving the session to the list in the response."""
 
     def __init__(self, sessions: SessionInterface) -> None:
         self._sessions = sessions
@@ -56,7 +56,8 @@ class Timed(SessionInterface):
     def save_session(self, app: flask.Flask, session: Any, response: flask.Response) -> None:
         began = time.perf_counter()
         self._sessions.save_session(app, session, response)
-        response.headers["Session-Seconds"] = f"{flask.g.opening} {time.perf_counter() - began}"
+        seconds = [flask.g.opening, time.perf_counter() - began]
+        response.set_data(json.dumps(response.get_json() + seconds))
 
 
 def _redis(port: int) -> Calls:
@@ -84,9 +85,9 @@ def _postgres(port: int) -> Calls:
     return Calls(get, put)
 
 
-def create(plan_json: str, ready: str) -> flask.Flask:
+def create(store: str, options_json: str, ready: str) -> flask.Flask:
     """The application of one worker, which announces itself by a file in the folder ``ready``."""
-    app, plan = flask.Flask(__name__), Plan(*json.loads(plan_json))
+    app, plan = flask.Flask(__name__), Plan(store, json.loads(options_json))
     other = {"redis": _redis, "postgres": _postgres}.get(plan.store)
     sessions = PlainSessions(other(**plan.settings)) if other else Sessions(handle(plan))
     app.session_interface = Timed(sessions)

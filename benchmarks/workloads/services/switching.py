@@ -8,14 +8,12 @@ beside a member that serves calls.
 from __future__ import annotations
 
 import asyncio
-import time
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Final
 
 import dynamokv
 from benchmarks.harness.figures import Figure, Results, Target, rounds
-from benchmarks.workloads.services.apps import compute
+from benchmarks.workloads.services.apps import compute_in_threads
 from dynamokv.config import SWITCH_SECONDS
 from dynamokv.runtime.system import switch_interval
 
@@ -66,18 +64,8 @@ def _round(threads: int, counts: Counts) -> dict[str, int]:
         for interval in order:
             switch_interval.lower(interval, INTERVALS.get(interval))
             try:
-                work[interval] += _steps(threads, counts.seconds)
+                work[interval] += compute_in_threads(threads, counts.seconds)
             finally:
                 switch_interval.restore(interval)
         order = order[1:] + order[:1]
     return work
-
-
-def _steps(threads: int, seconds: float) -> int:
-    end = time.monotonic() + seconds
-
-    def job(_: int) -> int:
-        return compute(end - time.monotonic(), time.monotonic)
-
-    with ThreadPoolExecutor(threads) as pool:
-        return sum(pool.map(job, range(threads)))

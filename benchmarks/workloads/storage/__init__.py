@@ -21,7 +21,7 @@ from typing import Final, TypeVar
 
 from benchmarks.harness import page
 from benchmarks.harness.child import Processes
-from benchmarks.harness.figures import PERCENTILES, Figure, Results, Rows, Target, progress, rounds
+from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
 from benchmarks.harness.machine import HAS_PROC, resident_bytes, with_peak_memory
 from benchmarks.harness.report import shown
 from benchmarks.workloads.storage import large
@@ -37,14 +37,14 @@ SIZES: Final = {"100B": 100, "1KB": 1000}
 MEMORY_SAMPLE_SECONDS: Final = 0.02
 
 STEPS: Final = {
-    "put": ("put, one row per call", "rows/s", "put"),
-    "synced": ("put of 64 rows, synced", "rows/s", "put and sync"),
-    "hot": ("get of 100 hot keys", "gets/s", "get, hot"),
-    "random": ("get of random keys, data 4x the cache", "gets/s", "get, random"),
-    "absent": ("get of absent keys", "gets/s", "get, absent"),
-    "scan": ("scan of a partition", "rows/s", "whole scan"),
+    "put": ("put, one row per call", "rows/s"),
+    "synced": ("put of 64 rows, synced", "rows/s"),
+    "hot": ("get of 100 hot keys", "gets/s"),
+    "random": ("get of random keys, data 4x the cache", "gets/s"),
+    "absent": ("get of absent keys", "gets/s"),
+    "scan": ("scan of a partition", "rows/s"),
 }
-"""For each step: the label of its rate, the unit of its rate, and the label of one call."""
+"""The label and unit of each step's rate."""
 
 OVERWRITTEN: Final = {
     **{
@@ -59,20 +59,17 @@ OVERWRITTEN: Final = {
     },
     "working": ("time in flushes and compactions at 40,000 puts/s", "%"),
     "amplification": ("write amplification", "x"),
-    "open": ("open after a clean stop", "ms"),
 }
 """The label and unit of each figure of an engine whose rows are overwritten."""
 
 
 def _figures() -> dict[str, Figure]:
     figures = {}
-    for size, (step, (rate, unit, call)) in itertools.product(SIZES, STEPS.items()):
+    for size, (step, (rate, unit)) in itertools.product(SIZES, STEPS.items()):
         name, group = f"storage.{size}.{step}", f"storage: values of {size}"
         figures[f"{name}.over_rocksdict"] = Figure(group, f"{rate}, lsm / rocksdict", "x")
         for engine in ENGINES:
             figures[f"{name}.{engine}.rate"] = Figure(group, f"{rate}, {engine}", unit)
-        for engine, (part, (label, _)) in itertools.product(ENGINES, PERCENTILES.items()):
-            figures[f"{name}.{engine}.{part}"] = Figure(group, f"{call}, {label}, {engine}", "us")
     for size, engine in itertools.product(SIZES, ENGINES):
         name, group = f"storage.{size}.overwritten", f"storage: values of {size}, overwritten"
         for part, (label, unit) in OVERWRITTEN.items():
@@ -100,7 +97,6 @@ TARGETS: Final = {
         "overwritten.lsm.amplification": Target(
             "a row is logged, flushed, and rewritten about four times in two levels", at_most=12.0
         ),
-        "overwritten.lsm.open": Target("opening reads no table", at_most=2000.0),
     }.items()
 } | {
     "storage.memory.lsm.over_bound": Target("the memory settings are a promise", at_most=1.2),
@@ -184,15 +180,13 @@ async def _round(
         (Steps.synced, counts.groups),
     ):
         name, found = f"storage.{size}.{step.__name__}", await both(step, calls)
-        results.add(f"{name}.over_rocksdict", found["lsm"]["rate"] / found["rocksdict"]["rate"])
+        results.add(f"{name}.over_rocksdict", found["lsm"] / found["rocksdict"])
         for engine in ENGINES:
-            for part, value in found[engine].items():
-                results.add(f"{name}.{engine}.{part}", value)
+            results.add(f"{name}.{engine}.rate", found[engine])
     idle = await both(Steps.idle, counts.calls // 10)
     busy = await both(Steps.overwrite, counts.steady, counts.rows * counts.overwrites)
-    opened = await both(Steps.reopen)
     for engine in ENGINES:
-        values = idle[engine] | busy[engine] | {"open": opened[engine]}
+        values = idle[engine] | busy[engine]
         for call in ("put", "get"):
             values[f"{call}.over_idle"] = values[f"{call}.busy"] / values[f"{call}.idle"]
         for part, value in values.items():
@@ -212,7 +206,8 @@ async def _memory(engine: str, rows: int, results: Results) -> None:
         child = await processes.spawn(Steps, engine, processes.folder, rows, SIZES["100B"])
         before = resident_bytes(child.pid)
         await child.run(Steps.open, Budget())
-        _, peaks = await with_peak_memory(child.run(Steps.fill), [child.pid], MEMORY_SAMPLE_SECONDS)
+        filling = child.run(Steps.put, rows)
+        _, peaks = await with_peak_memory(filling, [child.pid], MEMORY_SAMPLE_SECONDS)
     growth = peaks[child.pid] - before
     results.add(f"storage.memory.{engine}", growth / MiB)
     if engine == "lsm":

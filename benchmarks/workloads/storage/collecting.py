@@ -25,6 +25,7 @@ from benchmarks.harness import calls, machine
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from dynamokv import DistributedKVStore, Node
+from dynamokv.bench.load import Load
 from dynamokv.limits import MiB
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.storage.lsm.options import LSMOptions
@@ -113,7 +114,7 @@ async def measure(counts: Counts, results: Results) -> None:
             for factor in SIZES.values()
         ]
         progress("sessions expire")
-        costs = await asyncio.gather(*(_trickle(ring, counts) for ring in rings))
+        costs = await asyncio.gather(*(_trickle(ring, counts, results) for ring in rings))
     for size, (rows, read_bytes, cpu) in zip(SIZES, costs, strict=True):
         results.add(f"collecting.{size}.rows", rows)
         results.add(f"collecting.{size}.read", read_bytes / 1000 / counts.seconds)
@@ -139,15 +140,13 @@ async def _filled(counts: Counts, documents: int) -> AsyncIterator[Cluster]:
         yield ring
 
 
-async def _trickle(ring: Cluster, counts: Counts) -> list[float]:
+async def _trickle(ring: Cluster, counts: Counts, results: Results) -> list[float]:
     """The rows that were collected, the bytes that were read, and the seconds of CPU time."""
     store = await ring.client_here()
+    load = Load({"put": lambda key: store.put(key, b"ada", ttl=counts.grace)}, _random_key)
 
     async def totals_after(seconds: float) -> list[float]:
-        began = time.monotonic()
-        for number in range(round(seconds * counts.rate)):
-            await asyncio.sleep(began + number / counts.rate - time.monotonic())
-            await calls.put_all(store, [(_random_key(), b"ada")], ttl=counts.grace)
+        results.notes += (await load.offer(counts.rate, seconds)).error_lines()
         found = [await member.run(rows_and_bytes) for member in ring.members.values()]
         return [*map(sum, zip(*found, strict=True)), machine.cpu_seconds(*ring.pids.values())]
 

@@ -1,8 +1,7 @@
 """The steps that are timed on one engine, inside the engine's own process.
 
-Slices of calls are timed in two ways, in turn. For the rate, a slice is timed as a whole, in a C
-loop that costs 0.02 us per call. For the percentiles, each call is timed alone, and the cost of
-reading the clock is subtracted.
+For a rate, slices of calls are timed as a whole, in a C loop that costs 0.02 us per call. For a
+percentile, each call is timed alone, and the cost of reading the clock is subtracted.
 """
 
 from __future__ import annotations
@@ -18,8 +17,7 @@ from typing import Final
 
 from xxhash import xxh3_128_digest
 
-from benchmarks.harness.calls import MILLISECONDS, check, percentile
-from benchmarks.harness.figures import PERCENTILES
+from benchmarks.harness.calls import check, percentile
 from benchmarks.workloads.storage.engines import ENGINES, Budget, Engine, settle
 from dynamokv.limits import MiB
 
@@ -40,6 +38,7 @@ STEADY_PUTS: Final = 100
 
 _POOL: Final = random.Random(0).randbytes(MiB)
 _clock = time.perf_counter_ns
+_CLOCK_COST: Final = min(-_clock() + _clock() for _ in range(1000))
 
 
 def partition_start(number: int) -> bytes:
@@ -60,53 +59,27 @@ def value_of(number: int, size_bytes: int) -> bytes:
     return _POOL[start : start + half] + b"." * (size_bytes - half)
 
 
-class Stopwatch:
-    """Collects the times of whole slices and of single calls."""
-
-    def __init__(self) -> None:
-        self.calls = 0
-        self.nanoseconds = 0
-        self.single = array("q")
-        self._cost = min(-_clock() + _clock() for _ in range(1000))
-
-    def all_at_once(self, call: Callable[..., object], *columns: Sequence[object]) -> None:
-        """Time a slice as a whole."""
+def rate(call: Callable[..., object], slices: Iterable[Sequence[Sequence[object]]]) -> float:
+    """Calls per second. Each slice has a column for each argument."""
+    calls = nanoseconds = 0
+    for columns in slices:
         started = _clock()
         deque(map(call, *columns), maxlen=0)
-        self.nanoseconds += _clock() - started
-        self.calls += len(columns[0])
+        nanoseconds += _clock() - started
+        calls += len(columns[0])
+    return calls / nanoseconds * 1e9
 
-    def one_by_one(self, call: Callable[..., object], *columns: Sequence[object]) -> None:
-        """Time each call of a slice."""
-        took = self.single.append
-        cost = self._cost
-        for arguments in zip(*columns, strict=True):
-            started = _clock()
-            call(*arguments)
-            took(_clock() - started - cost)
 
-    def measure(
-        self, call: Callable[..., object], slices: Iterable[tuple[Sequence[object], ...]]
-    ) -> None:
-        """Time the slices in both ways, in turn."""
-        for number, columns in enumerate(slices):
-            timed = self.one_by_one if number % 2 else self.all_at_once
-            timed(call, *columns)
-
-    def percentiles(self) -> dict[str, float]:
-        """In microseconds."""
-        ordered = sorted(self.single)
-        return {name: percentile(ordered, at) / 1000 for name, (_, at) in PERCENTILES.items()}
-
-    def summary(self, per_call: float = 1) -> dict[str, float]:
-        """Rows per second, at ``per_call`` rows in each call, and the percentiles of a call."""
-        return {"rate": self.calls * per_call / self.nanoseconds * 1e9, **self.percentiles()}
+def durations(call: Callable[..., object], *columns: Sequence[object]) -> Iterator[int]:
+    """The nanoseconds of each call."""
+    for arguments in zip(*columns, strict=True):
+        started = _clock()
+        call(*arguments)
+        yield _clock() - started - _CLOCK_COST
 
 
 def sliced(numbers: Sequence[int]) -> Iterator[Sequence[int]]:
-    """Cut the numbers into at least two slices."""
-    size = max(1, min(SLICE_CALLS, len(numbers) // 2))
-    return (numbers[at : at + size] for at in range(0, len(numbers), size))
+    return (numbers[at : at + SLICE_CALLS] for at in range(0, len(numbers), SLICE_CALLS))
 
 
 class Steps:
@@ -127,46 +100,23 @@ class Steps:
     def __exit__(self, *_: object) -> None:
         self.store.close()
 
-    def open(self, budget: Budget) -> float:
-        """Open the store, and return the milliseconds until the first get has returned."""
-        self._budget = budget
-        started = time.perf_counter()
+    def open(self, budget: Budget) -> None:
         self.store = self._engine(self._directory, budget)
-        self.store.get(key_of(0))
-        return (time.perf_counter() - started) * MILLISECONDS
 
-    def reopen(self) -> float:
-        """Close the store cleanly, then ``open`` it."""
-        self.store.close()
-        return self.open(self._budget)
-
-    def put(self, calls: int) -> dict[str, float]:
+    def put(self, calls: int) -> float:
         """Put the first ``calls`` rows."""
-        watch = Stopwatch()
-        watch.measure(self.store.put, map(self._columns, sliced(range(calls))))
+        found = rate(self.store.put, map(self._columns, sliced(range(calls))))
         settle(self.store)
-        return watch.summary()
+        return found
 
-    def fill(self) -> None:
-        """Put every row without timing, because the recorded times would count as memory."""
-        for part in sliced(range(self._rows)):
-            for key, value in zip(*self._columns(part), strict=True):
-                self.store.put(key, value)
-        settle(self.store)
-
-    def synced(self, calls: int) -> dict[str, float]:
+    def synced(self, calls: int) -> float:
         """Overwrite random rows in synced groups."""
-        watch = Stopwatch()
-        groups = [self._columns(self._any_rows(GROUP_ROWS)) for _ in range(max(2, calls))]
-        slices = (
-            tuple(zip(*(groups[at] for at in part), strict=True))
-            for part in sliced(range(len(groups)))
-        )
-        watch.measure(self.store.put_synced, slices)
+        groups = [self._columns(self._any_rows(GROUP_ROWS)) for _ in range(calls)]
+        found = rate(self.store.put_synced, [list(zip(*groups, strict=True))])
         settle(self.store)
-        return watch.summary(GROUP_ROWS)
+        return found * GROUP_ROWS
 
-    def hot(self, calls: int) -> dict[str, float]:
+    def hot(self, calls: int) -> float:
         """Get a few keys repeatedly."""
         few = self._any_rows(HOT_KEYS)
         for number in few:
@@ -174,15 +124,15 @@ class Steps:
         numbers = list(itertools.islice(itertools.cycle(few), calls))
         return self._gets(numbers)
 
-    def random(self, calls: int) -> dict[str, float]:
+    def random(self, calls: int) -> float:
         """Get random keys."""
         return self._gets(self._any_rows(calls))
 
-    def absent(self, calls: int) -> dict[str, float]:
+    def absent(self, calls: int) -> float:
         """Get absent keys that sort between existing keys."""
         return self._gets(range(self._rows, self._rows + calls))
 
-    def scan(self, calls: int) -> dict[str, float]:
+    def scan(self, calls: int) -> float:
         """Scan random partitions."""
         found = 0
 
@@ -191,10 +141,8 @@ class Steps:
             rows = list(self.store.scan(partition_start(number), partition_start(number + 1)))
             found += len(rows)
 
-        watch = Stopwatch()
-        numbers = [self._random.randrange(PARTITIONS) for _ in range(max(2, calls))]
-        watch.measure(scan, ((part,) for part in sliced(numbers)))
-        return watch.summary(found / len(numbers))
+        numbers = [self._random.randrange(PARTITIONS) for _ in range(calls)]
+        return rate(scan, [[numbers]]) * found / calls
 
     def idle(self, puts: int) -> dict[str, float]:
         """Put and get equally often, on a store without background work."""
@@ -224,22 +172,21 @@ class Steps:
         self, name: str, slices: Iterable[Sequence[int]], gets_per_put: float
     ) -> dict[str, float]:
         """The p99.9 of the puts of these rows, and of gets between the slices, in microseconds."""
-        watches = {"put": Stopwatch(), "get": Stopwatch()}
+        taken = {"put": array("q"), "get": array("q")}
         for part in slices:
-            watches["put"].one_by_one(self.store.put, *self._columns(part))
+            taken["put"].extend(durations(self.store.put, *self._columns(part)))
             reads = self._any_rows(max(1, round(len(part) * gets_per_put)))
-            watches["get"].one_by_one(self.store.get, [key_of(number) for number in reads])
-        return {f"{call}.{name}": watch.percentiles()["p999"] for call, watch in watches.items()}
+            taken["get"].extend(durations(self.store.get, [key_of(number) for number in reads]))
+        return {f"{call}.{name}": percentile(times, 0.999) / 1000 for call, times in taken.items()}
 
-    def _gets(self, numbers: Sequence[int]) -> dict[str, float]:
-        watch = Stopwatch()
-        watch.measure(
+    def _gets(self, numbers: Sequence[int]) -> float:
+        found = rate(
             self.store.get, (([key_of(number) for number in part],) for part in sliced(numbers))
         )
         for number in (numbers[0], numbers[-1]):
             expected = value_of(number, self._value_bytes) if number < self._rows else None
             check(self.store.get(key_of(number)), expected)
-        return watch.summary()
+        return found
 
     def _any_rows(self, count: int) -> list[int]:
         return self._random.choices(range(self._rows), k=count)

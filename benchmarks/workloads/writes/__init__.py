@@ -32,8 +32,8 @@ from benchmarks.harness.calls import MICROSECONDS, VALUE
 from benchmarks.harness.child import ROOT, Child, Processes
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.network import LOOPBACK, Network
+from benchmarks.harness.redis_client import has_redis
 from benchmarks.harness.writer import BUCKET, Writer, writer
-from benchmarks.workloads import services
 from dynamokv import AsyncAtomicBucket, AsyncNode
 
 KINDS: Final = {
@@ -144,15 +144,14 @@ class Ring:
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    if how := services.missing().get("redis"):
-        results.notes.append(f"skipped: redis is not installed: {how}")
+    servers = list(SERVERS) if has_redis(results) else []
     with contextlib.ExitStack() as stack:
         roots = {"dynamokv": ROOT}
         if counts.revision:
             roots["revision"] = stack.enter_context(revisions.unpacked(counts.revision))
         for where in counts.networks:
             if _kinds(where, counts.kinds):
-                await _measure_on(where, roots, [] if how else list(SERVERS), counts, results)
+                await _measure_on(where, roots, servers, counts, results)
 
 
 async def _measure_on(

@@ -34,8 +34,8 @@ from benchmarks.harness import page, report
 from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, free_ports
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
+from benchmarks.harness.redis_client import has_redis
 from benchmarks.harness.servers import HOST
-from benchmarks.workloads import peers
 from benchmarks.workloads.pages.eviction import host, traces
 from benchmarks.workloads.pages.eviction.host import Tally
 from dynamokv.limits import MiB
@@ -171,16 +171,15 @@ QUICK: Final = Counts(
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    if how := peers.how_to_install(peers.PEERS["redis"]):
-        results.notes.append(f"skipped: redis is not installed: {how}")
+    with_redis = has_redis(results)
     for place in counts.places:
         if {"pages", "sets"}.intersection(counts.parts):
-            await _measure_pages(place, counts, results, with_redis=not how)
+            await _measure_pages(place, counts, results, with_redis=with_redis)
         for part in filter(SIZES.__contains__, counts.parts):
             progress(f"{PLACES[place]}, sizes: {part}")
             async with _ring(place, counts.bound_bytes, counts) as ring:
                 site = _Site(ring, place, counts, results)
-                if not how:
+                if with_redis:
                     share = START * (1 if place == "memory" else 1 - HEADROOM)
                     await site.start_redis(round(counts.bound_bytes * share))
                 await site.measure_sizes(part)

@@ -12,6 +12,7 @@ from random import Random
 from typing import Any, Final
 
 from benchmarks.harness import servers, stores
+from benchmarks.harness.redis_client import port_of, redis_client
 from benchmarks.workloads.pages.eviction.traces import Entry
 from dynamokv import DynamoKVError
 from dynamokv.runtime.shared import directory
@@ -73,14 +74,12 @@ def member(settings: Mapping[str, Any], page_bytes: int) -> Iterator[Host]:
 @contextlib.contextmanager
 def redis(folder: Path, bound_bytes: int, page_bytes: int) -> Iterator[Host]:
     """Redis gets the bound on top of what it needs when it is empty."""
-    from redis import Redis
-
-    with servers.redis(folder) as port, Redis(servers.HOST, port) as client:
-        client.config_set("appendonly", "no")
+    with redis_client(folder) as client:
         client.config_set("maxmemory-policy", "allkeys-lru")
         client.config_set("maxmemory", client.info("memory")["used_memory"] + bound_bytes)
         backend = {"BACKEND": "django.core.cache.backends.redis.RedisCache"}
-        yield _host(backend | {"LOCATION": f"redis://{servers.HOST}:{port}"}, client, page_bytes)
+        backend["LOCATION"] = f"redis://{servers.HOST}:{port_of(client)}"
+        yield _host(backend, client, page_bytes)
 
 
 def _host(backend: Mapping[str, Any], handle: object, page_bytes: int) -> Host:

@@ -1,14 +1,10 @@
-"""One atomic write from a worker: against a replicated Redis, and step by step.
+"""One atomic write from a worker, step by step.
 
 Three members have a secret, fsync and read leases. The worker of a random host puts 1 KB, and
 computes for 2 ms before the next call, as an application does.
 
-  write  The stores take turns: dynamokv, a plain Redis, and a Redis with three copies, WAIT 2 and
-         fsync. No probe is installed. Redis is skipped if it is not installed.
-  steps  In another ring, probes follow each write through all processes. The figures are medians,
-         so they add up to less than the whole call. A step includes its wait for a core.
-
-Both parts run on loopback, and with round trips of 0.25 ms and 1 ms between all hosts.
+Probes follow each write through all processes. The figures are medians, so they add up to less than
+the whole call. A step includes its wait for a core.
 """
 
 from __future__ import annotations
@@ -18,25 +14,20 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import product
-from statistics import fmean, median
+from statistics import median
 from typing import Final
 
 from benchmarks.harness import network
 from benchmarks.harness.calls import MICROSECONDS
-from benchmarks.harness.child import Child, Processes
+from benchmarks.harness.child import Processes
 from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.harness.network import LOOPBACK, Network
-from benchmarks.workloads import services
 from benchmarks.workloads.writes.timeline import callers
 from benchmarks.workloads.writes.timeline.callers import Caller
 from benchmarks.workloads.writes.timeline.path import PATHS, WORKER, follow
 from benchmarks.workloads.writes.timeline.probes import Event
 
-WRITE: Final = "one write, without probes"
 CHECKS: Final = "what was measured"
-STORES: Final = {"dynamokv": "dynamokv", "durable": "durable Redis", "redis": "plain Redis"}
-KINDS: Final = {"dynamokv": "atomic"}
 KEYS: Final = 500
 TITLES: Final = {"forwarded": "a forwarded write", "direct": "a write that is not forwarded"}
 
@@ -49,13 +40,6 @@ ON_EACH_NETWORK: Final = {
             ("whole", "the whole call"),
         )
     },
-    **{
-        f"{store}.{part}": Figure(WRITE, f"{part}: {title}", "us")
-        for part in ("mean", "p50")
-        for store, title in STORES.items()
-    },
-    "redis.ratio": Figure(WRITE, "mean / plain Redis's", "x"),
-    "durable.ratio": Figure(WRITE, "mean / durable Redis's", "x"),
     "followed": Figure(CHECKS, "writes that took one of the two paths", "%"),
     "leased": Figure(CHECKS, "members with leases after a round", "%"),
 }
@@ -72,7 +56,6 @@ FIGURES: Final = {
     for name, figure in ON_EACH_NETWORK.items()
 } | network.figures("timeline")
 TARGETS: Final = {
-    "timeline.durable.ratio": Target("both wait for three copies, with fsync", at_most=1.7),
     "timeline.followed": Target("the steps in path.py are those of the code", at_least=90.0),
 } | {
     f"{name_of(where)}.leased": Target("a write is to wait for all holders", at_least=100.0)
@@ -82,11 +65,10 @@ TARGETS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """In each round, each store has a turn of `calls`. One more turn comes first, to warm up."""
+    """Each round has so many `calls`. One more round comes first, to warm up."""
 
     rounds: int = 5
     calls: int = 100
-    parts: Sequence[str] = ("write", "steps")
     networks: Sequence[str] = tuple(network.TITLES)
 
 
@@ -95,62 +77,25 @@ QUICK: Final = Counts(rounds=1, calls=40, networks=(LOOPBACK,))
 
 
 async def measure(counts: Counts, results: Results) -> None:
-    for where, part in product(counts.networks, counts.parts):
+    for where in counts.networks:
         async with Processes() as processes:
             net = await Network(processes, where).start()
-            await (_compare if part == "write" else _trace)(processes, net, counts, results)
-
-
-async def _start(processes: Processes, net: Network, *, probed: bool) -> tuple[Child, list[Child]]:
-    """The caller, and the members."""
-    progress(
-        f"starting a ring {'with' if probed else 'without'} probes, {network.TITLES[net.name]}"
-    )
-    hosts = [{"durability": "fsync"} | host for host in await net.hosts(processes, 3)]
-    starting = (processes.spawn(callers.member, host, probed=probed) for host in hosts)
-    members = await asyncio.gather(*starting)
-    caller = await processes.spawn(callers.caller, hosts, probed=probed)
-    await caller.run(Caller.prepare, KEYS)
-    return caller, members
-
-
-async def _compare(processes: Processes, net: Network, counts: Counts, results: Results) -> None:
-    caller, _ = await _start(processes, net, probed=False)
-    order, name = list(STORES), name_of(net.name)
-    if how := services.missing().get("redis"):
-        results.notes.append(f"skipped: redis is not installed: {how}")
-        order = ["dynamokv"]
-    else:
-        await caller.run(Caller.connect, await net.server("redis"), await net.server("durable"))
-    for store in order:
-        await caller.run(Caller.write, KINDS.get(store, store), counts.calls)
-    for _round in rounds(counts.rounds):
-        means = {}
-        for store in order:
-            spans = await caller.run(Caller.write, KINDS.get(store, store), counts.calls)
-            taken = [(ended - began) * MICROSECONDS for began, ended in spans]
-            means[store] = fmean(taken)
-            results.add(f"{name}.{store}.mean", means[store])
-            results.add(f"{name}.{store}.p50", median(taken))
-        for store in means.keys() - {"dynamokv"}:
-            results.add(f"{name}.{store}.ratio", means["dynamokv"] / means[store])
-        await _check(caller, net, results)
-        order = order[1:] + order[:1]
+            await _trace(processes, net, counts, results)
 
 
 async def _trace(processes: Processes, net: Network, counts: Counts, results: Results) -> None:
-    caller, members = await _start(processes, net, probed=True)
+    progress(f"starting a ring with probes, {network.TITLES[net.name]}")
+    hosts = [{"durability": "fsync"} | host for host in await net.hosts(processes, 3)]
+    members = await asyncio.gather(*(processes.spawn(callers.member, host) for host in hosts))
+    caller = await processes.spawn(callers.caller, hosts)
+    await caller.run(Caller.prepare, KEYS)
     await caller.run(Caller.write, "atomic", counts.calls)
     for _ in rounds(counts.rounds):
         spans = await caller.run(Caller.write, "atomic", counts.calls)
-        await _check(caller, net, results)
+        results.add(f"{name_of(net.name)}.leased", 100 * await caller.run(Caller.leased))
+        net.report("timeline", results)
         events = [it for child in (caller, *members) for it in await child.run(callers.events)]
         _add_steps(name_of(net.name), spans, sorted(events), results)
-
-
-async def _check(caller: Child, net: Network, results: Results) -> None:
-    results.add(f"{name_of(net.name)}.leased", 100 * await caller.run(Caller.leased))
-    net.report("timeline", results)
 
 
 def _add_steps(

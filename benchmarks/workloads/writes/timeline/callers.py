@@ -43,17 +43,13 @@ class Caller(Writer):
         return [worker.metrics()["counters"].get("local_reads", 0) for worker in self._workers]
 
 
-def member(settings: Mapping[str, Any], *, probed: bool) -> contextlib.AbstractContextManager[Node]:
-    if probed:
-        probes.install()
+def member(settings: Mapping[str, Any]) -> contextlib.AbstractContextManager[Node]:
+    probes.install()
     return stores.blocking_member(settings)
 
 
-def caller(
-    hosts: Sequence[Mapping[str, Any]], *, probed: bool
-) -> contextlib.AbstractContextManager[Writer]:
-    if probed:
-        probes.install()
+def caller(hosts: Sequence[Mapping[str, Any]]) -> contextlib.AbstractContextManager[Writer]:
+    probes.install()
     return writer(hosts, Caller)
 
 
