@@ -81,7 +81,8 @@ async def start(
     ring = await parent.enter_async_context(Cluster(root))
     if peer := PEERS.get(name):
         port = await peer.start(ring, net)
-        return ring, [await ring.spawn(peer.connect, port) for _ in range(INSTANCES)]
+        clients = (ring.spawn(peer.connect, port) for _ in range(INSTANCES))
+        return ring, await asyncio.gather(*clients)
     hosts = await net.hosts(ring, 6 if name == "six" else INSTANCES)
     members = await asyncio.gather(*(ring.spawn(_member, it, name == "secret") for it in hosts))
     ring.members.update(zip((host["address"] for host in hosts), members, strict=True))
