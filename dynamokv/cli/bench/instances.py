@@ -88,17 +88,25 @@ class Benchmark:
         imports = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTHONSAFEPATH": "1"}
         # In a session of its own, an instance does not get the terminal's Ctrl-C amid a write.
         async with Processes(cwd=None, env=os.environ | imports, start_new_session=True) as group:
-            seeds: tuple[str, ...] = ()
-            for number in range(self._options.instances):
-                self._bar.show(number / self._options.instances, "starting the instances")
+            self._bar.show(0, "starting the instances")
+
+            def spawn(number: int, *seeds: str) -> Awaitable[Child]:
                 folder = group.folder / str(number)
                 config = ring or NodeConfig(address="127.0.0.1:0", data_dir=folder, seeds=seeds)
-                self._children.append(await group.spawn(instance, config, bucket, level))
-                if ring is None:
-                    seeds += (await self._children[-1].run(Instance.address),)
-            await self._fill()
-            for workload in self._options.workloads:
-                await self._run_workload(workload)
+                return group.spawn(instance, config, bucket, level)
+
+            first = await spawn(0)
+            seeds = [] if ring else [await first.run(Instance.address)]
+            others = await _all(spawn(it, *seeds) for it in range(1, self._options.instances))
+            self._children = [first, *others]
+            try:
+                await self._fill()
+                for workload in self._options.workloads:
+                    await self._run_workload(workload)
+            finally:
+                # The last member of a temporary ring would wait for its calls to time out.
+                ends = (child.stop() if ring else child.kill() for child in self._children)
+                await asyncio.gather(*ends, return_exceptions=True)
 
     async def _fill(self) -> None:
         records, size = self._options.records, self._options.size
