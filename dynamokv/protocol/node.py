@@ -113,6 +113,7 @@ class MemberNode:
         self.fast_path = FastPath(pending, self.atomic)
         self._pings = Pings(state)
         self.reach = reach = Reachability(state)
+        self.disk_watch = DiskWatch(reach, pending.on_withdrawn)
         self.collector = collector = TombstoneCollector(state, pending)
         high_water, greet = HighWaterTable(state.reader), collector.gossip.greet
         self.life = life = Lifecycle(state, stored_topology, votes, high_water, reach, greet)
@@ -158,7 +159,7 @@ class MemberNode:
         """The mechanisms, in the order in which they get each event. Who is up, and which
         partitions move, is settled before repair builds on it. A recovery that has ended is
         announced to the peers in the same tick."""
-        detectors = self.reach, self.reach.vitals, DiskWatch(self.reach, self.pending.on_withdrawn)
+        detectors = self.reach, self.reach.vitals, self.disk_watch
         ring = self.gate, *detectors, self.builder, self.life, self.health_log
         repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
         moves = self.stream_source, self.streams, self.streams.catch_up

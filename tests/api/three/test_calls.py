@@ -169,7 +169,7 @@ NEEDED = [("ONE", 1), ("two", 2), ("Quorum", 2), ("ALL", 3), (1, 1), (2, 2), (3,
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("level", "needed"),
-    [*NEEDED, *((each, n) for each, n in zip(Consistency, (2, 1, 2, 2, 2, 3), strict=True))],
+    [*NEEDED, *((each, n) for each, n in zip(Consistency, (2, 1, 2, 1, 2, 2, 2, 3), strict=True))],
 )
 def test_consistency(kv: Store, key: str, level: str | int, needed: int) -> None:
     receipt = kv.put(key, "v", consistency=level)

@@ -8,7 +8,7 @@ from tests.protocol.single_node import SingleNode
 
 def test_each_mechanism_of_the_node_is_in_its_tuple_once():
     node = SingleNode().node
-    owners = (node, node.state, *node.mechanisms)
+    owners = (node, node.state, node.life.changes, *node.mechanisms)
     found = {it for owner in owners for it in vars(owner).values() if isinstance(it, Mechanism)}
     assert Counter(node.mechanisms) == Counter(found)
 

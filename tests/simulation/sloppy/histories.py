@@ -96,6 +96,9 @@ class SloppyHistories(Histories):
     def _on_row(self, process, key, value):
         name, held = copy_in(key, process.state.reader.visible(key))
         is_hint = not row_keys.is_data_row(key)
+        if is_hint and key in self._hints[process]:
+            # A delivered hint stays visible until its deletion is durable.
+            held = self._hints[process][key][1]
         if record := copy_in(key, value)[1]:
             self.compare(f"{'a hint' if is_hint else 'the row'} of {process.name}", held, record)
             self.seen["hints with a floor"] += is_hint and FLOOR in records.context_of(record)
