@@ -1,4 +1,4 @@
-"""CPU time of two requests on the general path, as a ratio to another checkout or revision.
+"""CPU time of a put with a context, and a general get, as a ratio to another revision.
 
     python -m tests.cost.general_path REVISION_OR_FOLDER
 

@@ -71,6 +71,13 @@ def make_all(
     return [*map(partial(make, state, request), keys, request.values, request.contexts)]
 
 
+def count_refusals(state: NodeState, errors: Iterable[int]) -> None:
+    """Count the keys of a put that were refused; 0 stands for one that was not."""
+    for error in filter(None, errors):
+        name = "contexts_refused" if error == PutError.CONTEXT else "sibling_cap_refused"
+        state.counters[name] += 1
+
+
 def make(
     state: NodeState, request: PutRequest, key: bytes, value: bytes, token: bytes
 ) -> NewVersion | PutError:
@@ -78,8 +85,8 @@ def make(
     if not token:
         return make_plain(state, request, [key], [value])[0]
     held = state.store.read_for_write(key)
-    if not held and token == sealed_context(records.ABSENT, key, _context_key(state)):
-        # The key is absent here, and the token is that of an empty context, as in a restore.
+    if token == sealed_context(held or records.ABSENT, key, _context_key(state)):
+        # The usual case: the writer has seen just what is here, so it replaces all of that.
         return make_plain(state, request, [key], [value])[0]
     made = _make_over(state, request, key, value, token, held, None)
     if type(made) is NewVersion and made.record[ENTRY_COUNT] > SHORT:
@@ -114,7 +121,6 @@ def _make_over(
     try:
         seen = open_token(token, key, context_key)
     except ValueError:
-        state.counters["contexts_refused"] += 1
         return PutError.CONTEXT
     # A token that a put has returned also holds that put's dot, apart from the context. As an entry
     # of the context, (a, 7) would also cover a sibling (a, 5) that the writer has never seen.
@@ -134,7 +140,6 @@ def _make_over(
     is_too_large = siblings > state.settings.sibling_cap or len(record) > limits.RECORD_BYTES_MAX
     # A write that adds no sibling always passes, so that a conflict can be resolved.
     if is_too_large and siblings > max(1, len(key_state.versions)):
-        state.counters["sibling_cap_refused"] += 1
         return PutError.SIBLINGS
     if siblings == 1:
         # The write has replaced all that the context covers. Unlike a dot apart, a context replaces

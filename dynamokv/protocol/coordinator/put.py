@@ -23,7 +23,7 @@ from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import NO_RECORDS, AcknowledgedRecords, Effect, Send
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator import visibility
-from dynamokv.protocol.coordinator.new_versions import NewVersion, make_all
+from dynamokv.protocol.coordinator.new_versions import NewVersion, count_refusals, make_all
 from dynamokv.protocol.coordinator.operation import FastOperation
 from dynamokv.protocol.coordinator.quorum import LOST, WON, Quorum, QuorumOperation, quorum_of
 from dynamokv.protocol.coordinator.retries import next_attempt
@@ -143,7 +143,10 @@ class PutOp(QuorumOperation):
         return Fallbacks(unreachable, owner_of, count=is_sloppy and not needs_owners)
 
     def _create_versions(self, state: NodeState, keys: list[bytes]) -> WriteSet:
-        return WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)
+        writes = WriteSet(keys, make_all(state, self.request, keys), self.request.contexts)
+        if writes.errors:
+            count_refusals(state, writes.errors)
+        return writes
 
     def _replicate(self, state: NodeState, rows: list[Row], peers: list[NodeId]) -> list[Effect]:
         """Write ``rows`` locally, and send the records to these owners, all in one step."""

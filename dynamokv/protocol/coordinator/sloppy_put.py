@@ -25,7 +25,7 @@ from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send, answer
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator import visibility
-from dynamokv.protocol.coordinator.new_versions import make_as_fallback
+from dynamokv.protocol.coordinator.new_versions import count_refusals, make_as_fallback
 from dynamokv.protocol.coordinator.put import CREATE, REPLICATE, REPLY, PutOp
 from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
 from dynamokv.protocol.coordinator.sloppy_quorum import (
@@ -108,6 +108,7 @@ class SloppyPut(PutOp):
             return self._end(FailedCode.NO_COPY, UNSAFE_DELETE)
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
         self.writes = WriteSet(keys, [*made], given=None)
+        count_refusals(state, self.writes.errors)
         return self._spread(state) if self.writes.keys else self._reply(state)
 
     def _can_delete(self, state: NodeState, key: bytes, token: bytes) -> bool:

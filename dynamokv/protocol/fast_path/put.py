@@ -1,18 +1,20 @@
-"""A put of ordinary keys on the fast path: a write without a causal context, with W = 2.
+"""A put of ordinary keys on the fast path, with W = 2.
 
-For each key, this member makes a new version that supersedes all the versions that it holds. It
-writes the new records to its disk, and sends them to the other owners (replicas). ``FastQuorums``
-counts the confirmations, and sends the reply that is prepared here. If an owner fails, is late or
-reports siblings, the general ``PutOp`` takes over.
+For each key, this member makes a new version, which supersedes those that the writer's causal
+context covers, or without a context all that this member holds.
+
+It writes the new records to its disk, and sends them to the other owners (replicas).
+``FastQuorums`` counts the confirmations, and sends the reply that is prepared here. If an owner
+fails, is late or reports siblings, the general ``PutOp`` takes over.
 """
 
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from dynamokv.protocol.base.effects import AcknowledgedRecords, Effect, Origin
-from dynamokv.protocol.coordinator.new_versions import NewVersion, make_plain
+from dynamokv.protocol.coordinator.new_versions import NewVersion, make_all, make_plain
 from dynamokv.protocol.coordinator.put import PutOp
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.sloppy_quorum import silent_at
@@ -22,7 +24,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.replica import eligibility
 from dynamokv.types import SLOPPY
 from dynamokv.wire.message_size import MESSAGE_BYTES
-from dynamokv.wire.messages import CALL, PutDone, PutRequest, Replicate
+from dynamokv.wire.messages import CALL, PutDone, PutError, PutRequest, Replicate
 from dynamokv.wire.schema import needs_no_owner
 from dynamokv.wire.stored.keys import partition_of
 
@@ -33,7 +35,7 @@ _RECORD, _CONTEXT = attrgetter("record"), attrgetter("token")
 def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Effect] | None:
     """Start a put. ``None`` leaves it to the general path, before it has had any effect."""
     state, pending = quorums.state, quorums.pending
-    if request.level not in LEVELS or request.contexts:
+    if request.level not in LEVELS:
         return None
     size = sum(map(len, request.names + request.values), MESSAGE_BYTES)
     if not state.health.writable or state.health.memory_full or not pending.admits(size):
@@ -46,9 +48,15 @@ def start(quorums: FastQuorums, origin: Origin, request: PutRequest) -> list[Eff
     put = FastPut(state, origin, request, keys, owners, size)
     if request.level in SLOPPY:
         put.turn = silent_at(state, put.deadline, others)
-    # ``make_plain`` reads each key's stored record. It returns the record that replaces it, and the
+    # Each key's stored record is read. Its version is the record that replaces it, with the
     # causal context for the caller.
-    put.versions = make_plain(state, request, keys, request.values)
+    if request.contexts:
+        made: Any = make_all(state, request, keys)
+        if PutError in map(type, made):
+            return None  # a key is refused, which the general path reports
+        put.versions = made
+    else:
+        put.versions = make_plain(state, request, keys, request.values)
     records, contexts = [*map(_RECORD, put.versions)], [*map(_CONTEXT, put.versions)]
     id = pending.enter(put, others, sum(map(len, keys + records), MESSAGE_BYTES))
     # ``yes`` collects the owners that have stored it. The reply and ``written`` share that list.

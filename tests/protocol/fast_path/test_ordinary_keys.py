@@ -87,7 +87,14 @@ class Twins:
         fields["values"] = [b"" if fields["delete"] else b"%d" % self.tickets] * len(
             fields["names"]
         )
+        if self.random.random() < 0.4:
+            fields["contexts"] = [*map(self.some_context, fields["names"])]
         self.ask(put_request(**fields))
+
+    def some_context(self, name):
+        state = self.fast.state
+        held = state.store.peek(state.ring.locate(name)[0]) or b""
+        return self.fast.token(self.random.choice((held, held, b"", ELSEWHERE)), name)
 
     def get(self) -> None:
         self.tickets += 1
@@ -203,3 +210,13 @@ def test_a_deadline_on_the_fast_path_ends_the_idle_time() -> None:
         [operation] = lone.node.pending.operations.values()
         assert type(operation) is kind
         assert lone.state.deadlines.idle_until == operation.turn
+
+
+def test_a_put_with_a_context_is_fast_unless_it_is_refused():
+    lone = SingleNode()
+    lone.state.peers.slow.clear()
+    lone.put(contexts=[lone.token(ELSEWHERE)])
+    assert [*map(type, lone.node.pending.operations.values())] == [FastPut]
+    (refused,) = of(e.Reply, lone.put(contexts=[b"forged"], ticket=2))
+    assert refused.message.errors == [m.PutError.CONTEXT]
+    assert lone.state.counters["contexts_refused"] == 1
