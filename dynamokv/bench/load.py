@@ -35,6 +35,8 @@ STOP_CHECK_SECONDS: Final = 0.02
 STEP: Final = 0.01
 """Each bucket of a latency histogram is wider than the previous bucket by this fraction."""
 
+_BUCKETS_PER_DOUBLING: Final = 1 / math.log2(1 + STEP)
+
 
 @dataclass(slots=True)
 class Outcomes:
@@ -66,7 +68,7 @@ class Outcomes:
 
     def succeeded(self, kind: str, latency: float, second: int) -> None:
         """Count a call that took ``latency`` seconds."""
-        self.histograms[kind][round(math.log(max(latency, 1e-9), 1 + STEP))] += 1
+        self.histograms[kind][round(math.log2(latency + 1e-9) * _BUCKETS_PER_DOUBLING)] += 1
         self.goodput[second] += 1
 
     def failed(self, error: BaseException) -> None:

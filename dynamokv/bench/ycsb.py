@@ -15,6 +15,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final, Protocol
 
+from xxhash import xxh32_digest
+
 from dynamokv.bench.load import Load
 
 WORKLOADS: Final = {
@@ -151,13 +153,11 @@ def _key(number: int) -> str:
 
 def _new_value(key: str, size: int) -> bytes:
     body = random.randbytes(size - CHECKSUM_BYTES)
-    return body + _checksum(key, body)
-
-
-def _checksum(key: str, body: bytes) -> bytes:
-    return zlib.crc32(key.encode() + body).to_bytes(CHECKSUM_BYTES)
+    return body + xxh32_digest(key.encode() + body)
 
 
 def _check(key: str, value: object) -> None:
-    if not (isinstance(value, bytes) and value.endswith(_checksum(key, value[:-CHECKSUM_BYTES]))):
+    if not isinstance(value, bytes) or (
+        xxh32_digest(key.encode() + value[:-CHECKSUM_BYTES]) != value[-CHECKSUM_BYTES:]
+    ):
         raise WrongValue(f"a read of {key} returned {value!r:.60}, which was not written to it")
