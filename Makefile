@@ -183,8 +183,8 @@ fuzz: $(HAS)-test $(HAS)-fuzz ## look for input that breaks a parser: SECONDS=60
 
 # Tools
 
-bench: $(HAS)-test $(HAS)-bench ## measure, also beside other stores where they are installed
-	@$(PY) -m benchmarks
+bench: $(HAS)-test $(HAS)-bench ## YCSB, beside Redis, etcd and MongoDB where they are installed
+	@$(PY) -m benchmarks ycsb
 
 scale: $(HAS)-test ## what a ring costs its members as it grows, in virtual time
 	@$(PY) -m benchmarks scale --write-docs

@@ -15,17 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from dynamokv import AsyncBucket, AsyncNode, DistributedKVStore, Overloaded
-from dynamokv.limits import VALUE_BYTES_MAX
 
 VALUE_BYTES: Final = 1000
 VALUE: Final = random.Random(0).randbytes(VALUE_BYTES)
 KEYS: Final = tuple(f"key-{number}" for number in range(1000))
 """The default keys."""
-
-BATCH: Final = dict.fromkeys(KEYS[:100], VALUE)
-LARGE_KEY: Final = "large"
-LARGE: Final = random.Random(1).randbytes(VALUE_BYTES_MAX - 64)
-"""1 MiB, less room for the encoding."""
 
 CALLERS: Final = 64
 """Concurrent callers of a throughput figure."""

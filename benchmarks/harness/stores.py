@@ -1,21 +1,17 @@
-"""Members and clients as the subjects of children, and the jobs that time their calls.
-
-Other stores offer calls of the same names (``workloads/peers``). Both sides of a comparison are
-therefore timed by the same code, with the same overhead.
-"""
+"""Members and clients as the subjects of children, and the jobs that time their calls."""
 
 from __future__ import annotations
 
 import contextlib
 import itertools
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import AsyncIterator, Awaitable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from benchmarks.harness import calls
-from benchmarks.harness.calls import BATCH, KEYS, LARGE, LARGE_KEY, VALUE, Call
-from dynamokv import AsyncNode, ClientConfig, Consistency, DistributedKVStore, Node, NodeConfig
+from benchmarks.harness.calls import KEYS, VALUE, Call
+from dynamokv import AsyncNode, ClientConfig, DistributedKVStore, Node, NodeConfig
 from dynamokv.limits import PARTITIONS_DEFAULT
 
 PARTITIONS_VARIABLE: Final = "BENCHMARK_PARTITIONS"
@@ -30,13 +26,11 @@ class Store:
     """An open store. Each call takes a key, and "get" returns the bytes that "put" wrote.
 
     Attributes:
-        calls: the calls that are awaited, by name.
-        blocking: the calls that block, by name.
-        handle: the ``AsyncNode`` or ``DistributedKVStore``, if the store is dynamokv.
+        calls: the calls, by name.
+        handle: the ``AsyncNode`` or ``DistributedKVStore``.
     """
 
     calls: Mapping[str, Call]
-    blocking: Mapping[str, Callable[[str], object]] = field(default_factory=dict)
     handle: Any = None
 
 
@@ -80,22 +74,15 @@ async def client(nodes: Sequence[str]) -> AsyncIterator[Store]:
 def store_of(handle: AsyncNode | DistributedKVStore) -> Store:
     """The named calls of a member or client."""
 
-    async def put_batch(_: str) -> None:
-        (await handle.batch_put(BATCH)).raise_for_errors()
-
     def put(key: str) -> Awaitable[object]:
         return handle.put(key, VALUE)
 
     mixed: list[Call] = [handle.get, put]
-    turns, atomic, one = itertools.cycle(mixed), handle.atomic(), Consistency.ONE
+    turns, atomic = itertools.cycle(mixed), handle.atomic()
     named: dict[str, Call] = {
         "get": handle.get,
         "put": put,
         "mixed": lambda key: next(turns)(key),
-        "get.one": lambda key: handle.get(key, consistency=one),
-        "put.batch": put_batch,
-        "put.large": lambda _: handle.put(LARGE_KEY, LARGE),
-        "get.large": lambda _: handle.get(LARGE_KEY),
         "atomic.get": atomic.get,
         "atomic.put": lambda key: atomic.put(key, VALUE),
     }
@@ -118,8 +105,6 @@ async def fill(store: Store, count: int = len(KEYS)) -> None:
 
 async def latency(store: Store, call: str, count: int) -> tuple[float, float]:
     """The p50 and p99 of ``count`` sequential calls, in microseconds."""
-    if call in store.blocking:
-        return calls.p50_p99(calls.blocking_latencies(store.blocking[call], count))
     return calls.p50_p99(await calls.latencies(store.calls[call], count))
 
 

@@ -7,9 +7,6 @@ from typing import Final
 
 SUMMARIES: Final = {
     "ycsb": "YCSB's workloads, against Redis, etcd and MongoDB with three synced copies",
-    "peers": "against Redis, memcached, PySyncObj and etcd",
-    "latency": "the rate at which p99 stays under 10 ms for reads, against Redis",
-    "sustained": "64 calls at once, over flushes and compactions, against Redis",
     "overload": "the latency of new calls during and after a spike of load",
     "overload.limited": "a client at its rate limit, and the effect on another client",
     "ring": "latency, throughput and CPU time of three members, against bare sockets",
@@ -47,8 +44,11 @@ MODULES: Final = {path.rpartition(".")[2]: f"{__name__}.{path}" for path in SUMM
 """The module that each name on the command line runs."""
 
 ALIASES: Final = {
+    "peers": "ycsb --parts peers",
+    "latency": "ycsb --parts latency",
+    "sustained": "ycsb --parts sustained",
     "spike": "overload",
-    "many": "ycsb",
+    "many": "ycsb --parts sustained",
     "copies": "leases --parts copies",
     "trees": "micro",
     "synced": "writes --against durability=os --networks loopback --kinds ordinary concurrent",
@@ -70,7 +70,7 @@ NEEDS: Final = {
 }
 """The workloads that measure nothing without an extra: its name, and the modules that they need."""
 
-DEFAULT: Final = ("ring", "micro", "peers")
+DEFAULT: Final = ("ring", "micro", "ycsb")
 """What runs when no workload is named."""
 
 

@@ -6,9 +6,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.harness import stores
-from benchmarks.workloads.sustained import FIGURES, TARGETS
+from benchmarks.harness.figures import Figure, Target
 
-__all__ = ["FIGURES", "TARGETS"]
+UNITS = {"put.ratio": "x", "put.ours": "ops/s", "flushes": "times", "merges": "times"}
+FIGURES = {f"sustained.{name}": Figure("puts", name, unit) for name, unit in UNITS.items()}
+TARGETS = {"sustained.put.ratio": Target("higher is better", at_least=1)}
 
 
 @dataclass(frozen=True)

@@ -8,9 +8,8 @@ from random import Random
 import pytest
 
 from benchmarks.__main__ import main
-from benchmarks.harness import page
+from benchmarks.harness import page, servers
 from benchmarks.harness.figures import Row
-from benchmarks.workloads import peers
 from benchmarks.workloads.pages import eviction
 from benchmarks.workloads.pages.eviction import traces
 
@@ -52,7 +51,7 @@ def test_a_quick_run_evicts_pages_and_nothing_else(tmp_path):
     output = tmp_path / "latest.json"
     main(["eviction", "--quick", f"--output={output}"])
     found = {row["name"]: row["median"] for row in json.loads(output.read_text("utf-8"))["rows"]}
-    has_redis = not peers.how_to_install(peers.PEERS["redis"])
+    has_redis = not servers.missing("redis")
     names = [name for name in eviction.FIGURES if name.startswith("eviction.memory.")]
     names = [name for name in names if ".sizes." not in name or ".crawler." in name]
     assert found.keys() == {name for name in names if has_redis or "redis" not in name}

@@ -12,7 +12,7 @@ from benchmarks.__main__ import _parse, main
 from benchmarks.harness import report
 from benchmarks.harness.child import ChildFailed, Processes
 from benchmarks.harness.figures import Figure, Results, Row, Target
-from benchmarks.workloads import joining, latency, overload, ring
+from benchmarks.workloads import joining, overload, ring, ycsb
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_an_option_that_does_not_apply_is_refused(line):
 
 
 def test_a_short_run_may_write_the_docs():
-    options = _parse(["latency", "--short", "--write-docs"], latency)
+    options = _parse(["ycsb", "--short", "--write-docs"], ycsb)
     assert (options.size, options.write_docs) == ("SHORT", True)
 
 

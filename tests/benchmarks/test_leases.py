@@ -1,18 +1,16 @@
-"""The workload ``leases``, and ``latency`` with mostly reads."""
+"""The workload ``leases``."""
 
 import json
 
 import pytest
 
 from benchmarks.__main__ import main
-from benchmarks.workloads import latency, peers
+from benchmarks.harness import servers
 from benchmarks.workloads.ring import leases
 
 pytestmark = [pytest.mark.program, pytest.mark.timeout(240)]
 
-needs_redis = pytest.mark.skipif(
-    bool(peers.how_to_install(peers.PEERS["redis"])), reason="Redis is not installed"
-)
+needs_redis = pytest.mark.skipif(bool(servers.missing("redis")), reason="Redis is not installed")
 
 
 @pytest.fixture
@@ -52,11 +50,3 @@ def test_writes_are_timed_while_a_holder_restarts_and_is_killed(quick):
     assert found.keys() == figures("restart", "kill")
     assert found["leases.restart.longest"] > 0
     assert found["leases.kill.longest"] > 0
-
-
-@needs_redis
-def test_the_rates_with_mostly_reads_are_compared(quick):
-    found = quick("latency", "--mostly-reads")
-    ours, theirs = found.pop("latency.reads.ours"), found.pop("latency.reads.theirs")
-    assert {ours, theirs} <= {0, *latency.RISING_RATES[: latency.QUICK.steps]}
-    assert found == ({"latency.reads.ratio": ours / theirs} if theirs else {})

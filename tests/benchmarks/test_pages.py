@@ -8,7 +8,7 @@ import pytest
 
 from benchmarks.harness import machine, page, report
 from benchmarks.harness.figures import Row
-from benchmarks.workloads import peers, services
+from benchmarks.workloads import services, ycsb
 
 
 def rows_of(figures, value=3.0):
@@ -22,11 +22,8 @@ def words(svg):
 @pytest.mark.parametrize(
     ("name", "line"),
     [
-        ("peers", "| get, 64 at once, ops/s | 3.00 | 3.00 | 1.00 |"),
-        ("peers", "| Redis, one server, log without fsync | local get at ONE / GET, us | 3.00 |"),
-        ("sustained", "64 at once | 3.00 | 3.00 | 1.00 |"),
+        ("ycsb", "| 1 ms: A, half writes | 3.00 | 3.00 |"),
         ("services", "| idle instances | 3.00 ms (3.00) | 3.00 (3.00) |"),
-        ("latency", "| 2,000 | dynamokv | 3.00 | 3.00 | 3.00 | 3.00 |"),
         ("storage", "| scan, rows/s | 3.00 | 3.00 | 3.00 |"),
     ],
 )
@@ -53,10 +50,10 @@ def test_free_threaded_python_adds_its_rows_and_leaves_the_others(monkeypatch):
 
 
 def test_stores_that_were_not_measured_are_left_out():
-    figures = {name: figure for name, figure in peers.FIGURES.items() if ".pysyncobj." in name}
-    files = peers.pages(rows_of(figures), "")
-    assert peers.PEERS["memcached"].title not in files[page.PERFORMANCE]
-    assert peers.pages({}, "") == {}
+    rows = rows_of({f"ycsb.peers.C.{store}": None for store in ("dynamokv", "etcd")})
+    text = ycsb.pages(rows, "")[page.PERFORMANCE]
+    added = set(text.splitlines()) - set(page.PERFORMANCE.read_text("utf-8").splitlines())
+    assert added == {"| loopback: C, only reads | 3.00 |  | 3.00 |  |  |  |"}
 
 
 def test_a_page_without_the_marker_is_refused():

@@ -1,23 +1,20 @@
 """Quick runs of the workloads report all their figures. No test depends on how fast they were."""
 
 import ast
-import asyncio
 import importlib
 import json
 import pkgutil
 import re
 import subprocess
 import sys
-from dataclasses import replace
 
 import pytest
 
 from benchmarks.__main__ import main
-from benchmarks.harness import report
+from benchmarks.harness import report, servers
 from benchmarks.harness.child import ROOT
-from benchmarks.harness.figures import Results
 from benchmarks.harness.machine import HAS_PROC
-from benchmarks.workloads import ALIASES, MODULES, NEEDS, WORKLOADS, latency, peers, ring
+from benchmarks.workloads import ALIASES, MODULES, NEEDS, WORKLOADS, ring
 
 pytestmark = pytest.mark.program
 
@@ -34,7 +31,7 @@ def workload(name):
 def expected(module):
     names = {name for name in module.FIGURES if HAS_PROC or not NEEDS_PROC.search(name)}
     names = {name for name in names if not name.startswith("storage.large.")}  # test_large.py
-    if peers.how_to_install(peers.PEERS["redis"]):
+    if servers.missing("redis"):
         return {name for name in names if not NEEDS_REDIS.fullmatch(name)}
     return names
 
@@ -131,80 +128,3 @@ def test_micro_reports_every_micro_benchmark(quick):
 )
 def test_a_quick_run_reports_positive_figures(quick, name, may_be_zero):
     assert [figure for figure in zeros(quick(name)) if not figure.endswith(may_be_zero)] == []
-
-
-needs_redis = pytest.mark.skipif(
-    bool(peers.how_to_install(peers.PEERS["redis"])), reason="Redis is not installed"
-)
-
-
-@needs_redis
-def test_sustained_rates_are_compared_with_redis_over_flushes_and_compactions(quick):
-    medians = quick("sustained")
-    assert not zeros(medians)
-    ours, theirs = (medians[f"sustained.put.{side}"] for side in ("ours", "theirs"))
-    assert medians["sustained.put.ratio"] == pytest.approx(ours / theirs)
-
-
-def test_a_sustained_run_without_a_flush_fails(tmp_path, monkeypatch, capsys):
-    monkeypatch.setenv("PATH", "")
-    options = ["--puts=10", "--memtable-bytes=50000000", f"--output={tmp_path / 'latest.json'}"]
-    assert main(["sustained", "--quick", *options]) == 1
-    assert "flushes: >= 1 times" in capsys.readouterr().out
-
-
-@needs_redis
-def test_latency_reports_the_highest_rate_within_the_limits():
-    results = Results(latency.FIGURES, latency.TARGETS)
-    asyncio.run(latency.measure(latency.QUICK, results))
-    medians = {row.name: row.median for row in results.rows()}
-    for side in latency.SIDES:
-        held = [
-            rate
-            for rate in latency.RATES
-            if medians.get(f"latency.{rate}.{side}.failed") == 0
-            and medians[f"latency.{rate}.{side}.get.p99"] < 10
-            and medians[f"latency.{rate}.{side}.put.p99"] < 50
-        ]
-        assert medians[f"latency.held.{side}"] == max(held, default=0)
-        assert medians[f"latency.{latency.QUICK.highest}.{side}.get.p50"] > 0
-
-
-@needs_redis
-def test_the_ring_is_offered_a_third_of_the_highest_rate_of_redis(monkeypatch):
-    monkeypatch.setattr(latency, "holds", lambda _: True)
-    results = Results(latency.FIGURES, latency.TARGETS)
-    asyncio.run(latency.measure(replace(latency.QUICK, third=True), results))
-    medians = {row.name: row.median for row in results.rows()}
-    assert (medians["latency.held.theirs"], medians["latency.third.rate"]) == (1414, 471)
-    assert medians["latency.third.ours.put.p99"] > 0
-    assert medians["latency.2500.ours.put.p99"] > 0
-
-
-def measured_peers(*names):
-    results = Results(peers.FIGURES, peers.TARGETS)
-    asyncio.run(peers.measure(replace(peers.QUICK, peers=names), results))
-    return results
-
-
-@pytest.mark.parametrize("name", peers.PEERS)
-def test_an_installed_store_is_compared(name):
-    if how := peers.how_to_install(peers.PEERS[name]):
-        pytest.skip(how)
-    results = measured_peers(name)
-    medians = {row.name: row.median for row in results.rows()}
-    assert list(medians) == [n for n in peers.FIGURES if n.startswith(f"peers.{name}.")]
-    assert not zeros(medians)
-    versions = results.details["stores"].values()
-    assert len(versions) == 1 + bool(peers.PEERS[name].program)
-    assert all(re.fullmatch(r"[\d.]+", version) for version in versions)
-
-
-def test_a_missing_store_is_skipped_with_its_install_command(monkeypatch):
-    monkeypatch.setenv("PATH", "")
-    names = ("redis", "memcached", "etcd")
-    results = measured_peers(*names)
-    assert not results.rows()
-    assert tuple(results.details["missing"]) == names
-    for name, note in zip(names, results.notes, strict=True):
-        assert f"apt-get install {peers.PEERS[name].debian}" in note
