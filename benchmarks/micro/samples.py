@@ -10,7 +10,7 @@ from benchmarks.harness.calls import VALUE
 from dynamokv.causality.hlc import HybridClock, time_at
 from dynamokv.causality.vector_clock import Dot, KeyState, Version
 from dynamokv.limits import CLOCK_DRIFT_MAX_MS
-from dynamokv.ports import BatchExtender, Clock, CopyTable, Reader, Staged
+from dynamokv.ports import Clock, CopyTable, Reader, Staged
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import Settings
 from dynamokv.protocol.node import MemberNode
@@ -124,9 +124,12 @@ class Rows:
         return []
 
     can_stream = False
-    queued_bytes = backlog_bytes = 0
+    queued_bytes = 0
     on_stage: Callable[[Staged], None] | None = None
-    extender: BatchExtender | None = None
+    extender: Any = None  # Release 0.4, which also runs this file, lacks its type.
+
+    def backlog_bytes(self) -> int:
+        return 0
 
     def last_key(self, start: bytes, end: bytes) -> bytes | None:
         return None
