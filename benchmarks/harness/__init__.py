@@ -1,1 +1,1 @@
-"""What all workloads share: child processes, rings, load generators, figures and reports."""
+"""What all workloads share: rings, other servers, networks, figures and reports."""

@@ -18,9 +18,9 @@ from types import ModuleType
 from typing import Any, Final, NamedTuple
 
 from benchmarks.harness import revisions, turns
-from benchmarks.harness.child import ROOT, Processes
 from benchmarks.harness.figures import Results, Row, Target, progress
 from benchmarks.harness.stores import SETTINGS_VARIABLE
+from dynamokv.bench.child import ROOT, Processes
 
 REASON: Final = "it may be at most 10 % worse"
 HIGHER: Final = Target(REASON, at_least=0.9)

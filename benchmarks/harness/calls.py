@@ -1,7 +1,7 @@
 """The keys and values of the workloads, and loops that time a fixed number of calls.
 
 The loops do nothing but call and read the clock. An error in a call ends the run. For load that
-lasts a given time and tolerates errors, see ``load``.
+lasts a given time and tolerates errors, see ``dynamokv.bench.load``.
 """
 
 from __future__ import annotations
@@ -10,19 +10,18 @@ import asyncio
 import itertools
 import random
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from dynamokv import AsyncBucket, AsyncNode, DistributedKVStore, Overloaded
+from dynamokv.bench.load import CALLERS, Call
+from dynamokv.bench.ycsb import WrongValue
 
 VALUE_BYTES: Final = 1000
 VALUE: Final = random.Random(0).randbytes(VALUE_BYTES)
 KEYS: Final = tuple(f"key-{number}" for number in range(1000))
 """The default keys."""
-
-CALLERS: Final = 64
-"""Concurrent callers of a throughput figure."""
 
 PUT_ATTEMPTS: Final = 50
 BACKOFF_SECONDS: Final = 0.2
@@ -30,13 +29,6 @@ BACKOFF_SECONDS: Final = 0.2
 MILLISECONDS: Final = 1e3
 MICROSECONDS: Final = 1e6
 """Per second."""
-
-Call = Callable[[str], Awaitable[object]]
-"""One call of a store, given a key."""
-
-
-class WrongValue(Exception):
-    """A read returned a different value than was written."""
 
 
 def check(found: object, expected: object = VALUE) -> None:

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.harness import stores
-from benchmarks.harness.child import ROOT, Child, Processes
 from dynamokv import AsyncNode, ClientConfig, DistributedKVStore
+from dynamokv.bench.child import ROOT, Child, Processes
 
 
 class Cluster(Processes):

@@ -18,11 +18,11 @@ from typing import Any, Final
 import dynamokv
 from benchmarks.harness import servers, stores
 from benchmarks.harness.calls import MILLISECONDS, VALUE
-from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.cluster import free_ports
 from benchmarks.harness.figures import Figure, Results
 from benchmarks.harness.proxy import READ_BYTES, DelayLine, delay_line
 from benchmarks.harness.servers import HOST
+from dynamokv.bench.child import Child, Processes
 
 LOOPBACK: Final = "loopback"
 ROUND_TRIPS: Final = {"250us": 0.00025, "1ms": 0.001}

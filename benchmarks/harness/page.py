@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 from xml.sax.saxutils import escape
 
-from benchmarks.harness.child import ROOT
+from dynamokv.bench.child import ROOT
 
 PERFORMANCE: Final = ROOT / "docs" / "reference" / "performance.md"
 

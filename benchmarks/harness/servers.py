@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.harness.calls import check
-from benchmarks.harness.child import STOP_SECONDS
 from benchmarks.harness.cluster import free_ports
+from dynamokv.bench.child import STOP_SECONDS
 
 HOST: Final = "127.0.0.1"
 START_SECONDS: Final = 60.0

@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from benchmarks.harness import calls
-from benchmarks.harness.calls import KEYS, VALUE, Call
+from benchmarks.harness.calls import KEYS, VALUE
 from dynamokv import AsyncNode, ClientConfig, DistributedKVStore, Node, NodeConfig
+from dynamokv.bench.load import Call
 from dynamokv.limits import PARTITIONS_DEFAULT
 
 PARTITIONS_VARIABLE: Final = "BENCHMARK_PARTITIONS"

@@ -10,9 +10,9 @@ import pytest
 
 from benchmarks.__main__ import _parse, main
 from benchmarks.harness import report
-from benchmarks.harness.child import ChildFailed, Processes
 from benchmarks.harness.figures import Figure, Results, Row, Target
 from benchmarks.workloads import joining, overload, ring, ycsb
+from dynamokv.bench.child import ChildFailed, Processes
 
 
 @pytest.fixture

@@ -6,9 +6,9 @@ import socket
 
 import pytest
 
-from benchmarks.harness.child import Processes
 from benchmarks.harness.proxy import READ_BYTES, DelayLine, delay_line
 from benchmarks.harness.servers import HOST
+from dynamokv.bench.child import Processes
 
 pytestmark = pytest.mark.program
 

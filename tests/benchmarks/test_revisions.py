@@ -13,9 +13,9 @@ import pytest
 from benchmarks import workloads
 from benchmarks.__main__ import main
 from benchmarks.harness import revisions
-from benchmarks.harness.child import Processes
 from benchmarks.harness.machine import HAS_PROC
 from benchmarks.workloads import pages, services, writes
+from dynamokv.bench.child import Processes
 
 RELEASE = "eddd5240"
 RELEASE_0_4 = "a8c0bafc"

@@ -12,9 +12,9 @@ import pytest
 
 from benchmarks.__main__ import main
 from benchmarks.harness import report, servers
-from benchmarks.harness.child import ROOT
 from benchmarks.harness.machine import HAS_PROC
 from benchmarks.workloads import ALIASES, MODULES, NEEDS, WORKLOADS, ring
+from dynamokv.bench.child import ROOT
 
 pytestmark = pytest.mark.program
 

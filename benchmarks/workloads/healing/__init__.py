@@ -16,11 +16,11 @@ from functools import partial
 from typing import Final
 
 from benchmarks.harness import calls
-from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.harness.load import Load, merged
 from dynamokv import Consistency, DistributedKVStore, Indeterminate, Node
+from dynamokv.bench.child import Child
+from dynamokv.bench.load import Load, merged
 from dynamokv.limits import PARTITIONS_DEFAULT
 
 TIMEOUT_SECONDS: Final = 120.0

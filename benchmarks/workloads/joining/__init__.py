@@ -26,14 +26,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.harness import background, calls, machine, servers, stores
-from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.harness.load import Load
 from benchmarks.harness.redis_client import has_redis, port_of, redis_client
 from benchmarks.workloads.joining.dataset import CheckedLoad, load_redis, value_of
 from dynamokv import AsyncNode
-from dynamokv.bench.load import merged
+from dynamokv.bench.child import Child, Processes
+from dynamokv.bench.load import Load, merged
 from dynamokv.bench.ycsb import WrongValue
 from dynamokv.limits import MiB
 from dynamokv.ring.consistent_hashing import partition_of

@@ -20,12 +20,12 @@ from typing import Any, Final
 
 import dynamokv
 from benchmarks.harness import background, calls, machine, stores
-from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.redis_client import has_redis, redis_client
 from benchmarks.workloads.joining.dataset import BATCH, batches, load_redis, value_of
 from dynamokv import backup
+from dynamokv.bench.child import Child
 
 SAMPLE: Final = 1000
 """Keys whose restored values are compared."""

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.harness.calls import MICROSECONDS
-from benchmarks.harness.child import ROOT, ChildFailed
 from benchmarks.harness.figures import Figure, Results, Target, progress
+from dynamokv.bench.child import ROOT, ChildFailed
 
 FIGURES: Final[dict[str, Figure]] = {}
 """Empty: each test that pytest finds adds a figure."""

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from benchmarks.harness.child import ROOT
 from benchmarks.harness.cluster import Cluster, cluster, free_ports
 from benchmarks.harness.figures import Figure, Results, Target, rounds
+from dynamokv.bench.child import ROOT
 
 PRELUDE: Final = """
 import sys

@@ -23,11 +23,11 @@ from time import perf_counter
 from typing import Final
 
 from benchmarks.harness import machine, stores
-from benchmarks.harness.calls import MILLISECONDS, Call
-from benchmarks.harness.child import Child
+from benchmarks.harness.calls import MILLISECONDS
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.harness.load import Load
+from dynamokv.bench.child import Child
+from dynamokv.bench.load import Call, Load
 from dynamokv.limits import MiB
 
 QUICK_SECONDS: Final = 0.25

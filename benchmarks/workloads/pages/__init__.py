@@ -43,12 +43,12 @@ from typing import Final
 
 from benchmarks.harness import network, revisions
 from benchmarks.harness.calls import MILLISECONDS, percentile
-from benchmarks.harness.child import ROOT, Child, Processes
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.network import LOOPBACK, ROUND_TRIPS, Network
 from benchmarks.workloads import services
 from benchmarks.workloads.pages import web
 from benchmarks.workloads.pages.web import Site, Turn
+from dynamokv.bench.child import ROOT, Child, Processes
 
 PAGES: Final = {
     "read": "read page: a session and ten fragments",

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final
 
 import dynamokv
-from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
+from dynamokv.bench.child import Child
 
 POLL_SECONDS: Final = 0.005
 WAIT_SECONDS: Final = 60.0

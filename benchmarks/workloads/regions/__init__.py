@@ -25,11 +25,11 @@ from typing import Final
 
 from benchmarks.harness import wan
 from benchmarks.harness.calls import MILLISECONDS
-from benchmarks.harness.child import Child
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.wan import WideAreaNetwork
 from benchmarks.workloads.regions import jobs
 from benchmarks.workloads.regions.world import COPIES, PLACES, POLL_SECONDS, World, founded
+from dynamokv.bench.child import Child
 from dynamokv.bench.load import merged
 from dynamokv.limits import KiB, MiB
 

@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, Final
 
 from benchmarks.harness import stores, wan
-from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.wan import WideAreaNetwork
 from dynamokv import AsyncNode, ClientConfig, DistributedKVStore
+from dynamokv.bench.child import Child, Processes
 
 PLACES: Final = {"zones": ("eu", "asia", "us"), "regions": ("eu", "us")}
 """Of each layout. The first founds the ring, and the callers are in the last."""

@@ -18,13 +18,14 @@ from statistics import harmonic_mean
 from typing import Final
 
 from benchmarks.harness import calls, stores
-from benchmarks.harness.calls import CALLERS, KEYS, MICROSECONDS, VALUE
-from benchmarks.harness.child import Child
+from benchmarks.harness.calls import KEYS, MICROSECONDS, VALUE
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.harness.machine import HAS_PROC, cpu_seconds
 from benchmarks.workloads.ring import echo
 from dynamokv import AsyncNode, Consistency, Node
+from dynamokv.bench.child import Child
+from dynamokv.bench.load import CALLERS, Call
 
 THREADS: Final = 8
 _NEW_KEYS: Final = itertools.count()
@@ -218,7 +219,7 @@ class Round:
         count, atomic = self.counts.concurrent, self.a.atomic()
         work, half = calls.keys(count), count // 2
         rates = defaultdict[str, list[float]](list)
-        counterparts: dict[str, tuple[str, calls.Call]] = {
+        counterparts: dict[str, tuple[str, Call]] = {
             "get": ("atomic.get", lambda key: atomic.get(key, VALUE)),
             "put": ("atomic.incr", atomic.incr),
         }
@@ -240,7 +241,7 @@ class Round:
     async def first_writes(self) -> None:
         """Puts, increments of known keys and increments of new keys, in alternating slices."""
         incr, taken = self.a.atomic().incr, defaultdict[str, list[float]](list)
-        kinds: dict[str, calls.Call] = {
+        kinds: dict[str, Call] = {
             "put": self.calls["put"],
             "known": incr,
             "first": lambda _: incr(_new_key()),

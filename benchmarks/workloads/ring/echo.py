@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import zmq
 
 from benchmarks.harness.calls import VALUE
-from benchmarks.harness.child import Processes
+from dynamokv.bench.child import Processes
 
 _NOBLOCK: Final = int(zmq.NOBLOCK)
 _SNDMORE: Final = int(zmq.SNDMORE)

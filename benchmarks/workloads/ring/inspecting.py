@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from benchmarks.harness import calls, stores
-from benchmarks.harness.child import ROOT
 from benchmarks.harness.cluster import cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.harness.load import Load, merged
 from dynamokv.api.inspection.census import census
+from dynamokv.bench.child import ROOT
+from dynamokv.bench.load import Load, merged
 from dynamokv.bench.ycsb import P99_TARGETS_MS
 
 HOT: Final = "hot"

@@ -23,13 +23,13 @@ from typing import Any, Final
 
 from benchmarks.harness import calls, proxy, stores
 from benchmarks.harness.calls import MILLISECONDS
-from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster, free_ports
 from benchmarks.harness.figures import Figure, Results, Target, progress
-from benchmarks.harness.load import Load, Outcomes
 from benchmarks.harness.redis_client import has_redis, redis_client
 from benchmarks.harness.servers import HOST
 from dynamokv import connect
+from dynamokv.bench.child import Child
+from dynamokv.bench.load import Load, Outcomes
 
 KINDS: Final = ("ordinary", "atomic")
 COPIED: Final = {

@@ -12,9 +12,9 @@ from typing import Final
 
 from benchmarks.harness import stores
 from benchmarks.harness.calls import MILLISECONDS
-from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
+from dynamokv.bench.child import Child
 from dynamokv.storage.files import LOCK_NAME
 
 GROUP: Final = "a process that shares a member, against a client of that member"

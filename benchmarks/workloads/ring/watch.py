@@ -21,10 +21,10 @@ from statistics import median
 from typing import Any, Final
 
 from benchmarks.harness.calls import MICROSECONDS, VALUE, keys, names
-from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, cluster
 from benchmarks.harness.figures import Figure, Results, Target, rounds
 from benchmarks.harness.stores import Store
+from dynamokv.bench.child import Child
 
 KINDS: Final = ("member", "worker", "client")
 NAMES: Final = 6

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.harness import page
-from benchmarks.harness.child import ROOT
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
 from benchmarks.harness.report import shown
 from benchmarks.workloads.scale import model
+from dynamokv.bench.child import ROOT
 from dynamokv.protocol.base.effects import BallotStored, Effect, Event, Write
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import plan_moves

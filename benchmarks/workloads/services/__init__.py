@@ -20,12 +20,12 @@ from typing import Any, Final
 
 from benchmarks.harness import machine, page, servers
 from benchmarks.harness.calls import MILLISECONDS, percentile
-from benchmarks.harness.child import Child, Processes
 from benchmarks.harness.cluster import cluster, free_ports
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
 from benchmarks.harness.report import shown
 from benchmarks.workloads.services import apps, web
 from benchmarks.workloads.services.apps import Plan, Shape, Turn
+from dynamokv.bench.child import Child, Processes
 
 SHAPES: Final = {
     "idle": Shape("idle instances"),

@@ -20,13 +20,13 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from benchmarks.harness import page
-from benchmarks.harness.child import Processes
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress, rounds
 from benchmarks.harness.machine import HAS_PROC, resident_bytes, with_peak_memory
 from benchmarks.harness.report import shown
 from benchmarks.workloads.storage import large
 from benchmarks.workloads.storage.engines import ENGINES, Budget
 from benchmarks.workloads.storage.steps import Steps, key_of
+from dynamokv.bench.child import Processes
 from dynamokv.limits import KiB, MiB
 
 T = TypeVar("T")

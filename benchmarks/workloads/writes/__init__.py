@@ -29,12 +29,12 @@ from typing import Any, Final, NamedTuple
 
 from benchmarks.harness import calls, machine, network, revisions, stores
 from benchmarks.harness.calls import MICROSECONDS, VALUE
-from benchmarks.harness.child import ROOT, Child, Processes
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.network import LOOPBACK, Network
 from benchmarks.harness.redis_client import has_redis
 from benchmarks.harness.writer import BUCKET, Writer, writer
 from dynamokv import AsyncAtomicBucket, AsyncNode
+from dynamokv.bench.child import ROOT, Child, Processes
 
 KINDS: Final = {
     "atomic": "one atomic write",

@@ -9,7 +9,7 @@ import sys
 import time
 from dataclasses import replace
 
-from benchmarks.harness.child import Processes
+from dynamokv.bench.child import Processes
 from tests.nemesis import machines
 from tests.nemesis.split import load
 from tests.nemesis.split.checker import SIDES, Write, judge, missing_from

@@ -1,4 +1,4 @@
-"""What the processes of a split ring do. These are jobs for ``benchmarks.harness.child``.
+"""What the processes of a split ring do. These are jobs for ``dynamokv.bench.child``.
 
 The load is an open loop: each call begins on schedule, whether or not the earlier ones have ended.
 Members call from tasks, and clients from threads, which have connections of their own.

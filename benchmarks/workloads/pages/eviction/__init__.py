@@ -31,13 +31,13 @@ from statistics import mean
 from typing import Any, Final
 
 from benchmarks.harness import page, report
-from benchmarks.harness.child import Child
 from benchmarks.harness.cluster import Cluster, free_ports
 from benchmarks.harness.figures import Figure, Results, Rows, Target, progress
 from benchmarks.harness.redis_client import has_redis
 from benchmarks.harness.servers import HOST
 from benchmarks.workloads.pages.eviction import host, traces
 from benchmarks.workloads.pages.eviction.host import Tally
+from dynamokv.bench.child import Child
 from dynamokv.limits import MiB
 from dynamokv.protocol.extensions.eviction.evictor import START
 from dynamokv.storage.lsm.small_space import HEADROOM

@@ -15,11 +15,11 @@ from statistics import median
 from typing import TYPE_CHECKING, Final
 
 from benchmarks.harness import revisions
-from benchmarks.harness.child import ROOT, Child, Processes
 from benchmarks.harness.figures import Figure, Results, Target, progress
 from benchmarks.harness.machine import HAS_PROC, with_peak_memory
 from benchmarks.workloads.storage.large.bulk_load import Dataset
 from benchmarks.workloads.storage.large.member import LargeMember
+from dynamokv.bench.child import ROOT, Child, Processes
 from dynamokv.limits import MiB
 
 if TYPE_CHECKING:

@@ -19,13 +19,13 @@ from typing import Final
 
 from benchmarks.harness import network
 from benchmarks.harness.calls import MICROSECONDS
-from benchmarks.harness.child import Processes
 from benchmarks.harness.figures import Figure, Results, Target, progress, rounds
 from benchmarks.harness.network import LOOPBACK, Network
 from benchmarks.workloads.writes.timeline import callers
 from benchmarks.workloads.writes.timeline.callers import Caller
 from benchmarks.workloads.writes.timeline.path import PATHS, WORKER, follow
 from benchmarks.workloads.writes.timeline.probes import Event
+from dynamokv.bench.child import Processes
 
 CHECKS: Final = "what was measured"
 KEYS: Final = 500
