@@ -15,7 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from dynamokv import AsyncBucket, AsyncNode, DistributedKVStore, Overloaded
-from dynamokv.bench.load import CALLERS, Call
+from dynamokv.bench import load
+from dynamokv.bench.load import Call
 from dynamokv.bench.ycsb import WrongValue
 
 VALUE_BYTES: Final = 1000
@@ -23,6 +24,7 @@ VALUE: Final = random.Random(0).randbytes(VALUE_BYTES)
 KEYS: Final = tuple(f"key-{number}" for number in range(1000))
 """The default keys."""
 
+CALLERS: Final = load.CALLERS
 PUT_ATTEMPTS: Final = 50
 BACKOFF_SECONDS: Final = 0.2
 

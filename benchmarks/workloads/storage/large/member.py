@@ -18,7 +18,6 @@ from benchmarks.harness import calls, stores
 from benchmarks.workloads.storage.large.bulk_load import NAME, Dataset, key_of, new_record, value_of
 from benchmarks.workloads.storage.large.slow_disk import slow_disk
 from dynamokv import AsyncNode, Overloaded
-from dynamokv.bench.load import CALLERS
 from dynamokv.protocol.base.effects import Write
 from dynamokv.protocol.router import RequestRouter
 from dynamokv.ring.consistent_hashing import partition_of
@@ -91,7 +90,7 @@ class LargeMember(contextlib.AsyncExitStack):
         with slow_disk():
             hot, waits = [key_of(number) for number in range(HOT_KEYS)], []
             await asyncio.gather(*map(self._node.get, hot))
-            many = asyncio.create_task(self.gets(seconds=seconds, callers=CALLERS))
+            many = asyncio.create_task(self.gets(seconds=seconds, callers=calls.CALLERS))
             while not many.done():
                 # Timed from when the get is due, so that a blocked event loop counts.
                 due = time.perf_counter() + HOT_PAUSE_SECONDS
