@@ -326,7 +326,8 @@ class ForwardOp(PendingOperation[ProcessState]):
                 self.failures.append((owner, m.CLOSING))
             elif credit.short and (why_not := state.why_not(owner)):
                 self.failures.append((owner, why_not.value))
-                self.short.append(owner)
+                if why_not is NotAsked.NO_CREDIT:  # An owner with a stalled disk counts as down.
+                    self.short.append(owner)
             else:
                 self.asked.append(owner)
                 budget_ms = max(1, round(left * 1000))

@@ -20,7 +20,7 @@ from math import inf
 from types import MappingProxyType
 from typing import Final
 
-from dynamokv.causality.vector_clock import covers
+from dynamokv.causality.vector_clock import covers, join_contexts
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send, answer
 from dynamokv.protocol.base.process_state import NotAsked
@@ -50,6 +50,15 @@ from dynamokv.wire.stored.context import NOTHING_SEEN, open_token, own_dot
 UNSAFE_DELETE: Final = (
     "no owner of the key can be reached, so its value could show again after this delete: pass the "
     "context of a read() that an owner has answered, or wait for an owner"
+)
+
+CONTEXT_ENTRIES_MAX: Final = 4096
+"""A fallback replica does not extend a longer context. Each of its actor ids adds an entry, and a
+record can encode only 65,535. The rest is room for merging the hints of other coordinators."""
+
+LONG_CONTEXT: Final = (
+    f"the key's context has over {CONTEXT_ENTRIES_MAX} entries, which is too many for a write "
+    "without an owner, so nothing was written: wait for an owner"
 )
 
 
@@ -104,24 +113,31 @@ class SloppyPut(PutOp):
         """Create the new versions as a fallback replica, and spread them."""
         request = self.request
         tokens = request.contexts or [b""] * len(keys)
-        if request.delete and not all(map(partial(self._can_delete, state), keys, tokens)):
-            return self._end(FailedCode.NO_COPY, UNSAFE_DELETE)
+        for key, token in zip(keys, tokens, strict=True):
+            if why := self._why_owner_needed(state, key, token):
+                return self._end(FailedCode.NO_COPY, why)
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
         self.writes = WriteSet(keys, [*made], given=None)
         count_refusals(state, self.writes.errors)
         return self._spread(state) if self.writes.keys else self._reply(state)
 
-    def _can_delete(self, state: NodeState, key: bytes, token: bytes) -> bool:
-        """Whether a tombstone that is made here replaces all that its writer means."""
+    def _why_owner_needed(self, state: NodeState, key: bytes, token: bytes) -> str:
+        """Why a fallback replica must not write this key; empty if it may."""
         try:
             seen = open_token(token or NOTHING_SEEN, key, state.ring.record.context_key)
         except ValueError:
-            return True  # This key alone is refused later, with the error for its context.
+            return ""  # This key alone is refused later, with the error for its context.
+        held = records.context_of(state.hints.newest_record(key, self.owner_sets[0]))
+        if len(join_contexts(seen, held)) > CONTEXT_ENTRIES_MAX:
+            return LONG_CONTEXT
+        if not self.request.delete:
+            return ""
+        # A tombstone has to replace all that its writer means.
         if all(actor.startswith(FALLBACK_PREFIX) for actor in seen):
-            return False  # The writer has seen only hints, and none of what the owners hold.
+            return UNSAFE_DELETE  # The writer has seen only hints, and nothing that owners hold.
         # A token may name its own write apart, and only a record that has it can replace it.
-        dot, held = own_dot(token), state.hints.newest_record(key, self.owner_sets[0])
-        return dot is None or covers(records.context_of(held), dot)
+        dot = own_dot(token)
+        return "" if dot is None or covers(held, dot) else UNSAFE_DELETE
 
     # --- A round with the first reachable members -------------------------------------------------
 

@@ -5,6 +5,7 @@ import pytest
 from dynamokv.errors import StorageError, Unavailable
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import NotAsked
+from dynamokv.protocol.coordinator.sloppy_put import CONTEXT_ENTRIES_MAX
 from dynamokv.ring.preference_list import preference_list
 from dynamokv.testing import Ring
 from dynamokv.types import Actor, Consistency
@@ -189,6 +190,23 @@ def test_without_an_owner_a_delete_needs_a_context_that_replaces_the_value():
     assert not records.live_values(joined, 0)
 
 
+@pytest.mark.parametrize("in_hint", [0, 2000, CONTEXT_ENTRIES_MAX])
+def test_only_an_owner_extends_a_very_long_context(in_hint):
+    """Beyond 65,535 entries, the merge of a hint raised ``struct.error``."""
+    actors = [Actor(b"%08d" % it) for it in range(CONTEXT_ENTRIES_MAX)]
+    held, seen = (
+        record((Actor(b"o" * 8), 5, b"o"), knows=dict.fromkeys(some, 1))
+        for some in (actors[:in_hint], actors[in_hint:])
+    )
+    lone = Listed(3, [4])
+    lone.keep(0, held)
+    contexts = [] if seen == OLD else [lone.token(seen)]
+    done = lone.write(contexts=contexts)
+    assert (done.code, lone.questions, values(lone.hinted())) == (FailedCode.NO_COPY, {}, [b"o"])
+    assert str(CONTEXT_ENTRIES_MAX) in done.detail
+    assert not Listed(0).write(contexts=contexts).errors
+
+
 def test_a_full_hint_store_refuses_before_anything_is_sent():
     lone = Listed(3, [4], hint_bytes=10)
     done = lone.write()
@@ -258,6 +276,14 @@ def test_overloaded_owners_are_not_replaced():
     lone.put(level=ANY)
     busy = lone.answer(0, m.Failed, FailedCode.OVERLOADED, 0, 0, [], "busy")
     assert failed(busy) == FailedCode.OVERLOADED
+
+
+def test_a_withdrawn_owner_is_replaced_although_credit_is_short():
+    """It counted as overloaded, so the put failed."""
+    lone = Listed(3, [0])
+    lone.state.peers.withdrawn.add(lone.listed[0])
+    lone.state.load.credit.short.add(lone.listed[0])
+    assert lone.write().sloppy
 
 
 def test_a_put_whose_keys_move_apart_goes_on_with_their_owners():
