@@ -5,7 +5,9 @@ import pytest
 from dynamokv.testing import Ring
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.pages import Content
+from tests.protocol.coordinator.test_sloppy_levels import Listed
 from tests.protocol.membership.failure_detector.test_disk_watch import freeze, has_withdrawn
+from tests.protocol.single_node import no_reply, reply, sent
 from tests.support.handles import runtime_of
 
 
@@ -45,3 +47,26 @@ def test_a_withdrawn_member_serves_the_pages_of_a_backup():
         ticket = process.request(m.ReadPage(0, 0, 400, bytes(2), 8, b"", Content.RECORDS))
         ring.advance(0.5)
         assert type(process.replies[ticket]) is not m.Failed
+
+
+def test_a_put_still_waits_for_its_own_disk_when_a_peer_withdraws():
+    lone = Listed(0, [1, 2])
+    lone.put()
+    assert no_reply(lone.node.pending.on_withdrawn(lone.listed[1]))
+    assert no_reply(lone.answer(1) + lone.answer(2))
+    assert type(reply(lone.durable())) is m.PutDone
+
+
+def test_a_forwarded_put_stays_with_a_coordinator_that_withdraws():
+    lone = Listed(3, [0, 1, 2])
+    ((coordinator, put),) = sent(m.PutRequest, lone.put()).items()
+    assert not lone.node.pending.on_withdrawn(coordinator)
+    done = m.PutDone(put.id, 1, 2, [], False, [], [b"context"], [])
+    assert reply(lone.receive(coordinator, done)).contexts == [b"context"]
+
+
+def test_a_get_takes_the_answer_of_an_owner_that_withdraws_meanwhile():
+    lone = Listed(0, [1])
+    lone.get()
+    assert not lone.node.pending.on_withdrawn(lone.listed[1])
+    assert type(reply(lone.answer(1, m.DigestMatch))) is m.GetDone

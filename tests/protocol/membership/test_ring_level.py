@@ -155,7 +155,7 @@ def test_the_highest_need_counts():
     assert "a later release" in why_too_old(records[-1], FEATURE_LEVEL)
 
 
-@pytest.mark.parametrize(("id", "level"), [(0, 0), (NAMES_LEVEL, FEATURE_LEVEL)])
+@pytest.mark.parametrize(("id", "level"), [(0, 0), (NAMES_LEVEL, RAISED_LEVEL)])
 def test_only_a_client_that_reads_the_level_gets_it(id, level):
     reply = only(m.TopologyReply, with_level().receive(CLIENT, m.TopologyRequest(id, "test")))
     assert decode(reply.topology).level == level

@@ -66,6 +66,16 @@ def test_messages_are_bounded_for_each_peer() -> None:
     assert taken(credit, 5, 6) == [True, False]
 
 
+def test_a_peer_stays_short_until_enough_bytes_are_answered() -> None:
+    credit = Credit(100, 1000)
+    assert ask(credit, 1)
+    assert ask(credit, 2, size=1000)
+    credit.give_back(PEER, 1, 0.0)
+    assert credit.short == {PEER}
+    credit.give_back(PEER, 2, 0.0)
+    assert not credit.short
+
+
 def test_bytes_are_bounded_but_one_may_go_beyond() -> None:
     credit = Credit(100, 1000)
     assert ask(credit, 1, 0.0, size=999)

@@ -1,5 +1,7 @@
 """A sample is bounded, and the scan goes around the store whatever is in it."""
 
+from functools import partial
+
 import pytest
 
 from dynamokv.errors import CorruptionError
@@ -26,10 +28,11 @@ def one_turn(scanner):
     return pages
 
 
-@pytest.mark.parametrize(("name", "limit"), [("STEP_ROWS", 3), ("STEP_BYTES", 3 * PAGE_BYTES)])
-def test_a_turn_has_each_row_once_in_bounded_pages(cache, monkeypatch, name, limit):
-    monkeypatch.setattr(sampling, name, limit)
+@pytest.mark.parametrize(("rows", "size"), [(3, 99 * PAGE_BYTES), (99, 3 * PAGE_BYTES)])
+def test_a_turn_has_each_row_once_in_bounded_pages(cache, monkeypatch, rows, size):
     state = cache.first.state
+    monkeypatch.setattr(sampling, "STEP_ROWS", rows)
+    monkeypatch.setattr(state.read_budget, "page", partial(state.read_budget.page, size_bytes=size))
     pages = one_turn(RowScanner(state.ring, state.reader, state.read_budget))
     assert [key for page in pages for key in page] == sorted(map(cache.row, KEYS))
     assert max(map(len, pages)) == 3

@@ -61,6 +61,18 @@ def test_a_link_is_probed_and_an_answer_makes_its_member_up() -> None:
     assert lone.state.peers.up == {lone.me, first, second}
 
 
+def test_a_member_is_silent_from_an_overdue_probe_until_its_answer() -> None:
+    lone = SingleNode()
+    peer, is_silent = lone.peers[0], lone.node.reach.is_silent
+    assert peer in lone.state.peers.slow
+    assert not is_silent(peer), "its link is merely new"
+    for _ in range(30):
+        lone.after(0.1)
+    assert is_silent(peer)
+    ack(lone, peer)
+    assert not is_silent(peer)
+
+
 def test_a_link_that_breaks_takes_its_member_away_at_once() -> None:
     lone = answering()
     peer = lone.peers[0]
