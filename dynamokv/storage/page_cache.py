@@ -2,7 +2,8 @@
 
 On Linux, a read with ``RWF_NOWAIT`` fails unless its bytes are in the page cache, and the kernel
 begins to fetch them. Other systems, and many file systems, lack that flag or ignore it. So reads
-are also timed. Once several have been slow, every read is assumed to wait.
+are also timed. Once several have been slow, every read is assumed to wait, unless the kernel has
+ever reported a miss: then the flag works, and the reads were only preempted.
 
 Only the reads of event loops are examined. Any other thread delays nobody but itself.
 """
@@ -48,13 +49,14 @@ class PageCache:
         on_loop: returns something true on the thread of an event loop.
         on_wait: called on that thread, after a slow read.
         assumed_cold: how many more reads are assumed to wait, without asking the kernel.
+        last_miss: the offset of the latest read that the kernel has refused; -1 before the first.
     """
 
     def __init__(self) -> None:
         self.thread = _ReadingThread()
         self.on_loop: Callable[[], object] = bool
         self.on_wait: Callable[[], object] = bool
-        self.assumed_cold = 0
+        self.assumed_cold, self.last_miss = 0, -1
         self._no_wait: int = getattr(os, "RWF_NOWAIT", 0)
         self._score = 0.0
 
@@ -66,6 +68,8 @@ class PageCache:
 
     def read(self, descriptor: int, offset: int, size_bytes: int) -> bytes:
         """``os.pread`` for an event loop. Raises ``WouldBlock`` or ``OSError``."""
+        if self.last_miss >= 0 and not self.thread.may_wait:
+            return self._read_cached(descriptor, offset, size_bytes)
         began, limit = perf_counter(), SLOW_SECONDS + size_bytes / BYTES_PER_SECOND
         if self.thread.may_wait:
             data = os.pread(descriptor, size_bytes, offset)
@@ -87,12 +91,14 @@ class PageCache:
             try:
                 count = os.preadv(descriptor, (buffer,), offset, self._no_wait)
             except BlockingIOError:
-                raise WouldBlock from None
+                count = 0
             except (OSError, NotImplementedError):
                 # If a plain read succeeds, the flag was the cause, and not the disk.
                 data, self._no_wait = os.pread(descriptor, size_bytes, offset), 0
+                self.last_miss = -1
                 return data
             if count < size_bytes:
+                self.last_miss = offset
                 raise WouldBlock
             return bytes(buffer)
         return os.pread(descriptor, size_bytes, offset)

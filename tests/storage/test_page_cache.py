@@ -63,3 +63,12 @@ def test_a_busy_process_is_no_slow_disk(monkeypatch, flag, gil_seconds):
     system.cache.thread.may_wait = False
     assert {system.cache.read(0, 0, 4) for _ in range(20)} == {b"data"}
     assert not system.waits
+
+
+def test_slow_reads_were_preempted_once_the_kernel_has_reported_a_miss(monkeypatch):
+    system = System(monkeypatch, "works", disk_seconds=0.005)
+    system.cache.thread.may_wait = False
+    with pytest.raises(WouldBlock):
+        system.cache.read(0, 0, 4)
+    system.flag = "ignored"
+    assert {system.cache.read(0, 0, 4) for _ in range(3 * SLOW_READS)} == {b"data"}

@@ -40,7 +40,7 @@ from dynamokv.wire.stored.keys import partition_of
 CALLS_MAX: Final = 32
 """Calls in a batch. A larger batch saves little, and its owners start later."""
 
-COLD_CALLS_MAX: Final = 16
+COLD_CALLS_MAX: Final = 4
 """Calls in a batch that waits for the disk. All wait for the slowest read, and end in one round."""
 
 BYTES_MAX: Final = 64 * limits.KiB

@@ -1,8 +1,8 @@
 """Reads cold rows concurrently, beside the event loop.
 
-The check that finds a row cold also makes Linux fetch its block. A quick disk delivers that sooner
-than a thread could wake up, so the loop checks again in its next rounds. All other rows are read by
-a pool of threads, which needs no help from the kernel or the file system.
+The check that finds a row cold also makes Linux fetch its block, so the loop only has to check
+again later. That costs much less than a thread, which competes with it for the GIL. Rows that take
+long, and all rows where the kernel does not help, are read by a pool of threads.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import queue
 import threading
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from time import perf_counter
@@ -27,8 +28,20 @@ THREADS_MAX: Final = 64
 IDLE_SECONDS: Final = 5.0
 """A thread ends after this time without work."""
 
-POLL_SECONDS: Final = 0.0005
-"""How long the loop checks for a row, before it leaves it to a thread."""
+SPIN_SECONDS: Final = 0.0005
+"""For this long after a miss, the loop checks for the row in each of its rounds."""
+
+POLL_SECONDS: Final = 0.001
+"""Time between two later checks."""
+
+QUICK_SECONDS: Final = 0.003
+"""A disk counts as slow while its reads take longer."""
+
+PATIENCE_SECONDS: Final = 0.025
+"""How long the loop checks for a block, before it leaves the row to a thread."""
+
+ROUND_SECONDS: Final = 0.0002
+"""Time for checks in one round of the loop, on a slow disk. Other calls run in between."""
 
 ROWS_PER_ROUND: Final = 8
 """Rows that the loop takes from the threads in one round. Other calls run in between."""
@@ -46,7 +59,9 @@ class RowFetcher:
     def __init__(self, prefetcher: Prefetcher, loop: asyncio.AbstractEventLoop) -> None:
         self._prefetcher, self._loop = prefetcher, loop
         self.is_cached = prefetcher.is_cached
-        self._polled: list[tuple[bytes, float]] = []  # each with its deadline, from its first poll
+        # The oldest first: each row, the offsets that it has missed, and when it last did.
+        self._polled: deque[tuple[bytes, tuple[int, ...], float]] = deque()
+        self._is_slow = False
         self._unpolled = self._backoff = 0
         self._jobs: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
         self._lock = threading.Lock()  # for the attributes below
@@ -56,18 +71,22 @@ class RowFetcher:
 
     @property
     def is_quick(self) -> bool:
-        """Whether a row that has just been missed is likely to arrive within ``POLL_SECONDS``."""
+        """Whether a row that has just been missed is likely to arrive within ``QUICK_SECONDS``."""
+        return self._polls and not self._is_slow
+
+    @property
+    def _polls(self) -> bool:
         return not self._unpolled and self._prefetcher.page_cache.assumed_cold <= 0
 
     def fetch(self, key: bytes) -> None:
         """Begin to read a row that ``is_cached`` has just missed."""
-        if not self.is_quick:
+        if not self._polls:
             self._unpolled = max(0, self._unpolled - 1)
             self._to_thread(key)
             return
         if not self._polled:
             self._loop.call_soon(self._poll)
-        self._polled.append((key, 0.0))
+        self._polled.append((key, (self._prefetcher.page_cache.last_miss,), perf_counter()))
 
     def close(self) -> None:
         """Let the threads end. Nobody waits for them, because their disk may hang."""
@@ -75,19 +94,37 @@ class RowFetcher:
         self._jobs.put(None)
 
     def _poll(self) -> None:
-        polled, self._polled, done, now = self._polled, [], [], perf_counter()
-        for key, until in polled:
+        """Check the oldest rows, up to the first that is still on its way. A disk answers roughly
+        in order, so checks of later ones would be wasted."""
+        if self._is_closed:
+            return
+        polled, page_cache = self._polled, self._prefetcher.page_cache
+        done, began, pause = [], perf_counter(), 0.0
+        for _ in range(len(polled)):
+            key, missed, since = entry = polled.popleft()
+            now = perf_counter()
             if self.is_cached(key):
                 done.append(key)
                 self._backoff = max(0, self._backoff - 1)
-            elif not until or now < until:
-                self._polled.append((key, until or now + POLL_SECONDS))
-            else:
+                self._is_slow &= now - since > QUICK_SECONDS
+            elif page_cache.last_miss not in missed:
+                # The look-up has come further, as from the index to the block.
+                polled.append((key, (*missed, page_cache.last_miss), now))
+            elif now - since > PATIENCE_SECONDS:
                 self._unpolled = self._backoff = min(self._backoff + UNPOLLED, UNPOLLED_MAX)
                 self._to_thread(key)
-        if self._polled:
+            else:
+                polled.appendleft(entry)
+                self._is_slow |= now - since > QUICK_SECONDS
+                pause = POLL_SECONDS if now - since > SPIN_SECONDS else 0.0
+                break
+            if self._is_slow and now - began > ROUND_SECONDS:
+                break
+        if pause:
+            self._loop.call_later(pause, self._poll)
+        elif polled:
             self._loop.call_soon(self._poll)
-        if done and not self._is_closed:
+        if done:
             self.on_fetched(done)
 
     def _to_thread(self, key: bytes) -> None:

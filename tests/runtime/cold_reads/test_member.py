@@ -27,6 +27,7 @@ async def member_with_table(path):
         engine = runtime.committer.engine
         runtime.committer.add_task(engine.write_stall.flush_early)
         await asyncio.to_thread(until, lambda: engine.store.view.tables, "a table")
+        await asyncio.to_thread(until, lambda: not runtime.state.trees.unknown, "all trees")
         await kv.put("cached", 1)
         runtime.executor.cold_reads.arm()
         yield kv, engine.prefetcher.page_cache

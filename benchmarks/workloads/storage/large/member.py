@@ -91,6 +91,7 @@ class LargeMember(contextlib.AsyncExitStack):
             hot, waits = [key_of(number) for number in range(HOT_KEYS)], []
             await asyncio.gather(*map(self._node.get, hot))
             many = asyncio.create_task(self.gets(seconds=seconds, callers=calls.CALLERS))
+            await asyncio.sleep(seconds / 10)  # All callers begin in one round of the loop.
             while not many.done():
                 # Timed from when the get is due, so that a blocked event loop counts.
                 due = time.perf_counter() + HOT_PAUSE_SECONDS
