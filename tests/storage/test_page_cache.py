@@ -20,8 +20,13 @@ class System:
             self.RWF_NOWAIT = 8
         monkeypatch.setattr(page_cache, "os", self)
         monkeypatch.setattr(page_cache, "perf_counter", lambda: self.now)
+        monkeypatch.setattr(page_cache, "sleep", self.sleep)
         self.cache = PageCache()
         self.cache.on_wait = lambda: self.waits.append(self.now)
+
+    def sleep(self, seconds):
+        self.now += seconds
+        self.disk_seconds = max(0, self.disk_seconds - seconds)
 
     def lseek(self, *_):
         self.now += self.gil_seconds
@@ -47,11 +52,10 @@ FLAGS = "works", "reads a part", "missing", "refused", "ignored"
 @pytest.mark.parametrize("flag", FLAGS)
 def test_a_slow_disk_blocks_only_a_few_reads(monkeypatch, flag):
     system = System(monkeypatch, flag, disk_seconds=0.005)
-    assert system.cache.read(0, 0, 4) == b"data"
+    for _ in range(1 if flag in ("works", "reads a part") else SLOW_READS):
+        assert system.cache.read(0, 0, 4) == b"data"
     assert system.waits
     system.cache.thread.may_wait = False
-    for _ in range(0 if flag in ("works", "reads a part") else SLOW_READS):
-        system.cache.read(0, 0, 4)
     with pytest.raises(WouldBlock):
         system.cache.read(0, 0, 4)
 
@@ -72,3 +76,18 @@ def test_slow_reads_were_preempted_once_the_kernel_has_reported_a_miss(monkeypat
         system.cache.read(0, 0, 4)
     system.flag = "ignored"
     assert {system.cache.read(0, 0, 4) for _ in range(3 * SLOW_READS)} == {b"data"}
+
+
+def test_occasional_misses_of_a_quick_disk_are_awaited_and_frequent_ones_overlap(monkeypatch):
+    system = System(monkeypatch, "works")
+    system.cache.thread.may_wait = False
+
+    def miss(after_seconds):
+        system.now += after_seconds
+        system.disk_seconds = 0.0001
+        return system.cache.read(0, 0, 4)
+
+    assert {miss(0.01) for _ in range(100)} == {b"data"}
+    with pytest.raises(WouldBlock):
+        [miss(0) for _ in range(100)]
+    assert miss(page_cache.BACKOFF_SECONDS_MAX) == b"data"

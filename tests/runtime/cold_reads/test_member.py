@@ -92,6 +92,7 @@ def test_a_quick_disk_needs_no_thread(tmp_path, monkeypatch, level, misses):
             assert await kv.get(KEYS[0], consistency=level) == VALUE
             assert len(attempts) > misses
 
+    monkeypatch.setattr("dynamokv.storage.page_cache.PAUSES", ())
     monkeypatch.delattr(fetcher, "OwnThread")
     asyncio.run(main())
 
