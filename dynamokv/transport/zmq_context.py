@@ -24,6 +24,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from mmap import mmap
+from queue import Empty, SimpleQueue
 from typing import Any, Final
 
 import zmq
@@ -67,9 +68,13 @@ def start_context(sockets_max: int) -> zmq.Context[zmq.Socket[bytes]]:
         ResourceExhausted: there are too few descriptors or threads, or there is too little memory.
     """
     _try_threads_and_memory()
+    may_batch = _may_batch()
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     try:
         context.set(zmq.MAX_SOCKETS, sockets_max)
+        if may_batch:
+            # A batch thread does not preempt the event loop that has woken it up.
+            context.set(zmq.THREAD_SCHED_POLICY, os.SCHED_BATCH)
         first = _call_with(SOCKET_DESCRIPTORS, partial(zmq.backend.Socket, context, zmq.PAIR))
     except BaseException:
         context.term()
@@ -95,6 +100,26 @@ def _call_with(descriptors: int, call: Callable[[], Any]) -> Any:
     steps: list[Callable[[], Any]] = []
     steps += [partial(_close, descriptor) for descriptor in taken]
     return [*map(operator.call, [*steps, call])][-1]
+
+
+def _may_batch() -> bool:
+    """Whether a new thread may take Linux's policy ``SCHED_BATCH``. A sandbox may refuse that, and
+    libzmq would abort. A policy that the application has chosen is left alone."""
+    answer: SimpleQueue[bool] = SimpleQueue()
+
+    def probe() -> None:
+        try:
+            is_usual = os.sched_getscheduler(0) == os.SCHED_OTHER
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_getparam(0))
+        except (AttributeError, OSError):
+            is_usual = False
+        answer.put(is_usual)
+
+    try:
+        start_new_thread(probe, ())
+        return answer.get(timeout=THREAD_SECONDS)
+    except (RuntimeError, MemoryError, Empty):
+        return False
 
 
 def _try_threads_and_memory() -> None:

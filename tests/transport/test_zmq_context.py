@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 import zmq
 
 from dynamokv.errors import ResourceExhausted
+from dynamokv.transport import zmq_context
 from dynamokv.transport.zmq_context import bind, start_context
 from tests.shortage import descriptors_left, nothing_left, threads_left
 
@@ -90,3 +92,21 @@ def test_a_bind_that_has_no_descriptor() -> None:
         with descriptors_left(5), pytest.raises(ResourceExhausted, match="too many open files"):
             bind(socket, "tcp://127.0.0.1:0")
         bind(socket, "tcp://127.0.0.1:0")
+
+
+@pytest.mark.skipif(not hasattr(os, "SCHED_BATCH"), reason="needs Linux")
+@pytest.mark.parametrize("is_allowed", [True, False])
+def test_only_the_threads_of_zeromq_run_as_batch_jobs(monkeypatch, is_allowed):
+    def refuse(*_):
+        raise PermissionError
+
+    if not zmq_context._may_batch():
+        pytest.skip("this process may not choose a scheduling policy")
+    if not is_allowed:
+        monkeypatch.setattr(os, "sched_setscheduler", refuse)
+    with zmq_context.start_context(8) as context:
+        if is_allowed:
+            assert context.get(zmq.THREAD_SCHED_POLICY) == os.SCHED_BATCH
+        else:
+            assert not zmq_context._may_batch()
+    assert os.sched_getscheduler(0) == os.SCHED_OTHER
