@@ -23,7 +23,7 @@ def write_through_the_site(folder, url):
     page = (ROOT / "docs" / "libraries" / "django.md").read_text("utf-8")
     plain, with_environ, *_ = python_blocks(page)
     (folder / "settings.py").write_text(plain.code + with_environ.code)
-    (folder / ".env").write_text(f"CACHE_URL={url}\n")
+    (folder / ".env").write_text(f"RING_URL={url}\n")
     run = run_python("-c", SITE, cwd=folder, DJANGO_SETTINGS_MODULE="settings")
     assert run.returncode == 0, run.stderr
 

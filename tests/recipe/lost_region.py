@@ -40,7 +40,7 @@ class RegionalHost:
         with journal.with_suffix(".log").open("w") as log:
             self.process = subprocess.Popen(
                 [*self.machine.enter, sys.executable, "-m", "tests.recipe.regional_app", journal],
-                env=small_environment(CACHE_URL=self._url),
+                env=small_environment(RING_URL=self._url),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
@@ -62,7 +62,7 @@ class RegionalHost:
 
     def run(self, command):
         """Whether the command succeeds on this host."""
-        done = shell(command, *self.machine.enter, CACHE_URL=self._url)
+        done = shell(command, *self.machine.enter, RING_URL=self._url)
         sys.stderr.write(f"{self.machine.name}$ {command}\n{done.stdout}{done.stderr}")
         return done.returncode == 0
 

@@ -79,7 +79,7 @@ class Application:
 def main():
     logging.basicConfig(level="INFO", format="%(asctime)s %(levelname)s %(message)s")
     threading.excepthook = lambda it: (sys.excepthook(*it[:3]), os._exit(1))
-    app = Application(dynamokv.join(os.environ["CACHE_URL"]), Path(sys.argv[1]))
+    app = Application(dynamokv.join(os.environ["RING_URL"]), Path(sys.argv[1]))
     for work, *arguments in ([app.write, "ordinary"], [app.write, "atomic"], [app.compete]):
         threading.Thread(target=work, args=arguments, daemon=True).start()
     for method, *arguments in map(json.loads, sys.stdin):

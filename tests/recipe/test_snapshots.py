@@ -109,7 +109,7 @@ def test_a_drill_and_a_staging_site_have_the_keys_and_leave_production_alone(tmp
         export = RECIPE["hosts"].replace("?", "?cluster=staging&")
         with LoopbackSite(tmp_path / "staging", 1, export) as staging:
             staged = staging.start(RECIPE["secret"], cluster="staging")
-            assert staging.run(f'STAGING_URL="$CACHE_URL"\n{RESTORE}')
+            assert staging.run(f'STAGING_URL="$RING_URL"\n{RESTORE}')
             assert_has(staged, before)
             put_all(staged, dict.fromkeys(before, "staging"))
 
