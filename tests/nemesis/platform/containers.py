@@ -159,7 +159,7 @@ class Containers:
             self._publish()
         machines.set_link(machine := self._machines[name], "up")
         url = f"dynamokv:///var/lib/app/ring?{urlencode(self._options | options)}"
-        environment = sites.environment() | {"CACHE_URL": url}
+        environment = sites.environment() | {"RING_URL": url}
         self._containers[name] = Container(machine, self._command, self._folder, environment)
 
     def terminate(self, name):
@@ -256,7 +256,7 @@ class Containers:
 
     def recover(self, name, lost):
         addresses = " ".join(self._machines[each].address for each in lost)
-        command = f'python -m dynamokv recover "$CACHE_URL" {addresses} --accept-loss'
+        command = f'python -m dynamokv recover "$RING_URL" {addresses} --accept-loss'
         process = self._containers[name].execute("sh", "-c", command)
 
         def is_done():

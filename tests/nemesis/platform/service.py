@@ -16,7 +16,7 @@ from tests.nemesis.platform import pages
 
 logging.basicConfig(level="INFO", format="%(asctime)s [%(process)d] %(levelname)s %(message)s")
 
-app = FastAPI(lifespan=lifespan(os.environ["CACHE_URL"]), default_response_class=PlainTextResponse)
+app = FastAPI(lifespan=lifespan(os.environ["RING_URL"]), default_response_class=PlainTextResponse)
 
 
 @app.get("/session")
