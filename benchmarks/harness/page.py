@@ -23,7 +23,7 @@ BAR: Final = 14
 GAP: Final = 12
 TOP: Final = 56
 
-COLOURS: Final = ("#2f6f9f", "#e0953a", "#5b9a5b")
+COLOURS: Final = ("#0072b2", "#e69f00", "#009e73", "#cc79a7")
 """The colours of the bars in a group, in order."""
 
 STYLE: Final = (
@@ -71,13 +71,14 @@ def table(head: Sequence[str], lines: Iterable[Sequence[str]], labels: int = 1) 
     return "\n".join((first, "|---" * labels + "|--:" * (len(head) - labels) + "|", *rest))
 
 
-def bars(title: str, groups: Mapping[str, Mapping[str, float]]) -> str:
-    """An SVG of grouped horizontal bars with their values, for light and dark pages."""
+def bars(title: str, groups: Mapping[str, Mapping[str, float]], *, one_scale: bool = True) -> str:
+    """An SVG of grouped horizontal bars with their values, for light and dark pages. Without
+    ``one_scale``, the longest bar of each group fills the width."""
     kinds = list(dict.fromkeys(kind for values in groups.values() for kind in values))
     most = max(value for values in groups.values() for value in values.values())
-    scale = (WIDTH - LABELS - VALUES) / most
     lines, y = [*_legend(title, kinds)], TOP
     for label, values in groups.items():
+        scale = (WIDTH - LABELS - VALUES) / (most if one_scale else max(values.values()))
         middle = y + len(values) * BAR / 2 + 4
         lines.append(_text(LABELS - 8, middle, label, 'text-anchor="end"'))
         for kind, value in values.items():
@@ -93,7 +94,7 @@ def bars(title: str, groups: Mapping[str, Mapping[str, float]]) -> str:
 def _legend(title: str, kinds: list[str]) -> Iterator[str]:
     yield _text(LABELS, 18, title, 'class="title"')
     for number, kind in enumerate(kinds):
-        x = LABELS + number * 70
+        x = LABELS + number * 100
         yield _bar(x, 30, BAR, number)
         yield _text(x + BAR + 6, 41, kind)
 

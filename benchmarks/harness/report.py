@@ -70,15 +70,10 @@ def headline(document: Mapping[str, Any]) -> list[str]:
 
 
 def source(document: Mapping[str, Any]) -> str:
-    """The sentence below a table in the documentation: command, date, machine and versions."""
-    versions = document["versions"]
-    used = {name: versions[name] for name in ("dynamokv", "pyzmq")} | document.get("stores", {})
+    """The sentence below a table in the documentation. The page names its machine only once."""
     command = f"python -m benchmarks {document['command']}".strip()
-    others = noise(document["others_share"])
-    return (
-        f"`{command}`, {document['began'][:10]}: {_host(document)}, "
-        f"{versions['python']}, {_listed(used)}. {others[0].upper()}{others[1:]}."
-    )
+    stores = document.get("stores")
+    return f"`{command}`, with {_listed(stores)}." if stores else f"`{command}`."
 
 
 def table(rows: Sequence[Row]) -> list[str]:

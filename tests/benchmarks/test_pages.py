@@ -34,8 +34,7 @@ def test_a_workload_replaces_its_table_and_names_its_source(name, line):
     document = report.begin(name, quick=False) | {"others_share": 0.0, "stores": {"redis": "7.0"}}
     text = workload.pages(rows_of(workload.FIGURES), report.source(document))[page.PERFORMANCE]
     assert line in text
-    assert f"`python -m benchmarks {name}`, {document['began'][:10]}" in text
-    assert "redis 7.0. " in text
+    assert f"`python -m benchmarks {name}`, with redis 7.0." in text
     assert re.findall("<!-- .* -->|#.*", text) == re.findall(
         "<!-- .* -->|#.*", page.PERFORMANCE.read_text("utf-8")
     )
@@ -54,6 +53,13 @@ def test_stores_that_were_not_measured_are_left_out():
     text = ycsb.pages(rows, "")[page.PERFORMANCE]
     added = set(text.splitlines()) - set(page.PERFORMANCE.read_text("utf-8").splitlines())
     assert added == {"| loopback: C, only reads | 3.00 |  | 3.00 |  |  |  |"}
+
+
+def test_the_chart_is_drawn_only_if_every_store_was_measured():
+    rows = rows_of(ycsb.FIGURES)
+    assert words(ycsb.pages(rows, "")[ycsb.CHART]).count("3") == 16
+    del rows["ycsb.peers.F.etcd"]
+    assert ycsb.CHART not in ycsb.pages(rows, "")
 
 
 def test_a_page_without_the_marker_is_refused():

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -69,6 +70,7 @@ GROUPS: Final = {
 ROWS: Final = {store: (title, "ops/s") for store, title in TITLES.items()} | {
     f"{store}.ratio": (f"dynamokv / {title}", "x") for store, title in TITLES.items()
 }
+CHART: Final = page.PERFORMANCE.with_name("ycsb.svg")
 WORK: Final = "background work in the sustained turn, of the member that did least"
 
 FIGURES: Final = {
@@ -208,11 +210,21 @@ def _report(group: str, rates: Mapping[str, float], results: Results) -> None:
 
 
 def pages(rows: Rows, source: str) -> dict[Path, str]:
-    """The measured rows of the table on the performance page."""
+    """The measured rows of the table on the performance page, and the README's chart."""
     medians = {name: shown(row.median) for name, row in rows.items()}
     lines = [
         (title, *(medians.get(f"{group}.{store}", "") for store in (OURS, *FULL.stores)))
         for group, title in GROUPS.items()
         if f"{group}.{OURS}" in rows
     ]
-    return {page.PERFORMANCE: page.with_rows(page.PERFORMANCE, "ycsb", lines, source)}
+    texts = {page.PERFORMANCE: page.with_rows(page.PERFORMANCE, "ycsb", lines, source)}
+    with suppress(KeyError):  # The chart needs all of its workloads and stores.
+        rates = {
+            CASES[case]: {
+                TITLES[it]: rows[f"ycsb.peers.{case}.{it}"].median for it in (OURS, *PEERS)
+            }
+            for case in "ABCF"
+        }
+        title = "YCSB: calls a second (each workload has its own scale)"
+        texts[CHART] = page.bars(title, rates, one_scale=False)
+    return texts
