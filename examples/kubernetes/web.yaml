@@ -38,7 +38,7 @@ spec:
           image: registry.example/app-with-dynamokv:1
           command: [gunicorn, --workers, "2", --bind, "0.0.0.0:8000", mysite.wsgi]
           env:
-            - name: CACHE_URL
+            - name: RING_URL
               value: dynamokv:///var/lib/app/ring?seeds=ring&secret_file=/etc/ring/secret&remove_after=1min&leave_on_exit=true
             # Without it, the cache would size itself by the node's disk, and the pod be evicted.
             - {name: DYNAMOKV_DATA_BYTES_MAX, value: 1GiB}
@@ -58,7 +58,7 @@ spec:
           lifecycle:
             preStop:  # the pod hands its share over while it still serves
               exec:
-                command: [sh, -c, 'python -m dynamokv drain "$CACHE_URL"']
+                command: [sh, -c, 'python -m dynamokv drain "$RING_URL"']
           resources:
             requests: {cpu: 250m, memory: 256Mi, ephemeral-storage: 3Gi}
             limits: {memory: 1Gi}

@@ -28,7 +28,7 @@ class Manifest:
     """A Deployment and its disruption budget. Times are in seconds.
 
     Attributes:
-        options: the query of ``CACHE_URL``.
+        options: the query of ``RING_URL``.
         pre_stop: the command that runs before SIGTERM, within the grace period; may be empty.
         budget: the number of hosts that may be unready after an eviction.
     """
@@ -50,7 +50,7 @@ def read_manifest(path: Path = EXAMPLE) -> Manifest:
     deployment = specs["Deployment"]
     pod = deployment["template"]["spec"]
     (container,) = pod["containers"]
-    (url,) = (each["value"] for each in container["env"] if each["name"] == "CACHE_URL")
+    (url,) = (each["value"] for each in container["env"] if each["name"] == "RING_URL")
     rolling = deployment["strategy"]["rollingUpdate"]
     assert rolling["maxUnavailable"] == 0, "the platform's rolling update always surges"
     readiness = _probe(container["readinessProbe"])
