@@ -1,4 +1,4 @@
-"""The manual's restore drill and staging site, from disk snapshots of a ring that goes on serving.
+"""The manual's restore drills: from a backup, and from snapshots of a ring that goes on serving.
 
 The commands are those of the page, with the test's addresses and folders in the place of its own.
 """
@@ -12,6 +12,7 @@ from contextlib import ExitStack
 import pytest
 
 import dynamokv
+from dynamokv import backup
 from tests.documents import ROOT
 from tests.recipe.manual import commands_in, shell, shell_environment
 from tests.recipe.sites import RECIPE
@@ -21,8 +22,7 @@ from tests.waiting import SECONDS, until
 pytestmark = pytest.mark.program
 
 PAGE = ROOT / "docs" / "operate" / "backups.md"
-KEYGEN, EXPORT, MEMBER, CHECK, BACKUP = commands_in(PAGE, "A restore drill")
-(RESTORE,) = commands_in(PAGE, "A staging site")
+KEYGEN, EXPORT, MEMBER, CHECK, BACKUP, RESTORE = commands_in(PAGE, "From disk snapshots")
 
 
 class LoopbackSite(ExitStack):
@@ -85,6 +85,17 @@ def assert_has(kv, values):
 
 def membership(kv):
     return {node: it["address"] for node, it in kv.status()["members"].items()}
+
+
+def test_the_drill_reads_a_key_of_the_backup_and_cleans_up(tmp_path):
+    with dynamokv.join() as kv:
+        kv.put("user:123", "Ada Lovelace")
+        backup.create(kv, tmp_path / "backups")
+    drill = "\n".join(commands_in(PAGE, "A restore drill")).replace("/srv", str(tmp_path))
+    done = shell(f"cd {tmp_path}\ntrap 'kill $! 2>/dev/null || true' EXIT\n{drill}")
+    assert done.returncode == 0, done.stderr
+    assert "Ada Lovelace" in done.stdout
+    assert not (tmp_path / "drill").exists()
 
 
 @pytest.mark.parametrize("size", [1, 3])
