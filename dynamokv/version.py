@@ -2,10 +2,13 @@
 
 import sys
 
-VERSION = "0.4.0"
+VERSION = "0.5.0"
 
-PREVIOUS_RELEASE = "0.3.0"
-"""The release to which a ring can go back. ``wire/messages/features.py`` has its feature level."""
+ROLLBACK_RELEASES = ("0.3.0", "0.4.0")
+"""The releases to which a ring can go back, the oldest first. ``wire/messages/features.py`` has
+their feature levels."""
+
+PREVIOUS_RELEASE = ROLLBACK_RELEASES[-1]
 
 IS_KNOWN_PYTHON = sys.implementation.name == "cpython" and sys.hexversion < 0x03_10_0000
 """CPython up to 3.15, on which the tests run. Any other Python gets the standard library's named

@@ -33,11 +33,11 @@ from dynamokv.config.parsing import (
     or_off,
     path,
     power_of_two,
-    previous_release,
     rate_limit,
     rate_limits,
     reachable,
     region,
+    rollback_release,
     seconds,
     secrets,
     serializer,
@@ -457,9 +457,10 @@ class NodeConfig(CommonConfig):
     All members must agree to the collection. A shorter period frees space sooner."""
 
     rollback_to: str | None = None
-    """The previous release, ``"0.3.0"``, to keep a rollback to it possible.
+    """An earlier release, ``"0.4.0"`` or ``"0.3.0"``, to keep a rollback to it possible.
 
-    While any member has this setting, the ring stores nothing that this release would misread."""
+    While any member has this setting, the ring stores nothing which that release would misread, and
+    refuses the levels ``SLOPPY_QUORUM`` and ``ANY``."""
 
     memtable_bytes: int = field(default=_DefaultBytes(32 * limits.MiB))
     """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of
@@ -717,7 +718,7 @@ _NODE_PARSERS: Final[dict[str, Parser]] = {
     "sibling_cap": within(integer, 1, 10_000),
     "tree_check_interval": within(seconds, 0.001, 1_000_000.0),
     "tombstone_grace": within(seconds, 0.1, 1_000_000_000.0),
-    "rollback_to": optional(previous_release),
+    "rollback_to": optional(rollback_release),
     "max_clock_drift": within(seconds, 0.1, 3600.0),
     "rate_limit": optional(rate_limit),
     "client_rate_limit": optional(rate_limit),
@@ -756,7 +757,7 @@ def _member_conflicts(config: NodeConfig) -> Iterator[tuple[list[str], str]]:
     """Contradictions among a member's other settings, in the same form."""
     if config.shared == "attach":
         return  # the process that runs the member has these settings
-    if config.rollback_to and config.region:
+    if config.rollback_to == "0.3.0" and config.region:
         yield (
             ["rollback_to", "region"],
             f"release {config.rollback_to} has no regions: remove either region or rollback_to",

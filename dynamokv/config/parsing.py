@@ -29,7 +29,7 @@ from dynamokv.types import Consistency, Durability, RateLimit
 from dynamokv.util.addresses import is_only_for_binding, spelled, split_address, with_port
 from dynamokv.util.durations import in_seconds
 from dynamokv.util.interrupts import ignoring, raise_interrupt
-from dynamokv.version import PREVIOUS_RELEASE
+from dynamokv.version import ROLLBACK_RELEASES
 
 Parser: TypeAlias = Callable[[Any], Any]
 
@@ -161,11 +161,13 @@ def region(value: Any) -> str:
     return name(found)
 
 
-def previous_release(value: Any) -> str:
-    """The release to which a ring can go back, with or without its last number."""
-    if unquoted(str(value)) not in (PREVIOUS_RELEASE, PREVIOUS_RELEASE.rpartition(".")[0]):
-        raise ValueError(f"must be the previous release, {PREVIOUS_RELEASE!r}, not {value!r}")
-    return PREVIOUS_RELEASE
+def rollback_release(value: Any) -> str:
+    """A release to which a ring can go back, with or without its last number."""
+    for release in ROLLBACK_RELEASES:
+        if unquoted(str(value)) in (release, release.rpartition(".")[0]):
+            return release
+    releases = " or ".join(map(repr, ROLLBACK_RELEASES))
+    raise ValueError(f"must be the release from which you upgrade, {releases}, not {value!r}")
 
 
 def integer(value: Any) -> int:

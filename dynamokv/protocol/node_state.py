@@ -79,6 +79,8 @@ class NodeState(ProcessState):
         bounded: Bounded | None = None,
     ) -> None:
         super().__init__(settings, clock, rng, node_id)
+        if settings.rollback_to:
+            self.features.strict.add(node_id)  # as its peers do, to which it names an earlier level
         ring, counters = self.ring, self.counters
         self.reader, self.hybrid, self.is_arriving = reader, hybrid, False
         self.read_budget = ReadBudget(clock, self.load.background_rate, self.deadlines)

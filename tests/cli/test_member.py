@@ -135,7 +135,7 @@ def test_status_shows_every_member_and_its_metrics(capsys: pytest.CaptureFixture
     assert everyone.splitlines()[8].startswith("member    local reads  leases held")
     assert everyone.splitlines()[18].startswith("member    hints for others  in bytes  trees")
     assert len(everyone.splitlines()[19:-1]) == 3
-    assert everyone.splitlines()[-1].startswith("rollback to 0.3.0: possible")
+    assert everyone.splitlines()[-1].startswith("rollback to 0.4.0: possible")
     assert two.count(" up ") == 2
     assert len(document["status"]["members"]) == 2
     assert len(document["metrics"]) == 2

@@ -241,7 +241,7 @@ def test_the_url_of_a_host_shows_every_version(ring, tmp_path, monkeypatch, caps
         assert main(["status", url, "--timeout", "60"]) == 0
         table, _, way_back = capsys.readouterr().out.partition("rollback to")
         assert table.count(dynamokv.__version__) == 4
-        assert "possible, and only the setting rollback_to keeps it so" in way_back
+        assert "0.4.0: possible" in way_back
 
         def silent(**_):
             raise dynamokv.JoinTimeout("no seed answers")

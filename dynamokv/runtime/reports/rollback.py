@@ -1,23 +1,27 @@
-"""Whether the ring can go back to the previous release, for the status of a member."""
+"""Whether the ring can go back to an earlier release, for the status of a member."""
 
 from __future__ import annotations
 
 from dynamokv.protocol.base.features import needed_level
 from dynamokv.protocol.base.process_state import ProcessState
-from dynamokv.version import PREVIOUS_RELEASE
-from dynamokv.wire.messages.features import PREVIOUS_LEVEL
+from dynamokv.version import PREVIOUS_RELEASE, ROLLBACK_RELEASES
+from dynamokv.wire.messages.features import RELEASES
 from dynamokv.wire.status import StatusOfRollback
 
 
 def rollback(state: ProcessState) -> StatusOfRollback:
-    """``kept_open``: a member runs the previous release, or has the setting ``rollback_to``."""
+    """The way back to the oldest release that a member runs or has as ``rollback_to``, and so
+    keeps open. If there is none, the way back to the previous release."""
     level, cause = needed_level(state.ring.topology)
-    is_open = level <= PREVIOUS_LEVEL
-    named = [state.named_level, *state.features.last_levels.values()]
+    lowest = min([state.named_level, *state.features.last_levels.values()])
+    own = state.settings.rollback_to
+    wanted = [it for it in ROLLBACK_RELEASES if it == own or lowest <= RELEASES[it]]
+    release = wanted[0] if wanted else PREVIOUS_RELEASE
+    is_open = level <= RELEASES[release]
     return {
-        "to": PREVIOUS_RELEASE,
+        "to": release,
         "open": is_open,
-        "kept_open": is_open and min(named) <= PREVIOUS_LEVEL,
+        "kept_open": is_open and bool(wanted),
         "closed_by": "" if is_open else cause,
     }
 
@@ -26,5 +30,4 @@ def rollback_text(way: StatusOfRollback) -> str:
     """The same in words."""
     if not way["open"]:
         return f"rollback to {way['to']}: not possible, because the ring has {way['closed_by']}"
-    until = "kept so" if way["kept_open"] else "only the setting rollback_to keeps it so"
-    return f"rollback to {way['to']}: possible, and {until}"
+    return f"rollback to {way['to']}: possible" + (", and kept so" if way["kept_open"] else "")

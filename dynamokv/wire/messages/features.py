@@ -36,7 +36,7 @@ class Feature(IntEnum):
 FEATURE_LEVEL: Final = max(Feature).value
 """The level of this release."""
 
-RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13}
+RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14}
 """The level of each release, the oldest first."""
 
 PREVIOUS_LEVEL: Final = RELEASES[PREVIOUS_RELEASE]

@@ -7,17 +7,20 @@ from dynamokv.protocol.base.features import needed_level, why_too_old
 from dynamokv.protocol.membership.agreeing.ring_level import RAISED_LEVEL
 from dynamokv.ring.record_codec import decode
 from dynamokv.runtime.reports.rollback import rollback, rollback_text
+from dynamokv.types import Consistency
+from dynamokv.version import VERSION
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages.features import (
     ASKS_FEATURES,
     FEATURE_LEVEL,
     NAMES_LEVEL,
+    RELEASES,
     Feature,
     WantLevel,
 )
 from tests.protocol.membership.changing_ring import ChangingRing, in_order, record_of
 from tests.protocol.single_client import MEMBERS, RING, Asking, shown
-from tests.protocol.single_node import CLIENT, SingleNode, only, sent
+from tests.protocol.single_node import CLIENT, SingleNode, only, reply, sent
 
 KEEP = {"rollback_to": "0.3.0"}
 
@@ -51,12 +54,11 @@ def connect(lone, peer, level):
 def test_the_level_rises_only_when_a_member_needs_that(asker):
     ring = ChangingRing(partitions=2)
     member, before = in_order(ring)[asker], record_of(ring.members[0])
-    assert rollback_text(rollback(member.state)).endswith("rollback_to keeps it so")
     assert levels_after_a_wish(ring, member) == {RAISED_LEVEL}
     assert record_of(member).versions == (before.epoch + 1,) * 2
     assert member.state.ring.may_use(Feature.FLOORS)
     assert not member.state.ring.wants_level
-    assert "not possible, because the ring has floors" in rollback_text(rollback(member.state))
+    assert rollback_text(rollback(member.state)) == "rollback to 0.4.0: possible"
     ring.check()
 
 
@@ -72,6 +74,33 @@ def test_one_member_with_rollback_to_keeps_the_level_down():
     assert levels_after_a_wish(ring, asker) == {0}
     restart(ring, keeper, rollback_to="")
     assert levels_after_a_wish(ring, asker) == {RAISED_LEVEL}
+
+
+def test_this_release_is_listed_with_its_level():
+    assert RELEASES[VERSION] == FEATURE_LEVEL
+
+
+@pytest.mark.parametrize(
+    ("own", "of_peer", "level", "text"),
+    [
+        ("", VERSION, 0, "0.4.0: possible"),
+        ("", "0.4.0", RAISED_LEVEL, "0.4.0: possible, and kept so"),
+        ("0.4.0", VERSION, RAISED_LEVEL, "0.4.0: possible, and kept so"),
+        ("", "0.3.0", 0, "0.3.0: possible, and kept so"),
+        ("0.3.0", "0.4.0", 0, "0.3.0: possible, and kept so"),
+        ("0.3.0", VERSION, RAISED_LEVEL, "0.3.0: not possible"),
+    ],
+)
+def test_the_status_is_about_the_oldest_release_that_a_member_wants(own, of_peer, level, text):
+    lone = with_level(level, rollback_to=own)
+    connect(lone, lone.peers[0], RELEASES[of_peer])
+    assert rollback_text(rollback(lone.state)).partition(", because")[0] == f"rollback to {text}"
+
+
+def test_the_only_member_with_rollback_to_refuses_the_sloppy_levels_too():
+    """It took such writes, while its peers and clients refused them."""
+    refusal = reply(SingleNode(rollback_to="0.4.0").put(level=Consistency.ANY))
+    assert "rollback_to" in refusal.detail
 
 
 def test_the_level_stays_down_while_a_member_is_away():

@@ -5,10 +5,10 @@ last. Whatever else an earlier release would misread asks ``RingMap.may_use`` fi
 it permanently.
 
 Rules:
-    - The level rises only when a member needs that. Until then, the ring can go back to the
-      previous release.
+    - The level rises only when a member needs that. Until then, the ring can go back to a
+      release below it.
     - The leader raises it only while all members are connected and name the new level. A member
-      with ``rollback_to`` names that of the previous release, and so holds it down.
+      with ``rollback_to`` names the level of that release, so the ring rises no higher.
     - The record that raises it gives every partition a new version. An earlier release cannot read
       that record, so none of its requests is served from then on (``request_gate.py``).
     - A member below the level is told why it is refused, and counts as down. Otherwise calls would
