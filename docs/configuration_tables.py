@@ -6,9 +6,7 @@ while the page says something else.
 
 from __future__ import annotations
 
-import ast
 import re
-from collections.abc import Iterator
 from dataclasses import fields
 from enum import Enum
 from pathlib import Path
@@ -16,6 +14,7 @@ from typing import Any
 
 from dynamokv import config
 from dynamokv.limits import MiB
+from dynamokv.util.field_docs import field_docs
 
 PAGE = Path(__file__).parent / "reference" / "configuration.md"
 HEAD = "| setting | default | for | meaning |\n|---|---|---|---|\n"
@@ -25,21 +24,6 @@ COMMON = (
     *("consistency", "request_timeout", "memory_bytes_max", "data_bytes_max"),
 )
 """The settings that most applications need. They come first."""
-
-
-def docstrings(source: str, class_name: str) -> Iterator[tuple[str, str]]:
-    """Each annotated field of a class, with the first paragraph of the string that follows it."""
-    tree = ast.parse(source)
-    found = next(
-        node for node in tree.body if isinstance(node, ast.ClassDef) and node.name == class_name
-    )
-    for node, following in zip(found.body, found.body[1:], strict=False):
-        if not isinstance(node, ast.AnnAssign) or not isinstance(node.target, ast.Name):
-            continue
-        text = following.value if isinstance(following, ast.Expr) else None
-        if not isinstance(text, ast.Constant) or not isinstance(text.value, str):
-            raise ValueError(f"{class_name}.{node.target.id} has no docstring")
-        yield node.target.id, " ".join(text.value.partition("\n\n")[0].split())
 
 
 def shown(default: Any) -> str:
@@ -57,10 +41,12 @@ def shown(default: Any) -> str:
 
 def rows() -> dict[str, str]:
     """The row of each setting."""
-    source, found = Path(config.__file__).read_text("utf-8"), {}
+    found = {}
     for class_name, owner in OWNERS.items():
-        defaults = {field.name: field.default for field in fields(getattr(config, class_name))}
-        for name, text in docstrings(source, class_name):
+        cls = getattr(config, class_name)
+        defaults = {field.name: field.default for field in fields(cls)}
+        for name in cls.__annotations__:
+            text = " ".join(field_docs(cls)[name].partition("\n\n")[0].split())
             cells = (f"`{name}`", shown(defaults[name]), owner, text.replace("``", "`"))
             found[name] = f"| {' | '.join(cells)} |\n"
     return found

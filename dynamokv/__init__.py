@@ -1,4 +1,28 @@
-"""dynamokv: a leaderless key-value store that lives inside Python applications."""
+"""dynamokv: a leaderless key-value store that lives inside Python applications.
+
+Processes form a ring, which replicates each key as in Amazon's Dynamo paper. This is a ring of one:
+
+    import dynamokv
+
+    with dynamokv.join() as kv:  # in memory; data_dir="ring" keeps the data
+        kv.put("greeting", "hello")
+        print(kv.get("greeting"))
+        kv.delete("greeting")
+
+Read on with ``help(dynamokv.join)``, or another of these names:
+
+    join, join_async        make this process a member, which stores a share of the data
+    connect, AsyncClient    use a ring without storing data
+    from_url                a member or a client, from one string
+    Store                   get, put, delete, batches, buckets, atomic keys and locks
+    Entry, Receipt          results: siblings, contexts, and the replicas that answered
+    NodeConfig              every setting, such as seeds and n (the replication factor)
+    Consistency             how many replicas must answer a read or a write (R and W)
+    DynamoKVError           the base class of the errors
+
+``dynamokv.testing`` simulates a ring for your tests, and ``dynamokv.backup`` makes backups.
+``python -m dynamokv --help`` lists the commands.
+"""
 
 import os as _os
 import sys as _sys

@@ -11,6 +11,7 @@ from typing import Final, Literal, NewType, TypeAlias
 
 from dynamokv.errors import UsageError
 from dynamokv.util.classes import NamedTuple
+from dynamokv.util.field_docs import with_field_docs
 
 NodeId = NewType("NodeId", bytes)
 """16 random bytes, created once and stored in the data directory. A member may change its address,
@@ -51,13 +52,15 @@ class Consistency(IntEnum):
     @classmethod
     def parse(cls, value: Consistency | str | int) -> int:
         """Convert a consistency level to its integer code. Accepts a ``Consistency``, a name such
-        as ``"quorum"``, or a number of replicas. Raises ``UsageError`` for any other value."""
+        as ``"quorum"``, or a number of replicas, also as text. Raises ``UsageError`` otherwise."""
         if type(value) is cls:
             return int(value)
         if isinstance(value, str) and value.upper() in cls.__members__:
             return int(cls[value.upper()])
         if isinstance(value, int) and not isinstance(value, bool) and 1 <= value < cls.ALL:
             return value
+        if isinstance(value, str) and value in map(str, range(1, cls.ALL)):
+            return int(value)
         raise UsageError(
             "consistency must be ONE, TWO, QUORUM, LOCAL_QUORUM, EACH_QUORUM, ALL, SLOPPY_QUORUM, "
             f"ANY or a number of owners, not {value!r}"
@@ -104,6 +107,7 @@ Level: TypeAlias = (
 """What ``consistency=`` accepts: a ``Consistency``, its name, or a number of replicas."""
 
 
+@with_field_docs
 class RateLimit(NamedTuple):
     """A limit on calls and bytes per second. In the configuration, you can also write a limit as a
     string: ``"100/s"``, ``"5MiB/s"``, or ``"100/s 5MiB/s burst 0.5s"``."""
@@ -135,13 +139,15 @@ def replicas_needed(level: int, replicas: int) -> int:
 
 class Durability(Enum):
     """The policy for syncing writes to disk. It decides which writes a power failure can lose; a
-    crash of the process alone never loses an acknowledged write."""
+    crash of the process alone never loses an acknowledged write.
+
+    Attributes:
+        FSYNC: sync before each acknowledgement. Concurrent writes share one fsync (group commit).
+        INTERVAL: sync every ``fsync_interval`` seconds. A power failure loses this member's newer
+            writes.
+        OS: leave syncing to the kernel. Use it if the owners are unlikely to lose power together.
+    """
 
     FSYNC = "fsync"
-    """Sync before each acknowledgement. Concurrent writes share one fsync (group commit)."""
-
     INTERVAL = "interval"
-    """Sync every ``fsync_interval`` seconds. A power failure loses this member's newer writes."""
-
     OS = "os"
-    """Leave syncing to the kernel. Use it if the owners are unlikely to lose power together."""

@@ -240,7 +240,7 @@ class Scope(NamedTuple):
 def scope_of(config: NodeConfig | ClientConfig, clock: Clock = SYSTEM_CLOCK) -> Scope:
     """The defaults of a member or a client. One with its own clock is a simulated process."""
     return Scope(
-        level=config.consistency,
+        level=int(config.consistency),
         budget_ms=max(1, round(config.request_timeout * 1000)),
         serializer=CBOR if config.serializer is None else config.serializer,
         clock=clock,

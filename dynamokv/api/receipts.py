@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Any, Final, Generic
 
 from dynamokv.api.generics import V
+from dynamokv.util.field_docs import with_field_docs
 from dynamokv.util.interrupts import ignoring
 
 ERRORS_SHOWN: Final = 3
@@ -15,6 +16,7 @@ ERRORS_SHOWN: Final = 3
 
 
 # Not frozen, because that would add a tenth to the cost of a put.
+@with_field_docs
 @dataclass(unsafe_hash=True, slots=True, kw_only=True)
 class Receipt:
     """The details of a successful read or write: which members answered, how long it took, and the
@@ -50,10 +52,12 @@ class Receipt:
         return len(self.replicas)
 
 
+@with_field_docs
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entry(Generic[V]):
     """The result of ``read``: a key's ``value``, all its concurrent ``values`` (siblings), its
-    ``ttl``, and the ``context`` to pass to ``put``."""
+    ``ttl``, and the ``context`` to pass to ``put``. A missing key has an entry too, so test
+    ``entry.exists``, and not the entry itself."""
 
     values: list[V]
     """All concurrent values of the key, newest first, before the resolver combines them."""
@@ -67,6 +71,7 @@ class Entry(Generic[V]):
 
     resolve: Callable[[list[Any], bytes], Any] = field(repr=False, compare=False)
     default: Any = None
+    """What ``value`` is if the key does not exist."""
 
     hidden: bool = field(default=False, repr=False)
     """Whether the resolver returns no value. ``latest`` returns none if the newest version was

@@ -38,6 +38,7 @@ from dynamokv.cli import (
     watch,
 )
 from dynamokv.cli.text import printable
+from dynamokv.config.guesses import advice_for_guess
 from dynamokv.security.secret import masked
 from dynamokv.util.classes import NamedTuple
 from dynamokv.util.system import require_posix
@@ -170,11 +171,17 @@ class _Parser(argparse.ArgumentParser):
             return f"write {spelled}"
         if "--cluster" not in options or name == "serializer":
             return None
-        if name in ("address", "nodes", "seeds", "data_dir"):
+        if "--seeds" not in options and name in ("address", "nodes", "seeds", "data_dir"):
             return "the ring is named by an argument without an option"
         if name in {field.name for field in fields(NodeConfig)}:
             return f"this setting comes from DYNAMOKV_{name.upper()}, the URL or the settings file"
+        if "--seeds" in options:  # this command has an option for each setting
+            return advice_for_guess(name, self._as_option)
         return None
+
+    def _as_option(self, setting: str) -> str:
+        option = f"--{setting.replace('_', '-')}"
+        return option if option in self._option_string_actions else setting
 
     def error(self, message: str) -> NoReturn:
         self.exit(EXIT_USAGE, f"{self.prog}: {_one_line(message)} (see {self.prog} --help)\n")

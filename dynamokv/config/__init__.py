@@ -69,6 +69,7 @@ from dynamokv.util.addresses import (
     is_only_for_binding,
 )
 from dynamokv.util.addresses import split_address as split_address
+from dynamokv.util.field_docs import with_field_docs
 from dynamokv.util.interrupts import raise_interrupt
 
 CLUSTER_WIDE = ("partitions", "n")
@@ -124,7 +125,7 @@ class CommonConfig:
     Changes to the file apply without a restart."""
 
     consistency: int = Consistency.QUORUM
-    """Default consistency level. Atomic keys ignore it.
+    """Default consistency level of reads and writes (R and W). Atomic keys ignore it.
 
     ONE may be stale, and an owner reads it locally; ALL fails while one owner is down. With several
     regions, LOCAL_QUORUM waits for no other region."""
@@ -190,7 +191,7 @@ class CommonConfig:
         ``ConfigError`` for an unknown or invalid setting.
         """
         known = {f.name for f in fields(cls)}
-        refuse_unknown(explicit, known, "option ")
+        refuse_unknown(explicit, known, "option ", of_members=_NODE_PARSERS)
         if isinstance(source, cls):
             return replace(source, **explicit)
         if not isinstance(source, (str, Path, type(None))):
@@ -205,6 +206,7 @@ class CommonConfig:
         return config
 
 
+@with_field_docs
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NodeConfig(CommonConfig):
     """The settings of a member.
@@ -318,8 +320,8 @@ class NodeConfig(CommonConfig):
     more for rings that may exceed 100 members."""
 
     n: int = 3
-    """Number of owners of each key in each region, fixed when the ring is founded. At ``QUORUM``, 3
-    tolerate one failed member, and 5 tolerate two."""
+    """Replication factor: the number of owners of each key in each region, fixed when the ring is
+    founded. At ``QUORUM``, 3 tolerate one failed member, and 5 tolerate two."""
 
     expect_members: int | None = None
     """Number of members to wait for before a new ring is founded.
@@ -528,6 +530,7 @@ class NodeConfig(CommonConfig):
             raise ConfigError(_prefix(sources, names) + text)
 
 
+@with_field_docs
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClientConfig(CommonConfig):
     """The settings of a client: a process that connects to a ring but stores no data. Raises

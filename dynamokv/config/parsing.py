@@ -307,11 +307,12 @@ def consistency(value: Any) -> int:
     if isinstance(level, str) and re.fullmatch(r"\d+", level, re.ASCII):
         level = int(level)
     if level == Consistency.QUORUM or level == Consistency.ALL:
-        return int(level)
+        return Consistency(int(level))
     try:
-        return Consistency.parse(level)
+        code = Consistency.parse(level)
     except UsageError as error:
         raise ValueError(str(error).removeprefix("consistency ")) from None
+    return next((named for named in Consistency if named == code), code)
 
 
 # --- addresses ------------------------------------------------------------------------------------

@@ -161,8 +161,10 @@ def refuse_unknown(
     *,
     as_variables: bool = False,
     tail: str = "",
+    of_members: Collection[str] = (),
 ) -> None:
-    """Raise ``ConfigError`` for the first unknown name, with the nearest known one."""
+    """Raise ``ConfigError`` for the first unknown name, with advice or the nearest known name.
+    ``of_members``: the names that a member would have accepted."""
 
     def shown(name: str) -> str:
         return f"{ENV_PREFIX}{name.upper()}" if as_variables else name
@@ -173,9 +175,13 @@ def refuse_unknown(
                 raise ConfigError(f"unknown {kind}{shown(name)}{tail}: {NO_DATABASES}")
             import difflib  # for the error only
 
+            from dynamokv.config.guesses import advice_for_guess
+
+            if name.lower() not in known and (advice := advice_for_guess(name, shown, of_members)):
+                raise ConfigError(f"unknown {kind}{shown(name)}; {advice}{tail}")
             near = difflib.get_close_matches(name.lower().replace("-", "_"), sorted(known), n=1)
             if not near and re.search("host|port|bind|listen", name):
-                near = ["address"]
+                near = ["address" if "address" in known else "nodes"]
             others = f"; known are {', '.join(map(shown, sorted(known)))}"
             hint = f"; did you mean {shown(near[0])}?" if near else others
             raise ConfigError(f"unknown {kind}{shown(name)}{hint}{tail}")

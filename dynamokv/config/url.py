@@ -70,7 +70,8 @@ def load(url: str, settings: Mapping[str, Any]) -> tuple[ClientConfig | NodeConf
     found.update(with_one_timeout(settings))
     kind = NodeConfig if is_member else ClientConfig
     known = {"config", "timeout", *(field.name for field in fields(kind))}
-    refuse_unknown(found, known, f"option of a {'member' if is_member else 'client'}: ")
+    role, of_members = "member" if is_member else "client", [it.name for it in fields(NodeConfig)]
+    refuse_unknown(found, known, f"option of a {role}: ", of_members=of_members)
     source, timeout = found.pop("config", None), found.pop("timeout", None)
     if not is_member:
         return ClientConfig.load(source, **found), timeout_of(timeout)
