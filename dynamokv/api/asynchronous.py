@@ -713,6 +713,12 @@ class AsyncBucket(AsyncStore[V]):
     async def _open(self) -> None:
         await self._parent._open()
 
+    def _describe(self) -> str:
+        name, resolver = super()._describe(), self._scope.resolver
+        if not calls.shows_siblings(self._scope):
+            return name
+        return f"{name}, resolver={getattr(resolver, '__name__', type(resolver).__name__)}"
+
 
 class AsyncCopiedBucket(AsyncBucket):
     """A bucket of the asyncio API whose ``get`` uses local copies."""

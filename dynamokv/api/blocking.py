@@ -700,6 +700,12 @@ class Bucket(BlockingStore[V]):
         during the call may remain. After an error, call ``clear`` again to delete the rest."""
         return self._run(listing.clear_bucket(self._session, self._scope))
 
+    def _describe(self) -> str:
+        name, resolver = super()._describe(), self._scope.resolver
+        if not calls.shows_siblings(self._scope):
+            return name
+        return f"{name}, resolver={getattr(resolver, '__name__', type(resolver).__name__)}"
+
 
 class CopiedBucket(Bucket):
     """A bucket of the blocking API whose ``get`` uses local copies."""

@@ -39,7 +39,8 @@ class AsyncManagement(AsyncStore):
 
     async def remove(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a member that is permanently down, and wait until the other members have restored
-        its data from their replicas. For a member that is running, use ``leave``.
+        its data from their replicas. For a member that is running, use ``leave``. For a key, use
+        ``delete``.
 
         Args:
             member: the member's address, or a prefix of its id.
@@ -146,7 +147,8 @@ class BlockingManagement(BlockingStore):
 
     def remove(self, member: str, *, timeout: Duration | None = None) -> None:
         """Remove a member that is permanently down, and wait until the other members have restored
-        its data from their replicas. For a member that is running, use ``leave``.
+        its data from their replicas. For a member that is running, use ``leave``. For a key, use
+        ``delete``.
 
         Args:
             member: the member's address, or a prefix of its id.
@@ -389,7 +391,8 @@ def checked(
         return [member(name) for name in names], seconds
     except ValueError as error:
         raise_interrupt(error)
-        raise UsageError(f"member {error}; a prefix of its id also works") from None
+        advice = ". To remove a key, use delete()" if action is Management.REMOVE else ""
+        raise UsageError(f"member {error}; a prefix of its id also works{advice}") from None
 
 
 def _checked_region(name: object) -> str:

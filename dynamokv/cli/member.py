@@ -13,9 +13,11 @@ import asyncio
 import logging
 import os
 import signal
+import sys
 from collections.abc import Callable
-from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext, suppress
 from dataclasses import fields
+from pathlib import Path
 from typing import Any
 
 import dynamokv
@@ -27,7 +29,7 @@ from dynamokv.cli.text import printable
 from dynamokv.config import NodeConfig, has_files, setting
 from dynamokv.config.parsing import unquoted
 from dynamokv.config.sources import advice_for
-from dynamokv.config.url import load_member
+from dynamokv.config.url import is_url, load_member, parse
 from dynamokv.limits import CLOSE_SECONDS_MAX
 from dynamokv.util.addresses import is_auto, split_address
 from dynamokv.util.logs import get_logger
@@ -321,8 +323,20 @@ def _settings(arguments: argparse.Namespace) -> tuple[dynamokv.NodeConfig, float
     URL, the environment, the file and the defaults."""
     names = {"config", "timeout", *(field.name for field in fields(NodeConfig))} - WITHOUT_OPTION
     given = {name: value for name in names if (value := getattr(arguments, name)) is not None}
+    _find_local_engine(given)
     config, timeout = load_member(given.pop("address", None), given)
     return config, timeout or JOIN_SECONDS
+
+
+def _find_local_engine(given: dict[str, Any]) -> None:
+    """Look for an engine's module in the working directory too, as ``python -m dynamokv`` does.
+    That directory comes last, so that it hides no installed package."""
+    named = (parse(given["address"]).settings if is_url(given.get("address")) else {}) | given
+    engine = named.get("engine") or setting("engine", named.get("config")) or ""
+    if ("." in engine or ":" in engine) and not sys.flags.safe_path:
+        with suppress(FileNotFoundError):  # the working directory was deleted
+            if (here := str(Path.cwd())) not in sys.path:
+                sys.path.append(here)
 
 
 def _greeting(node: dynamokv.AsyncNode) -> str:

@@ -41,6 +41,10 @@ locked_directories: set[str] = set()
 """Data directories that engines of this process use or have used. A forked child closes its copies
 of their files (``runtime.forked``)."""
 
+_held: Final[dict[DirectoryLock, str]] = {}
+"""The directory of each lock that this process holds. The pid in a label does not show that,
+because a process in another container may have the same pid."""
+
 FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 """The disk, or this user's quota on it, has no room."""
 
@@ -337,19 +341,26 @@ class DirectoryLock:
         except BaseException:
             os.close(self._descriptor)
             raise
+        _held[self] = os.path.realpath(directory)
 
     def _acquire(self, directory: Path) -> None:
         try:
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
+        except BlockingIOError:
             held = self._holder()
+            if held[:1] == [str(os.getpid())] and os.path.realpath(directory) in [*_held.values()]:
+                raise DataDirLocked(
+                    f"data directory {directory} is already open in this process: use the member "
+                    "that has it, or close() that first (in a notebook, also by restarting the "
+                    "kernel); every member needs its own data directory"
+                ) from None
             process = f"process {held[0]}" if held else "another process"
             # Another boot id: another machine, or container, on a shared file system.
             elsewhere = " on another machine" if held[1:] not in ([], [boot_id()]) else ""
             raise DataDirLocked(
                 f"data directory {directory} is in use by {process}{elsewhere}; every member "
-                "needs its own data directory"
-            ) from error
+                "needs its own data directory: stop that process, or choose another data_dir"
+            ) from None
         except OSError as error:
             raise StorageError(
                 f"data directory {directory} cannot be locked: {error.strerror}; use a file "
@@ -382,6 +393,7 @@ class DirectoryLock:
         its parent. The parent unlocks explicitly, which covers all inherited copies. A second call
         does nothing."""
         descriptor, self._descriptor = self._descriptor, -1
+        _held.pop(self, None)
         if descriptor >= 0:
             if not self._origin.is_inherited:
                 fcntl.flock(descriptor, fcntl.LOCK_UN)

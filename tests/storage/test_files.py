@@ -214,7 +214,7 @@ def test_the_lock_is_for_one_and_names_its_holder(tmp_path: Path) -> None:
     with pytest.raises(DataDirLocked) as caught:
         DirectoryLock(tmp_path)
     assert str(tmp_path) in str(caught.value)
-    assert f"process {os.getpid()};" in str(caught.value)
+    assert "open in this process" in str(caught.value)
     lock.release()
     DirectoryLock(tmp_path).release()
 

@@ -21,7 +21,15 @@ from types import TracebackType
 from typing import Any, Final
 
 from dynamokv.api.sessions.scheduler import ForeignFuture
-from dynamokv.errors import ClosedError, HandleError, JoinTimeout, Unavailable
+from dynamokv.errors import (
+    ClosedError,
+    ConfigError,
+    DataDirLocked,
+    HandleError,
+    JoinError,
+    JoinTimeout,
+    Unavailable,
+)
 from dynamokv.runtime.process import readiness
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.shutdown.stopping import is_retried
@@ -30,6 +38,10 @@ from dynamokv.util.interrupts import raise_interrupt
 from dynamokv.util.logs import get_logger
 
 log = get_logger("dynamokv.runtime")
+
+SETUP_ERRORS: Final = (ConfigError, DataDirLocked, JoinError)
+"""Errors whose message says what to change. They are raised without the frames of the opening,
+which would bury it."""
 
 ATTACH_SECONDS: Final = 5.0
 """How long a call waits for its worker to reach a shared member that serves already."""
@@ -178,7 +190,8 @@ class Opener:
                 return self._enter(Life.OPEN)
             except Exception as error:  # for the callers that wait
                 is_new = repr(error) != repr(self.error)
-                self._traceback, self.error = error.__traceback__, error
+                self._traceback = None if isinstance(error, SETUP_ERRORS) else error.__traceback__
+                self.error = error
             if isinstance(self.error, JoinTimeout) and (self.persists or self.has_started):
                 log.warning("this member has not joined yet, and retries: %s", self.error)
                 self._enter(self.life)

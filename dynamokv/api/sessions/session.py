@@ -21,7 +21,7 @@ from typing import Any, Final, TypeVar
 from dynamokv.api.calls import Copies
 from dynamokv.api.sessions.access import BlockingAccess, ViewAccess
 from dynamokv.api.sessions.application_loop import ApplicationLoop, running_loop
-from dynamokv.api.sessions.opener import Life, Opener
+from dynamokv.api.sessions.opener import SETUP_ERRORS, Life, Opener
 from dynamokv.api.sessions.requests import (
     STUCK,
     VIEW_SECONDS,
@@ -330,6 +330,9 @@ class ProcessSession(BlockingAccess):
         self._opener_task = asyncio.create_task(opener)
         try:
             runtime = await self._opener_task
+        except SETUP_ERRORS as error:
+            error.__traceback__ = None
+            raise
         except asyncio.CancelledError:
             opened = self._opener_task
             if opened.done() and not opened.cancelled() and opened.exception() is None:

@@ -9,6 +9,7 @@ Rules:
 
 from __future__ import annotations
 
+import io
 import json
 import re
 from collections.abc import Iterable, Iterator
@@ -77,9 +78,10 @@ def export_to(
         The number of keys written, including the parts of large entries.
 
     Raises:
-        UsageError: ``format``, ``bucket`` or ``share`` is invalid.
+        UsageError: ``file``, ``format``, ``bucket`` or ``share`` is invalid.
         QuorumError, Overloaded: the ring did not answer for two minutes.
     """
+    _check_file(file)
     if format not in FORMATS:
         raise UsageError(f"format must be {' or '.join(FORMATS)}, not {format!r}")
     encode, types = (_json_line, JSON_TYPES) if format == "jsonl" else (cbor2.dumps, CBOR_TYPES)
@@ -102,6 +104,14 @@ def export_to(
             file.write(encode(_FAILED)[:-2])
         raise
     return written
+
+
+def _check_file(file: object) -> None:
+    if isinstance(file, io.TextIOBase) or not hasattr(file, "write"):
+        raise UsageError(
+            "file must be a file in binary mode, such as open(path, 'wb'), not this "
+            f"{type(file).__name__}"
+        )
 
 
 def _records_in(rows: RingRows, page: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:

@@ -201,6 +201,11 @@ class Quorum:
             return FailedCode.UNAVAILABLE, no_copies_in(state.ring.topology, state.ring.region)
         asked = len(self.owners) - len(self.failed)
         text = f"only {asked} of {len(self.owners)} owners can answer"
+        if self.needed > len(self.owners):
+            text = (
+                f"consistency={self.needed} needs more replicas than the {len(self.owners)} that "
+                "this ring keeps of a key: lower it, or add members"
+            )
         abroad = state.ring.abroad.intersection(self.owners)  # the owners in other regions
         if abroad and state.peers.up.isdisjoint(abroad):
             # The other regions are cut off. The owners here may seem enough by their number, so the

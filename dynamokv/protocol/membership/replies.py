@@ -121,4 +121,5 @@ def undecided(origin: Origin, text: str) -> list[Effect]:
 
 def unknown_member(origin: Origin, name: str) -> list[Effect]:
     """Refuse a call that names a member which the ring does not have."""
-    return refused(origin, f"no member has the address or id {name!r}: status() lists the members")
+    advice = "status() lists the members, and delete() removes a key"
+    return refused(origin, f"no member has the address or id {name!r}: {advice}")

@@ -146,6 +146,13 @@ def test_unavailable_says_how_many_owners_there_are_left() -> None:
         assert reply(effects).detail == "only 2 of 3 owners can answer"
 
 
+def test_a_level_above_the_number_of_owners_is_named() -> None:
+    """It said "only 1 of 1 owners can answer"."""
+    for effects in (SingleNode(1).put(level=2), SingleNode(1).get(level=2)):
+        assert failed(effects) == FailedCode.UNAVAILABLE
+        assert "consistency=2" in reply(effects).detail
+
+
 def test_a_level_above_the_copies_there_are_is_unavailable() -> None:
     assert failed(SingleNode(2).put(level=3)) == FailedCode.UNAVAILABLE
 
