@@ -1,7 +1,7 @@
-"""The blocking quickstart of docs/start.md, with its results checked.
+"""The first program of docs/start.md, continued with levels, batches and a client.
 
 Run it: ``python examples/quickstart.py``. Three members of one ring run in this process, to have
-all of it on one page; an application has one member in each of its processes.
+all of it on one page; in production, each host normally runs one.
 """
 
 from pathlib import Path

@@ -1,7 +1,7 @@
 """Members and a client with asyncio, with their results checked.
 
 Run it: ``python examples/quickstart_async.py``. Three members of one ring run on one loop, to have
-all of it on one page; an application has one member in each of its processes.
+all of it on one page; in production, each host normally runs one.
 """
 
 import asyncio

@@ -15,10 +15,11 @@ import pytest
 import dynamokv
 from tests.documents import (
     IN_PROCESSES,
+    SECONDS,
     Block,
-    check_program,
+    clean_environment,
+    complaints,
     expected_output,
-    program,
     python_blocks,
     run_python,
 )
@@ -35,16 +36,33 @@ def block_with(text: str) -> Block:
     return found
 
 
-def test_the_code_runs_and_prints_what_it_says(tmp_path: Path) -> None:
-    """That of the README; ``tests/test_docs.py`` runs the other pages, and ``tests/recipe`` the
-    settings for web frameworks."""
-    blocks = [block for block in README if not block.mark.startswith(("recipe: ", "names: "))]
-    assert not [block.mark for block in blocks if block.mark]
-    check_program(program(blocks), "README", tmp_path)
+@pytest.mark.parametrize("options", [[], pytest.param(["-i"], marks=pytest.mark.slow)], ids=str)
+def test_the_first_program_runs_as_pasted(options: list[str], tmp_path: Path) -> None:
+    """As a script and at the prompt, without a secret, an argument or a setting."""
+    code = README[0].code
+    run = subprocess.run(
+        [sys.executable, "-q", *options],
+        input=code,
+        cwd=tmp_path,
+        env=clean_environment(),
+        capture_output=True,
+        text=True,
+        timeout=SECONDS,
+        check=False,
+    )
+    assert (run.returncode, complaints(run.stderr).replace(">>>", "").strip()) == (0, "")
+    assert run.stdout.splitlines() == expected_output(code) == ["3", "{'name': 'Ada'}"]
+    assert not list(tmp_path.iterdir()), "a second paste would find the files of the first"
+
+
+def test_every_other_block_has_a_test() -> None:
+    """The next test runs those with host names, and ``tests/recipe`` the settings."""
+    marks = [block.mark for block in README[1:]]
+    assert marks == ["names: app.py", "names: client.py", "recipe: Django"]
 
 
 PROGRAM: Final = """\
-kv_store = DistributedKVStore(nodes=["node1:6379", "node2:6379"])
+kv_store = DistributedKVStore(nodes=["node1:7401", "node2:7401"])
 await kv_store.put("user:123", value, consistency="QUORUM")
 value = await kv_store.get("user:123", consistency="QUORUM")
 result = await kv_store.batch_put([("key1", "value1"), ("key2", "value2")])
@@ -59,7 +77,7 @@ def test_the_client_uses_the_ring_of_three_applications(tmp_path: Path) -> None:
     app, client = [block.code for block in README if block.mark.startswith("names: ")]
     assert textwrap.indent(PROGRAM, "    ") in client
     for number, address in enumerate(addresses, start=1):
-        app, client = (code.replace(f"node{number}:6379", address) for code in (app, client))
+        app, client = (code.replace(f"node{number}:7401", address) for code in (app, client))
     secret = run_python("-m", "dynamokv", "keygen", cwd=tmp_path).stdout.strip()
     with ExitStack() as stack:
         hosts = []
