@@ -36,6 +36,11 @@ OWN: Final = (
     "cache_hits", "cache_misses", "sibling_reads", "local_reads",
 )  # fmt: skip
 """Figures of the client itself, which are taken from its latest answer."""
+BY_MEMBER: Final = (
+    "storage_used", "storage_used_fraction", "requests", "hinted_keys", "member_read_latency_p99",
+    "member_write_latency_p99",
+)  # fmt: skip
+"""Figures that the live page shows for each running member."""
 
 
 def is_client(store: object) -> bool:
@@ -101,6 +106,7 @@ class RingMetrics:
             **{name: self._last[answered].get(name, 0) for name in OWN},
             **self._totals,
             "counters": dict(self._events),
+            "members": {one["node_id"]: {it: one.get(it) for it in BY_MEMBER} for one in found},
         }
 
 

@@ -9,6 +9,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from wsgiref.simple_server import make_server
 
@@ -21,6 +22,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import dynamokv
 from dynamokv.contrib import asgi, wsgi
 from dynamokv.contrib.prometheus import Collector, exposition
+from dynamokv.contrib.ring_metrics import RingMetrics
 from dynamokv.testing import Ring, SimulatedNode
 from tests.waiting import until
 
@@ -208,10 +210,9 @@ def test_figures_of_a_shared_member_are_new(tmp_path: Path) -> None:
             assert http.get("/ring/status.json").json()["metrics"]["requests"] == total
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium here")
-def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> None:
-    with make_server("127.0.0.1", 0, wsgi.Monitor(kv)) as server:
+def in_browser(store: Any) -> str:
+    """The page's elements after a few refreshes."""
+    with make_server("127.0.0.1", 0, wsgi.Monitor(store)) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         url = f"http://127.0.0.1:{server.server_port}/"
         command = [CHROMIUM, "--headless", "--no-sandbox", "--disable-gpu", "--dump-dom"]
@@ -223,13 +224,43 @@ def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> 
             check=True,
         ).stdout
         server.shutdown()
+    shown = shown.partition("<script")[0]
+    assert not any(word in shown for word in ("NaN", "undefined", "No answer"))
+    return shown
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium here")
+def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> None:
+    shown = in_browser(kv)
     assert "Well: 1 of 1 members are up." in shown
     assert kv.address in shown
     assert "&lt;b&gt;rack&lt;/b&gt; &amp; more" in shown
     assert "<polyline" in shown
-    assert all(name in shown for name in ("hit ratio of", "space used", "evicted a second"))
-    assert "NaN" not in shown.partition("<script")[0]
-    assert f"{kv.address} lacks read leases: this member" in shown
+    titles = ("Members", "Hints", "Repair", "Siblings", "Disks", "Requests")
+    places = [shown.index(f"<h2>{title}<") for title in titles]
+    assert places == sorted(places)
+    assert all(f'hidden=""><h2>{title}<' in shown for title in ("Cache", "Read leases"))
+    assert "down" not in shown.partition("<main")[2]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium here")
+def test_a_browser_shows_one_arc_for_each_member_and_the_features_in_use() -> None:
+    """An arc for each partition gave stripes, which looked like failures."""
+    with Ring(3) as ring:
+        ring.crash("n3")
+        ring.advance(12)
+        status, owners = ring[0].status(), ring[0].ring()
+        metrics = RingMetrics().read(ring.client(ring.nodes[:1]), status)
+    metrics["counters"] = {"evicted": 1, "local_reads": 1}  # an earlier release lacks others
+    assert len(metrics["members"]) == 2
+    for figures in metrics["members"].values():
+        figures["storage_used"] = 7 << 20
+    shown = in_browser(SimpleNamespace(status=status.copy, metrics=metrics.copy, ring=owners.copy))
+    assert (shown.count("<path"), shown.count('class="down"'), shown.count("7.0 MiB")) == (3, 1, 2)
+    assert f"2 of 3 replicas up: {status['partitions']}" in shown
+    assert all(it in shown for it in ("evicted a second", "local memory", "lacks read leases"))
 
 
 def test_the_page_without_its_slash_finds_its_data(kv: dynamokv.Node) -> None:
