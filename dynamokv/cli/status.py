@@ -11,7 +11,8 @@ import argparse
 import sys
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import dynamokv
@@ -20,6 +21,7 @@ from dynamokv.api.reports import ask_status
 from dynamokv.cli import connection
 from dynamokv.cli.check import check, verdict
 from dynamokv.cli.http import serving
+from dynamokv.cli.status_summary import MetricsById, address_of, summary
 from dynamokv.cli.text import duration, milliseconds, printable, show, size, table
 from dynamokv.config import client_of
 from dynamokv.contrib.ring_metrics import RingMetrics
@@ -28,9 +30,9 @@ from dynamokv.runtime.reports.status import health
 from dynamokv.wire.status import Status, StatusOfChange, StatusOfMember, StatusOfRegion
 
 HEADINGS = (
-    "member", "address", "state", "version", "read p99", "write p99", "cache hits",
-    "storage used", "replication lag",
+    "member", "address", "state", "version", "share", "data", "requests/s", "read p99", "write p99",
 )  # fmt: skip
+STORAGE = ("member", "space used", "reads from memory", "replication lag")
 HEALING = (
     "member", "hints for others", "in bytes", "trees", "compared", "horizons", "oldest",
     "rows to forget",
@@ -44,6 +46,12 @@ COPIES = (
 
 FIRST_VERSION = "0.1.0"
 """The version of a member that names none."""
+
+TIMEOUT_SECONDS = 5.0
+"""The default wait for the ring to answer."""
+
+LOAD_SECONDS = 0.5
+"""Members report only totals, so their load is the difference of two readings this far apart."""
 
 PAGE_HOST = "127.0.0.1"
 _PAUSE_SECONDS = 0.01
@@ -61,14 +69,14 @@ def status_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--timeout",
         type=connection.seconds,
-        default=5.0,
+        default=TIMEOUT_SECONDS,
         metavar="TIME",
         help="seconds to wait for the ring to answer (default: 5)",
     )
     parser.add_argument(
         "--all",
         action="store_true",
-        help="also show latency, storage, local reads and repair for each member",
+        help="also show hints, repair, storage and read leases for each member",
     )
     parser.add_argument(
         "--check",
@@ -92,44 +100,51 @@ def show_status(arguments: argparse.Namespace) -> int:
             text = connection.with_ring("; ".join(said), arguments, arguments.addresses)
             show(arguments, text, {"status": status, "passes": passes, "verdict": text})
             return 0 if passes else 1
-        metrics = _metrics_of_ring(client, status, arguments.timeout)
-    lines = _everything(status, metrics) if arguments.all else _essential(status, metrics)
-    for node_id, figures in metrics.items():
-        if (figures.get("storage_used_fraction") or 0) >= 1:
-            lines.append(
-                f"{node_id[:8]} is full, and refuses writes: delete keys, add members, or give it "
-                "more room (memory_bytes_max, data_bytes_max, or its disk)"
-            )
-    lines += _eviction(status)
-    if "rollback" in status:  # earlier releases do not report it
-        lines.append(rollback_text(status["rollback"]))
-    for target, kept in status["hints"].items():
-        keys, oldest = kept["keys"], duration(kept["oldest_seconds"])
-        lines.append(f"{status['node_id'][:8]} keeps {keys} hints for {target[:8]}, {oldest} old")
-    lines += _changes(status)
-    for node_id, why in status.get("away", {}).items():  # earlier releases do not report it
-        lines.append(f"{status['members'][node_id]['address']} is away, and stays: {why}")
+        with _reaching_all(client, status, arguments.timeout) as ring:
+            metrics = metrics_of_members(ring, status)
+            rates = {} if arguments.json else _request_rates(ring, status, metrics)
+        rows = _member_rows(status, metrics, client.ring()["owned"], rates)
+    lines = _heading(status) if arguments.all else verdict(status)
+    lines += ["", *_members_table(status, rows), "", *summary(status, metrics)]
+    if arguments.all:
+        lines += _details(metrics)
+    if notices := _notices(status, metrics):
+        lines += ["", *notices]
     text = connection.with_ring("\n".join(lines), arguments, arguments.addresses)
     show(arguments, text, {"status": status, "metrics": metrics})
     return 0
 
 
-def _essential(status: Status, metrics: dict[str, dict[str, Any]]) -> list[str]:
-    """Whether the ring is well, and who is there."""
-    rows = [_known(node_id, it, metrics.get(node_id)) for node_id, it in status["members"].items()]
-    return [*verdict(status), "", *_members_table(status, HEADINGS[:4], rows)]
+def _notices(status: Status, metrics: MetricsById) -> list[str]:
+    """Members without room, what is under way, and whether an upgrade can be undone."""
+    lines, own = [], address_of(status, status["node_id"])
+    for node_id, figures in metrics.items():
+        if (figures.get("storage_used_fraction") or 0) >= 1:
+            lines.append(
+                f"{address_of(status, node_id)} is full, and refuses writes: delete keys, add "
+                "members, or give it more room (memory_bytes_max, data_bytes_max, or its disk)"
+            )
+    if status.get("passed_over"):
+        lines.append(f"{own} is passed over for writes, because other files have filled its disk")
+    for target, kept in status["hints"].items():
+        keys, oldest = kept["keys"], duration(kept["oldest_seconds"])
+        lines.append(f"{own} keeps {keys:,} hints for {address_of(status, target)}, {oldest} old")
+    lines += _changes(status)
+    for node_id, why in status.get("away", {}).items():  # earlier releases do not report it
+        lines.append(f"{status['members'][node_id]['address']} is away, and stays: {why}")
+    if "rollback" in status:  # earlier releases do not report it
+        lines.append(f"{rollback_text(status['rollback'])} (matters only after an upgrade)")
+    return lines
 
 
-def _members_table(
-    status: Status, headings: tuple[str, ...], rows: Sequence[tuple[str, ...]]
-) -> list[str]:
+def _members_table(status: Status, rows: Sequence[tuple[str, ...]]) -> list[str]:
     """A row for each member. If the ring has regions, their table comes first."""
     if not (regions := status.get("regions")):
-        return table([headings, *rows])
+        return table([HEADINGS, *rows])
     names = [member["region"] or "-" for member in status["members"].values()]
     placed = sorted((name, *row) for name, row in zip(names, rows, strict=True))
-    summary = [_region(name, region, status["n"]) for name, region in regions.items()]
-    return [*table([REGIONS, *summary]), "", *table([("region", *headings), *placed])]
+    stages = [_region(name, region, status["n"]) for name, region in regions.items()]
+    return [*table([REGIONS, *stages]), "", *table([("region", *HEADINGS), *placed])]
 
 
 def _region(name: str, region: StatusOfRegion, n: int) -> tuple[str, ...]:
@@ -143,20 +158,12 @@ def _region(name: str, region: StatusOfRegion, n: int) -> tuple[str, ...]:
     )
 
 
-def _eviction(status: Status) -> list[str]:
-    """The bound of the member's cache. Earlier releases do not report it."""
-    name, bound = status["node_id"][:8], status.get("eviction_bound")
-    if status.get("passed_over"):
-        return [f"{name} is passed over for writes, because other files have filled its disk"]
-    return [f"{name} evicts cache entries near a bound of {size(bound)}"] if bound else []
-
-
 def _changes(status: Status) -> list[str]:
     members, changes = status["members"], status["changes"].items()
     return [change_text(members[node_id]["address"], change) for node_id, change in changes]
 
 
-def _hints(metrics: dict[str, dict[str, Any]]) -> list[str]:
+def _hints(metrics: MetricsById) -> list[str]:
     """The members with undelivered hints, which may be the only copies of sloppy writes."""
     counts = {node_id: figures["hinted_keys"] for node_id, figures in metrics.items()}
     return [
@@ -164,10 +171,9 @@ def _hints(metrics: dict[str, dict[str, Any]]) -> list[str]:
     ]
 
 
-def _everything(status: Status, metrics: dict[str, dict[str, Any]]) -> list[str]:
-    """Figures of each member, its read leases, and how far repair is."""
+def _heading(status: Status) -> list[str]:
+    """The verdict, with the ring's identity and layout."""
     word = {"well": "healthy", "not well": "not healthy"}.get(health(status), "degraded")
-    rows = [_row(node_id, it, metrics.get(node_id)) for node_id, it in status["members"].items()]
     where = " in each region" if len(status.get("regions", ())) > 1 else ""
     return [
         f"ring {status['cluster']!r}, id {status['cluster_id'][:8]}, epoch {status['epoch']}: "
@@ -175,15 +181,16 @@ def _everything(status: Status, metrics: dict[str, dict[str, Any]]) -> list[str]
         f"{status['partitions']} partitions",
         f"as seen by {status['node_id'][:8]} ({status['state']}, {word})",
         *verdict(status)[1:],
-        "",
-        *_members_table(status, HEADINGS, rows),
-        "",
-        *table([LEASES, *(_leases(*each) for each in metrics.items())]),
-        "",
-        *table([COPIES, *(_copies(*each) for each in metrics.items())]),
-        "",
-        *table([HEALING, *(_healing(*each) for each in metrics.items())]),
     ]
+
+
+def _details(metrics: MetricsById) -> list[str]:
+    """The tables of ``--all``, each with a row for every member that has answered."""
+    lines = []
+    tables = ((HEALING, _healing), (STORAGE, _storage), (LEASES, _leases), (COPIES, _copies))
+    for headings, row in tables:
+        lines += ["", *table([headings, *(row(*each) for each in metrics.items())])]
+    return lines
 
 
 def status_of(client: connection.Store, given: list[str], timeout: float) -> Status:
@@ -227,23 +234,45 @@ def _with_refusals(client: connection.Store, status: Status) -> Status:
     return status
 
 
-def _metrics_of_ring(
+@contextmanager
+def _reaching_all(
     store: connection.Store, status: Status, timeout: float
-) -> dict[str, dict[str, Any]]:
+) -> Iterator[connection.Store]:
     """An attached process asks only its own member, so a client of its seeds asks the others."""
-    if isinstance(store, dynamokv.Node) and store.config.seeds and len(status["members"]) > 1:
-        try:
-            with dynamokv.connect(config=client_of(store.config), timeout=timeout) as client:
-                return metrics_of_members(client, status)
-        except dynamokv.JoinError as error:
-            print(printable(f"only the member of this host was asked: {error}"), file=sys.stderr)
-    return metrics_of_members(store, status)
+    with ExitStack() as stack:
+        if isinstance(store, dynamokv.Node) and store.config.seeds and len(status["members"]) > 1:
+            try:
+                client = dynamokv.connect(config=client_of(store.config), timeout=timeout)
+                store = stack.enter_context(client)
+            except dynamokv.JoinError as error:
+                notice = f"only the member of this host was asked: {error}"
+                print(printable(notice), file=sys.stderr)
+        yield store
 
 
-def metrics_of_members(client: connection.Store, status: Status) -> dict[str, dict[str, Any]]:
+def _metrics_of_ring(store: connection.Store, status: Status, timeout: float) -> MetricsById:
+    with _reaching_all(store, status, timeout) as ring:
+        return metrics_of_members(ring, status)
+
+
+def _request_rates(ring: connection.Store, status: Status, before: MetricsById) -> dict[str, float]:
+    """The requests that each member coordinates in a second. ``before`` has just been read. A
+    member whose total has fallen has restarted, and gets no rate."""
+    began = time.monotonic()
+    time.sleep(LOAD_SECONDS)
+    after = metrics_of_members(ring, status)
+    seconds = time.monotonic() - began
+    return {
+        node_id: done / seconds
+        for node_id in before.keys() & after.keys()
+        if (done := after[node_id].get("requests", 0) - before[node_id].get("requests", 0)) >= 0
+    }
+
+
+def metrics_of_members(client: connection.Store, status: Status) -> MetricsById:
     """The metrics of every member that answers, by its id."""
     up = {node_id for node_id, member in status["members"].items() if member["state"] != "down"}
-    found: dict[str, dict[str, Any]] = {}
+    found: MetricsById = {}
     for _ in range(2 * len(status["members"])):
         answer = client.metrics()
         found[answer["node_id"]] = answer
@@ -281,16 +310,32 @@ def _known(
     return node_id[:8], member["address"], state, version
 
 
-def _row(node_id: str, member: StatusOfMember, metrics: dict[str, Any] | None) -> tuple[str, ...]:
-    known = _known(node_id, member, metrics)
-    if metrics is None:
-        return (*known, "-", "-", "-", "-", "-")
+def _member_rows(
+    status: Status, metrics: MetricsById, owned: dict[str, int], rates: dict[str, float]
+) -> list[tuple[str, ...]]:
+    """Each member with its data and load. ``owned`` counts its partitions."""
+    rows: list[tuple[str, ...]] = []
+    replicas = sum(owned.values()) or 1
+    for node_id, member in status["members"].items():
+        load = ("-", "-", "-", "-")
+        if figures := metrics.get(node_id):
+            load = (
+                size(figures["storage_used"]),
+                f"{rates[node_id]:,.0f}" if node_id in rates else "-",
+                _latency(figures["read_latency_p99"]),
+                _latency(figures["write_latency_p99"]),
+            )
+        share = f"{owned.get(node_id, 0) / replicas:.0%}"
+        rows.append((*_known(node_id, member, figures), share, *load))
+    return rows
+
+
+def _storage(node_id: str, metrics: dict[str, Any]) -> tuple[str, ...]:
+    used = metrics.get("storage_used_fraction")
     return (
-        *known,
-        _latency(metrics["read_latency_p99"]),
-        _latency(metrics["write_latency_p99"]),
+        node_id[:8],
+        "-" if used is None else f"{used:.0%}",
         f"{metrics['cache_hit_rate']:.0%}",
-        size(metrics["storage_used"]),
         milliseconds(metrics["replication_lag"]),
     )
 
@@ -358,7 +403,8 @@ def page_arguments(parser: argparse.ArgumentParser) -> None:
 def serve_page(arguments: argparse.Namespace) -> int:
     with (
         connection.connected(arguments, arguments.addresses, any_site=True) as client,
-        serving(WholeRing(client, arguments.addresses), PAGE_HOST, arguments.port) as url,
+        _reaching_all(client, client.status(), TIMEOUT_SECONDS) as ring,
+        serving(WholeRing(client, ring, arguments.addresses), PAGE_HOST, arguments.port) as url,
     ):
         print(url, flush=True)
         threading.Event().wait()
@@ -366,10 +412,13 @@ def serve_page(arguments: argparse.Namespace) -> int:
 
 
 class WholeRing:
-    """A whole ring as one store: the status of one member, and the metrics of all."""
+    """A whole ring as one store: one member's status by ``client``, all metrics by ``ring``."""
 
-    def __init__(self, client: connection.Store, addresses: list[str]) -> None:
+    def __init__(
+        self, client: connection.Store, ring: connection.Store, addresses: list[str]
+    ) -> None:
         self._client = client
+        self._ring = ring
         self._addresses = addresses
         self._metrics = RingMetrics()
 
@@ -379,7 +428,7 @@ class WholeRing:
 
     def metrics(self) -> dict[str, Any]:
         """The sums of all members, or their greatest figures."""
-        return self._metrics.read(self._client, self._client.status())
+        return self._metrics.read(self._ring, self._client.status())
 
     def ring(self) -> dict[str, Any]:
         """The owners of each partition."""

@@ -130,11 +130,11 @@ def test_status_shows_every_member_and_its_metrics(capsys: pytest.CaptureFixture
     assert len({row.split()[0] for row in rows}) == len(rows) == 3
     for row in rows:
         assert row.split()[2:4] == ["up", dynamokv.__version__]
-        assert row.count(" ms") == 3
-        assert " 100% " in row
-    assert everyone.splitlines()[8].startswith("member    local reads  leases held")
-    assert everyone.splitlines()[18].startswith("member    hints for others  in bytes  trees")
-    assert len(everyone.splitlines()[19:-1]) == 3
+        assert row.count(" ms") == 2
+        assert " 33% " in row
+    details = [part.splitlines() for part in everyone.split("\n\n")[3:-1]]
+    assert [lines[0].split()[1] for lines in details] == ["hints", "space", "local", "goes"]
+    assert all(len(lines) == 4 for lines in details)
     assert everyone.splitlines()[-1].startswith("rollback to 0.4.0: possible")
     assert two.count(" up ") == 2
     assert len(document["status"]["members"]) == 2

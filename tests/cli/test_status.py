@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import nullcontext
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,10 +17,16 @@ import pytest
 import dynamokv
 from dynamokv.cli import main
 from dynamokv.cli.status import status_of
+from dynamokv.cli.status_summary import summary
 from tests.support.ports import free_addresses
 from tests.waiting import until
 
 HERE, THERE = "127.0.0.1:1", "127.0.0.1:2"
+
+
+@pytest.fixture(autouse=True)
+def _no_pause_between_readings(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dynamokv.cli.status.LOAD_SECONDS", 0.001)
 
 
 @pytest.fixture(scope="module")
@@ -86,10 +93,13 @@ class OneMemberDown:
             "epoch": 3,
             "replicas": 2,
             "partitions": 512,
-            "members": {ONE: member, OTHER: {**member, "state": "down"}},
+            "members": {ONE: member, OTHER: {**member, "address": "a:2", "state": "down"}},
             "hints": {OTHER: {"keys": 17, "bytes": 3072, "oldest_seconds": 90.0}},
             "changes": {OTHER: CHANGE},
         }
+
+    def ring(self) -> dict[str, Any]:
+        return {"owned": {ONE: 512, OTHER: 512}}
 
     def metrics(self) -> dict[str, Any]:
         return {
@@ -112,7 +122,8 @@ def test_hints_trees_and_horizons_are_shown(
     monkeypatch.setattr(dynamokv, "connect", lambda *_, **__: nullcontext(OneMemberDown()))
     assert main(["status", "--all", "a:1"]) == 0
     lines = capsys.readouterr().out.splitlines()
-    headings, row, hints, change = lines[-4:]
+    at = next(at for at, line in enumerate(lines) if "hints for others" in line)
+    headings, row, *_, hints, change = lines[at:]
     expected = {
         "member": "11111111",
         "hints for others": "17",
@@ -125,8 +136,8 @@ def test_hints_trees_and_horizons_are_shown(
     }
     for heading, cell in expected.items():
         assert row[headings.index(heading) :].startswith(cell)
-    assert hints == "11111111 keeps 17 hints for 22222222, 1.5 min old"
-    assert change == "a:1 is leaving: 40 partitions left, about 12,000 rows; waits for a:2"
+    assert hints == "a:1 keeps 17 hints for a:2, 1.5 min old"
+    assert change == "a:2 is leaving: 40 partitions left, about 12,000 rows; waits for a:2"
 
 
 LEASES = {"local_share": 0.9, "held_from": [OTHER], "mean_wait": 0.004, "why_not": "a:3 is down"}
@@ -158,12 +169,44 @@ def test_it_starts_with_what_a_newcomer_asks(
     assert main(["status", "a:1"]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == "ring 'ring' is degraded: 1 of 2 members are up"
-    assert lines.pop(1) == "requests succeed, but a:1 is down"
-    assert lines[2].split() == ["member", "address", "state", "version"]
-    assert lines[3].split()[-1] == "0.1.0", "a member that names no version"
-    assert lines[4].split() == ["22222222", "a:1", "down", "-"]
-    assert lines[-1].startswith("a:1 is leaving")
-    assert len(lines) == 7
+    assert lines.pop(1) == "requests succeed, but a:2 is down"
+    assert [" ".join(line.split()) for line in lines[2:-3]] == [
+        "member address state version share data requests/s read p99 write p99",
+        "11111111 a:1 up 0.1.0 50% 1.0 MiB 0 - 2.000 ms",
+        "22222222 a:2 down - 50% - - - -",
+        "",
+        "hints 17 waiting, 0 delivered, 0 dropped",
+        "repair 0 read repairs; anti-entropy: 0 rows, first comparison pending",
+        "siblings 0 puts refused for too many siblings",
+        "disks 1.0 MiB stored",
+    ]
+    assert lines[-1].startswith("a:2 is leaving")
+
+
+@pytest.mark.parametrize(("later", "rate"), [(160, "30"), (5, "-")], ids=["busy", "restarted"])
+def test_load_is_the_difference_of_two_readings(later, rate, monkeypatch, capsys) -> None:
+    client, clock = OneMemberDown(), SimpleNamespace(monotonic=lambda: 0)
+    clock.sleep = lambda _: setattr(clock, "monotonic", lambda: 2)
+    readings = (OneMemberDown().metrics() | {"requests": total} for total in (100, later))
+    monkeypatch.setattr(client, "metrics", readings.__next__)
+    monkeypatch.setattr("dynamokv.cli.status.time", clock)
+    monkeypatch.setattr(dynamokv, "connect", lambda *_, **__: nullcontext(client))
+    assert main(["status", "a:1"]) == 0
+    assert f"1.0 MiB  {rate} " in capsys.readouterr().out
+
+
+def test_the_summary_adds_up_members_and_shows_caches_and_leases_once_used() -> None:
+    status = OneMemberDown().status() | {"eviction_bound": 1 << 30}
+    counters = {"evicted": 4, "local_reads": 3, "local_read_misses": 1, "read_repairs": 1}
+    one = OneMemberDown().metrics() | {"counters": counters, "trees": {"compared_ago": 5}}
+    other = one | {"storage_used_fraction": 0.8, "trees": {"compared_ago": 9}}
+    assert summary(status, {ONE: one, OTHER: other})[1:] == [
+        "repair    2 read repairs; anti-entropy: 0 rows, replicas compared 9.0 s ago",
+        "siblings  0 puts refused for too many siblings",
+        "disks     2.0 MiB stored; the fullest member is a:2, at 80%",
+        "cache     8 entries evicted; a:1 evicts near 1.0 GiB",
+        "leases    75% of reads were local",
+    ]
 
 
 @pytest.mark.slow
@@ -173,8 +216,9 @@ def test_a_full_member_is_named(capsys: pytest.CaptureFixture[str]) -> None:
             kv.put("key", bytes(1_048_500 if is_full else 1))
             assert main(["status", kv.address]) == 0
             shown = capsys.readouterr().out
-            assert (f"{kv.status()['node_id'][:8]} is full" in shown) == is_full
-            assert "near a bound of 1" in shown
+            assert (f"{kv.address} is full, and" in shown) == is_full
+            assert "in memory only" in shown
+            assert "evicts near" not in shown
 
 
 @pytest.mark.slow
@@ -241,7 +285,14 @@ def test_the_url_of_a_host_shows_every_version(ring, tmp_path, monkeypatch, caps
         assert main(["status", url, "--timeout", "60"]) == 0
         table, _, way_back = capsys.readouterr().out.partition("rollback to")
         assert table.count(dynamokv.__version__) == 4
-        assert "0.4.0: possible" in way_back
+        assert "0.4.0: possible (matters only after an upgrade)" in way_back
+
+        def serving(store, *_):
+            raise dynamokv.ConfigError(f"figures of {len(store.metrics()['members'])} members")
+
+        monkeypatch.setattr("dynamokv.cli.status.serving", serving)
+        main(["page", url])
+        assert "figures of 4 members" in capsys.readouterr().err
 
         def silent(**_):
             raise dynamokv.JoinTimeout("no seed answers")

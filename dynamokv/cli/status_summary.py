@@ -1,0 +1,68 @@
+"""The lines of ``status`` that sum up the ring: hints, repair, siblings and disks, and then caches
+and read leases if they are used.
+
+The sums cover the members that have answered, each since its start. A counter that a member's
+release lacks counts as 0.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+from dynamokv.cli.text import duration, size, table
+from dynamokv.wire.status import Status
+
+MetricsById = dict[str, dict[str, Any]]
+
+
+def summary(status: Status, metrics: MetricsById) -> list[str]:
+    """A line for each subject."""
+    events = Counter[str]()
+    for figures in metrics.values():
+        events.update(figures.get("counters", {}))
+    waiting = sum(figures["hinted_keys"] for figures in metrics.values())
+    delivered, dropped = events["hints_delivered"], events["hints_dropped"]
+    rows = [
+        ("hints", f"{waiting:,} waiting, {delivered:,} delivered, {dropped:,} dropped"),
+        ("repair", _repair(metrics, events)),
+        ("siblings", f"{events['sibling_cap_refused']:,} puts refused for too many siblings"),
+        ("disks", _disks(status, metrics)),
+    ]
+    if evicted := events["evicted"]:
+        rows.append(("cache", f"{evicted:,} entries evicted{_bound(status)}"))
+    if local := events["local_reads"]:
+        share = local / (local + events["local_read_misses"])
+        rows.append(("leases", f"{share:.0%} of reads were local"))
+    return table(rows)
+
+
+def address_of(status: Status, node_id: str) -> str:
+    """The address of a member, or the start of its id if it has left the ring."""
+    return member["address"] if (member := status["members"].get(node_id)) else node_id[:8]
+
+
+def _repair(metrics: MetricsById, events: Counter[str]) -> str:
+    ages = [figures["trees"]["compared_ago"] for figures in metrics.values()]
+    compared = "first comparison pending"
+    if ages and None not in ages:
+        compared = f"replicas compared {duration(max(ages))} ago"
+    copied = events["repaired_by_exchange_fetched"] + events["repaired_by_exchange_pushed"]
+    return f"{events['read_repairs']:,} read repairs; anti-entropy: {copied:,} rows, {compared}"
+
+
+def _disks(status: Status, metrics: MetricsById) -> str:
+    members = status["members"].values()
+    parts = [f"{size(sum(figures['storage_used'] for figures in metrics.values()))} stored"]
+    if in_memory := sum(not member.get("durable", True) for member in members):
+        parts.append(f"{in_memory} of {len(members)} members keep their data in memory only")
+    used = {it: figures.get("storage_used_fraction") or 0 for it, figures in metrics.items()}
+    if any(used.values()):
+        fullest = max(used, key=used.__getitem__)
+        parts.append(f"the fullest member is {address_of(status, fullest)}, at {used[fullest]:.0%}")
+    return "; ".join(parts)
+
+
+def _bound(status: Status) -> str:
+    bound = status.get("eviction_bound")
+    return f"; {address_of(status, status['node_id'])} evicts near {size(bound)}" if bound else ""
