@@ -56,6 +56,15 @@ def test_files_that_are_named_exist(name: str) -> None:
         assert (ROOT / path).exists(), f"{name} speaks of {path}"
 
 
+def test_links_to_docstrings_say_what_to_look_up() -> None:
+    """In a checkout, the API's pages lack the docstrings. So a link to one leads to a section, or
+    its text is a name for ``help()``."""
+    whole_page = re.compile(r"\[([^\]]*)\]\([^)]*\bapi/[a-z]+\.md\)")
+    texts = [text for page in PAGES for text in whole_page.findall(prose(page))]
+    assert texts
+    assert not [text for text in texts if not re.fullmatch(r"`[\w.]+`", text)]
+
+
 def test_every_page_can_be_found() -> None:
     """docs/README.md leads to each, or to a page in the same folder that lists it."""
     start = ROOT / "docs" / "README.md"
