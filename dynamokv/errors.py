@@ -11,12 +11,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-RECOVER_ADVICE = (
-    "if the missing members will not return, run `python -m dynamokv recover $CACHE_URL "
-    "--accept-loss`, which loses the writes that only they hold, and splits the ring if they are "
-    "only cut off"
-)
-"""The cure that all errors name for a lost majority. It has no quotes, which JSON escapes."""
+RECOVER_ADVICE = "if the missing members will not return, run `python -m dynamokv recover"
+"""How ``recover_advice`` begins. A text that has this is not given the advice again."""
+
+ANY_ADDRESS = "ADDRESS"
+"""Stands for the ring in an advised command, if no running member is known."""
+
+
+def recover_advice(contact: str = ANY_ADDRESS) -> str:
+    """The last resort after a lost majority, to follow the advice to start the missing members.
+    ``contact`` is the address of a running member. The text has no quotes, which JSON escapes."""
+    return (
+        f"{RECOVER_ADVICE} {contact} --accept-loss`, which loses the writes that only they hold, "
+        "and splits the ring if they are only cut off"
+    )
 
 
 def one_line(text: str) -> str:

@@ -17,7 +17,7 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from os import environ, fsencode
+from os import fsencode
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 from urllib.parse import quote
@@ -149,12 +149,16 @@ def with_ring(text: str, arguments: argparse.Namespace, ring: Sequence[str]) -> 
     if "site" in arguments:
         return text
     words = [",".join(ring) or FROM_SETTINGS]
-    if words[0] == environ.get("CACHE_URL") or re.search(r"(secrets?|key)=|@", words[0]):
+    if re.search(r"(secrets?|key)=|@", words[0]):
         return text
     for name in _OPTIONS:
         if (value := getattr(arguments, name)) is not None:
             words += [f"--{name.replace('_', '-')}", value]
-    return text.replace("$CACHE_URL", shlex.join(words))
+    return re.sub(
+        r"(`python -m dynamokv (?:recover|drop-region)) [^\s`]+",
+        lambda command: f"{command[1]} {shlex.join(words)}",
+        text,
+    )
 
 
 def _are_addresses(words: Sequence[str]) -> bool:
@@ -165,7 +169,7 @@ def _are_addresses(words: Sequence[str]) -> bool:
 def _opened(ring: Sequence[str], settings: dict[str, Any], *, waits: bool, any_site: bool) -> Store:
     if list(ring) == [""]:
         raise dynamokv.ConfigError(
-            "the ring is empty, as if $CACHE_URL were not set: pass the URL of the application, "
+            "the ring is empty, as if a variable were not set: pass the URL of the application, "
             "or the host:port of a member"
         )
     if list(ring) in ([], [FROM_SETTINGS]):

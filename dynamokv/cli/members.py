@@ -123,7 +123,10 @@ def recover_arguments(parser: argparse.ArgumentParser) -> None:
         help="addresses or ids of the lost members (default: all that stay down)",
     ).required = False
     parser.add_argument(
-        "--accept-loss", action="store_true", help="recover even if acknowledged writes may be lost"
+        "--accept-loss",
+        action="store_true",
+        help="if the lost members cannot be started again: recover even if acknowledged writes "
+        "may be lost",
     )
 
 
@@ -184,7 +187,7 @@ def _lost_members(store: connection.Store) -> dict[str, str]:
             raise dynamokv.ChangeRefused(
                 "recover gives up the members of a whole region only if you name them: "
                 f"{'; '.join(region_notices(status))}. To give up all members that are down, run "
-                f"{recover_command(down)}"
+                f"{recover_command(status['address'], down)}"
             )
         elif status.get("majority_lost") == "":
             break

@@ -37,7 +37,7 @@ from enum import IntEnum
 from typing import Any, Final, TypeAlias
 
 from dynamokv import limits
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import recover_advice
 from dynamokv.types import CLUSTER_ID_BYTES, NODE_ID_BYTES, ClusterId, NodeId
 
 U64_MAX: Final = 2**64 - 1
@@ -175,8 +175,11 @@ def addresses_of(record: RingRecord | None) -> dict[NodeId, str]:
     return {m.node_id: m.address for m in members if m.state is not MemberState.LOST}
 
 
-def undecidable(down: Collection[str], voters: int, full: Collection[str] = ()) -> str:
-    """Why no change can be decided, if too many voters are down, or have a full disk."""
+def undecidable(
+    contact: str, down: Collection[str], voters: int, full: Collection[str] = ()
+) -> str:
+    """Why no change can be decided, if too many voters are down, or have a full disk. ``contact``
+    is the address of a running member."""
     if 2 * (len(down) + len(full)) < voters:
         return ""
     if 2 * len(down) < voters:
@@ -187,7 +190,7 @@ def undecidable(down: Collection[str], voters: int, full: Collection[str] = ()) 
         )
     return (
         f"{len(down)} of the {voters} voters are down: start {', '.join(sorted(down))}; "
-        f"{RECOVER_ADVICE}"
+        f"{recover_advice(contact)}"
     )
 
 
@@ -505,7 +508,7 @@ class RingRecord:
         """A member gets another state. ``UP`` ends its leaving."""
         known = self._known(node_id)
         if known.state is MemberState.LOST:
-            raise ValueError(f"member {node_id.hex()} is marked as lost, which cannot be undone")
+            raise ValueError(f"member {known.address} is marked as lost, which cannot be undone")
         others = (each for each in self.members if each is not known)
         is_last = all(it.state is not MemberState.UP or it.region != known.region for it in others)
         if state is MemberState.UP:
@@ -566,9 +569,9 @@ class RingRecord:
                     f"cannot begin a move of partition {partition}: it is already moving"
                 )
             for node_id in set(owners).difference(self.owners[partition]):
-                if self._known(node_id).state is not MemberState.UP:
+                if (known := self._known(node_id)).state is not MemberState.UP:
                     raise ValueError(
-                        f"member {node_id.hex()} is leaving or lost, so it cannot become an owner"
+                        f"member {known.address} is leaving or lost, so it cannot become an owner"
                     )
             if owners not in made:
                 made[owners] = PartitionMove(owners, MovePhase.COPYING, self.epoch + 1)

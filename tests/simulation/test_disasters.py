@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import recover_advice
 from dynamokv.protocol.membership import lifecycle
 from tests.simulation.platform.advice import Advice, Remedy, read_advice
 from tests.simulation.platform.disasters.plan import Blow, Disaster, DisasterPlan
@@ -56,8 +56,8 @@ def test_an_only_copy_without_keep_is_found(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_advice_is_understood_only_with_its_condition() -> None:
-    assert read_advice(f"it is down; {RECOVER_ADVICE}") == ([Advice(Remedy.RECOVER)], "")
-    advice, unknown = read_advice(f"it is down; {RECOVER_ADVICE.partition(', ')[2]}")
+    assert read_advice(f"it is down; {recover_advice()}") == ([Advice(Remedy.RECOVER)], "")
+    advice, unknown = read_advice(f"it is down; {recover_advice().partition(', ')[2]}")
     assert unknown.startswith("run ")
     assert not advice
 

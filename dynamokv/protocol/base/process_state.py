@@ -18,6 +18,7 @@ from math import inf
 from typing import Any
 
 from dynamokv import limits
+from dynamokv.errors import ANY_ADDRESS
 from dynamokv.ports import Clock, Rng
 from dynamokv.protocol.base.deadlines import Deadlines
 from dynamokv.protocol.base.features import PeerFeatures, needed_level, no_sloppy_levels
@@ -289,6 +290,14 @@ class ProcessState:
         self.counters["overloaded"] += 1
         self.counters[refusal.counter] += 1
         return FailedCode.OVERLOADED, refusal.text
+
+    @property
+    def contact(self) -> str:
+        """The address of a running member, for the commands that messages advise."""
+        if self.ring.is_member(self.node_id):
+            return self.settings.address
+        running = self.peers.up.intersection(self.ring.member_ids)
+        return min(map(self.ring.address_of, running), default=ANY_ADDRESS)
 
     def damaged_topology(self, sender: str, error: ValueError) -> str:
         """Count a topology that cannot be decoded. Returns the text for the log."""

@@ -204,9 +204,13 @@ class RingMap:
             and self.copying.get(partition) == move.began
         )
 
-    def address_of(self, node_id: NodeId) -> str:
-        member = self.topology.member(node_id) if self.topology is not None else None
-        return member.address if member is not None else node_id.hex()[:8]
+    def address_of(self, peer: bytes) -> str:
+        """The address of a member. Any other peer goes by the name of its link, such as a seed's
+        address, or else by the start of its id."""
+        member = self.topology.member(NodeId(peer)) if self.topology is not None else None
+        if member is not None:
+            return member.address
+        return peer.decode() if peer.isascii() and peer.decode().isprintable() else peer.hex()[:8]
 
     def agrees(self, partition: int, epoch: int) -> bool:
         """Whether a peer whose topology has this epoch names the same owners of a partition, as far

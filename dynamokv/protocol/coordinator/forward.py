@@ -136,7 +136,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         """Send the request to an owner that is up. It is called again if the owners change."""
         request, requests, now = self.request, state.requests, state.clock.monotonic()
         if state.features.strict and is_sloppy(request):
-            return self._end(FailedCode.UNSUPPORTED, "", state.upgrade_needed(0))
+            return self._end(state, FailedCode.UNSUPPORTED, "", state.upgrade_needed(0))
         owners = self._candidates(state)
         if state.peers.connecting and (until := self._link_due(state, owners)) > now:
             # Otherwise a client's first call after a change of the ring would fail.
@@ -159,15 +159,15 @@ class ForwardOp(PendingOperation[ProcessState]):
         state.load.retries.earn()  # Each request adds to the budget for retries.
         if not owners:
             # The sender groups the names again: no owner has done anything yet.
-            return self._end(FailedCode.REGROUP, "the keys have different owners now")
+            return self._end(state, FailedCode.REGROUP, "the keys have different owners now")
         if self.starts > limits.RESTARTS_MAX:
             text = "the ring's topology changed too often during the request: retry the call"
-            return self._end(FailedCode.UNAVAILABLE, text)
+            return self._end(state, FailedCode.UNAVAILABLE, text)
         self.untried, hedge_after = route(state, request, owners, self.id, now)
         if not self.untried:
             # The level is ``LOCAL_QUORUM``, and this region has no owner.
             text = no_copies_in(state.ring.topology, state.ring.region)
-            return self._end(FailedCode.UNAVAILABLE, text)
+            return self._end(state, FailedCode.UNAVAILABLE, text)
         if ahead is not None:
             self.untried.sort(key=ahead.__contains__, reverse=True)
             if self.untried[0] != usual:
@@ -206,7 +206,7 @@ class ForwardOp(PendingOperation[ProcessState]):
         kind = type(message)
         if kind is Failed:
             if message.code not in _NOT_DONE:
-                return self._end(FailedCode(message.code), "", message)
+                return self._end(state, FailedCode(message.code), "", message)
             self.refusal = message
             if not self._may_try_another(state, message):
                 self.untried.clear()
@@ -239,10 +239,12 @@ class ForwardOp(PendingOperation[ProcessState]):
         if not untouched and type(self.request) is m.PutRequest:
             # Applied twice, a put could undo a write that was made in between.
             self.failures.append((peer, reason))
-            return self._end(FailedCode.INDETERMINATE, STOPPED if reason == STOPPED else _LOST)
+            return self._end(
+                state, FailedCode.INDETERMINATE, STOPPED if reason == STOPPED else _LOST
+            )
         if not untouched and type(self.request) is m.AtomicBatch:
             # Its sender repeats the calls of the batch.
-            return self._end(FailedCode.REPEAT, _LOST)
+            return self._end(state, FailedCode.REPEAT, _LOST)
         if not untouched and type(self.request) is m.AtomicRequest:
             # The request has a unique token, by which the next coordinator sees if it was applied.
             self.request = self.request._replace(again=True)
@@ -266,13 +268,13 @@ class ForwardOp(PendingOperation[ProcessState]):
             return self._next(state, now)
         self.failures += [(owner, "no answer in time") for owner in self.asked]
         # A read has simply failed. For a write, the code says that it may have been applied.
-        return self._end(code_without_answer(self.request), "")
+        return self._end(state, code_without_answer(self.request), "")
 
     def on_withdrawn(self, state: ProcessState, member: NodeId) -> list[Effect]:
         """Repeat a request for atomic keys elsewhere. A put is finished by its coordinator."""
         if type(self.request) not in ATOMIC or member not in self.asked:
             return []
-        return self._end(FailedCode.REPEAT, NotAsked.STALLED.value)
+        return self._end(state, FailedCode.REPEAT, NotAsked.STALLED.value)
 
     def waits_for(self, peer: bytes) -> bool:
         """Whether this owner has the request and has not answered."""
@@ -344,14 +346,14 @@ class ForwardOp(PendingOperation[ProcessState]):
         if left > MILLISECOND and (effects := self._fall_back(state, now)):
             return effects
         if self.refusal is not None:
-            return self._end(FailedCode(self.refusal.code), "", self.refusal)
+            return self._end(state, FailedCode(self.refusal.code), "", self.refusal)
         if left < MILLISECOND and not is_write(self.request):
             # The owner refused because the budget was spent. That is a timeout. A write keeps the
             # more specific errors below.
-            return self._end(FailedCode.READ_FAILED, "")
+            return self._end(state, FailedCode.READ_FAILED, "")
         if self.short:
-            return self._end(*state.overloaded(state.load.credit.refusal(self.short)))
-        return self._end(FailedCode.UNAVAILABLE, "no owner of this key accepted the request")
+            return self._end(state, *state.overloaded(state.load.credit.refusal(self.short)))
+        return self._end(state, FailedCode.UNAVAILABLE, "no owner of this key accepted the request")
 
     def _fall_back(self, state: ProcessState, now: float) -> list[Effect]:
         """Go on without the owners; no effects if that is not possible."""
@@ -373,12 +375,14 @@ class ForwardOp(PendingOperation[ProcessState]):
         self.done, budget_ms = True, round((self.deadline - now) * 1000)
         return [Requeue(StandIn(self.origin, request._replace(budget_ms=budget_ms)))]
 
-    def _end(self, code: FailedCode, detail: str, refusal: Failed | None = None) -> list[Effect]:
+    def _end(
+        self, state: ProcessState, code: FailedCode, detail: str, refusal: Failed | None = None
+    ) -> list[Effect]:
         self.done = self.has_failed = True
         request = self.request
         if is_repeated_write(request) or (self.has_lost_attempt and is_write(request)):
             # An earlier attempt may have been applied, so this must not say "not applied".
             code = code_if_applied(request, code)
-        lines = [f"{owner.hex()[:8]} ({reason})" for owner, reason in self.failures]
+        lines = [f"{state.ring.address_of(owner)} ({why})" for owner, why in self.failures]
         failed = refusal or Failed(0, code, 1, 0, lines, detail)
         return [answer(self.origin, failed._replace(id=self.origin.id, code=code))]

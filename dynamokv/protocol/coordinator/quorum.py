@@ -11,7 +11,7 @@ settled on the new ones. One answer counts in all groups of its owner.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from enum import Enum
 from itertools import chain
 
@@ -59,8 +59,13 @@ class Quorum:
     """
 
     def __init__(
-        self, owners: Sequence[NodeId], needed: int, further: Sequence[Group] = ()
+        self,
+        owners: Sequence[NodeId],
+        needed: int,
+        further: Sequence[Group] = (),
+        address_of: Callable[[NodeId], str] = bytes.hex,
     ) -> None:
+        self._address_of = address_of
         self.groups: Sequence[Group] = ()
         if further:
             self.groups = ((owners, needed), *further)
@@ -177,7 +182,7 @@ class Quorum:
 
     def failures(self) -> list[str]:
         """One line for each owner that failed, for error texts."""
-        return [f"{owner.hex()[:8]} ({reason})" for owner, reason in self.failed.items()]
+        return [f"{self._address_of(owner)} ({reason})" for owner, reason in self.failed.items()]
 
     def failed_as(self, id: int, code: FailedCode, detail: str) -> Failed:
         """The ``Failed`` answer to the request with this id, when it ends without reaching its
@@ -250,7 +255,7 @@ def quorum_of(
     if state.ring.regional and not is_read:
         # A group that needs no answer makes all replicas receivers of the write.
         groups += [(replicas_of(owners), 0) for owners in owner_sets]
-    return Quorum(*groups[0], groups[1:])
+    return Quorum(*groups[0], groups[1:], state.ring.address_of)
 
 
 class QuorumOperation(PendingOperation[NodeState]):

@@ -54,7 +54,8 @@ class RequestDrain:
     def begin(self) -> list[Effect]:
         """Refuse new requests, and say so. A lone member has no other to hand over to."""
         returned = self._return_leases()
-        if not self._state.member_ids_up() - {self._state.node_id}:
+        others = self._state.member_ids_up() - {self._state.node_id}
+        if not others:
             return returned
         self._polls_left = QUIET_POLLS
         for handlers in self._handlers:
@@ -62,8 +63,9 @@ class RequestDrain:
         # A refusal with the request id 0 answers no request: it only announces the close.
         notice = m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
         # ``senders`` are all processes that have lately sent this member a message, which includes
-        # its active clients.
-        return returned + [Send(peer, notice) for peer in self._state.load.queue_delay.senders]
+        # its active clients. Idle members need the notice too, to tell this stop from a crash.
+        told = dict.fromkeys([*self._state.load.queue_delay.senders, *sorted(others)])
+        return returned + [Send(peer, notice) for peer in told]
 
     def poll_done(self) -> bool:
         """Whether no client asks any more, and each has its answer. Call it again and again, with a

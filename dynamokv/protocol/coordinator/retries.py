@@ -20,7 +20,7 @@ from math import inf
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import RECOVER_ADVICE, recover_advice
 from dynamokv.protocol.base.effects import Effect, Reply, Request, Requeue, Send
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.coordinator.operation import PendingOperation
@@ -79,15 +79,17 @@ def next_attempt(state: ProcessState, request: Any, deadline: float, *, has_wait
 
 def with_advice(state: ProcessState, request: Any, failure: m.Failed) -> m.Failed:
     """This failure, with the cure if most owners of the request are down, and not expected back."""
-    detail = f"{failure.detail}; {RECOVER_ADVICE}"
-    is_new = RECOVER_ADVICE not in failure.detail and len(detail.encode()) <= limits.TEXT_BYTES_MAX
+    is_new = RECOVER_ADVICE not in failure.detail
     is_lost = failure.code in NOT_SERVED and any(
         2 * len(state.peers.up.intersection(owners)) <= len(owners)
         for owners in map(state.ring.owners_of, _partitions_of(state, request))
     )
     # With regions, the missing owners may be healthy behind a broken link, so give no advice.
     if is_new and is_lost and not state.ring.regional and not may_recover(state, request):
-        return failure._replace(detail=detail)
+        cure = f"start the members that are down; {recover_advice(state.contact)}"
+        detail = f"{failure.detail}; {cure}".removeprefix("; ")
+        fits = len(detail.encode()) <= limits.TEXT_BYTES_MAX
+        return failure._replace(detail=detail) if fits else failure
     return failure
 
 

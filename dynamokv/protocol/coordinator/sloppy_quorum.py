@@ -128,7 +128,7 @@ def first_reachable(
     # During a move, more than N members take the writes. A region that owns nothing has no N.
     n = min(state.ring.record.n, sum([it in listed for it in owners]))
     count = n and max(n, sum([it in replicas for it in able])) + extra
-    quorum = Quorum(able[:count], replicas_needed(level, n))
+    quorum = Quorum(able[:count], replicas_needed(level, n), (), state.ring.address_of)
     quorum.failed |= {it: NotAsked.STALLED.value for it in replicas if it in withdrawn}
     quorum.failed |= {it: NotAsked.DOWN.value for it in replicas if it not in state.peers.up}
     quorum.failed |= passed_over

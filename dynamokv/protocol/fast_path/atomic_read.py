@@ -95,7 +95,7 @@ class FastAtomicRead(FastRead):
     def full(self, state: NodeState) -> AtomicOp | AtomicReadsOp:
         """The general operation that takes over."""
         kind = AtomicOp if self.origin.peer else AtomicReadsOp
-        return kind.take_over(self, self.updater, self.quorum(), self.prepare, self.found)
+        return kind.take_over(self, self.updater, self.quorum(state), self.prepare, self.found)
 
 
 def _is_newest(state: NodeState, key: bytes, record: bytes) -> bool:

@@ -71,7 +71,7 @@ class FastAtomicWrite(FastWrite):
     def full(self, state: NodeState) -> AtomicOp | AtomicBatchOp:
         """The general operation that takes over if an owner refuses, fails or is late."""
         kind = AtomicOp if type(self.accept) is Accept else AtomicBatchOp
-        return kind.take_over(self, self.updater, self.quorum(), self.accept, self.outcomes)
+        return kind.take_over(self, self.updater, self.quorum(state), self.accept, self.outcomes)
 
 
 def coordinate_for(

@@ -103,7 +103,7 @@ class FastGet(FastRead):
         return kind.take_over(
             state,
             self,
-            self.quorum(),
+            self.quorum(state),
             self.found,
             version=self.version,
             raised=self.collections,

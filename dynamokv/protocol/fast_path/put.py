@@ -87,4 +87,4 @@ class FastPut(FastWrite):
     def full(self, state: NodeState) -> PutOp:
         """The general operation that takes over."""
         kind = SloppyPut if needs_no_owner(self.request) else PutOp
-        return kind.take_over(state, self, self.quorum(), self.versions)
+        return kind.take_over(state, self, self.quorum(state), self.versions)

@@ -59,9 +59,9 @@ class HealthyOthers(dict[Owners, Owners]):
 class _Counted(FastOperation):
     """A request that awaits the owners in ``asked``. Those in ``yes`` have confirmed it."""
 
-    def quorum(self) -> Quorum:
+    def quorum(self, state: NodeState) -> Quorum:
         """The answers so far, for the general operation that takes over."""
-        quorum = Quorum(self.owners, MAJORITY)
+        quorum = Quorum(self.owners, MAJORITY, (), state.ring.address_of)
         quorum.yes = self.yes
         return quorum
 

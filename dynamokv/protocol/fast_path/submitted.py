@@ -151,7 +151,7 @@ class SubmittedWrite(ForwardOp):
     def start(self, state: Any) -> list[Effect]:
         """Start again under a newer topology, unless the write has been proposed."""
         if self.proposal or self.yes:
-            return self._repeat("the owners of the keys changed during the request")
+            return self._repeat(state, "the owners of the keys changed during the request")
         return super().start(state)
 
     def on_proposal(
@@ -173,7 +173,7 @@ class SubmittedWrite(ForwardOp):
         if type(message) is Nack:
             # Only this member gets the Nack. The coordinator learns of the higher ballot when the
             # caller retries.
-            return self._repeat("another coordinator took over the keys")
+            return self._repeat(state, "another coordinator took over the keys")
         return super().on_reply(state, peer, message)
 
     def on_failure(self, state: Any, peer: bytes, reason: str, *, untouched: bool) -> list[Effect]:
@@ -181,7 +181,7 @@ class SubmittedWrite(ForwardOp):
             self.no += (peer,)
             return self._settle(state)
         if self.proposal or self.yes:
-            return self._repeat(reason)
+            return self._repeat(state, reason)
         return ForwardOp.on_failure(self, state, peer, reason, untouched=untouched)
 
     def on_timer(self, state: Any, now: float) -> list[Effect]:
@@ -189,7 +189,7 @@ class SubmittedWrite(ForwardOp):
             # It is decided, and has waited long enough for the own disk.
             return self._finish(state, self.proposal)
         if self.yes and self.proposal is None:
-            return self._repeat(_LOST)
+            return self._repeat(state, _LOST)
         if self.proposal:
             # Wait until the deadline for slow disks. A retry could end as uncertain, because later
             # writes may have pushed its token out of the key's list.
@@ -209,10 +209,14 @@ class SubmittedWrite(ForwardOp):
                 self.turn = min(self.turn, state.clock.monotonic() + LOST_SECONDS)
             return []
         if self.proposal is None:
-            return self._repeat(_LOST)  # the coordinator sends it before its own answer
+            return self._repeat(state, _LOST)  # the coordinator sends it before its own answer
         if len(yes) < MAJORITY:
             is_lost = {*self.no, self.coordinator}.issuperset(self.owners)
-            return self._repeat("no majority of the owners accepted the write") if is_lost else []
+            return (
+                self._repeat(state, "no majority of the owners accepted the write")
+                if is_lost
+                else []
+            )
         if me not in yes and me not in self.no and state.leases.leased:
             self.turn = min(self.turn, state.clock.monotonic() + OWN_DISK_SECONDS)
             return []
@@ -231,5 +235,5 @@ class SubmittedWrite(ForwardOp):
         # ``acknowledge`` sends the reply once no holder of a read lease has an older value.
         return acknowledge(state, self, done, written)
 
-    def _repeat(self, reason: str) -> list[Effect]:
-        return self._end(FailedCode.REPEAT, reason)
+    def _repeat(self, state: NodeState, reason: str) -> list[Effect]:
+        return self._end(state, FailedCode.REPEAT, reason)

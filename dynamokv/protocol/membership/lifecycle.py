@@ -50,6 +50,7 @@ from dynamokv.protocol.membership.agreeing.recovery import Recovery
 from dynamokv.protocol.membership.agreeing.topology_gossip import TopologyGossip
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health.alerts import losses
+from dynamokv.protocol.membership.health.event_log import full_name, member_changes, own_event
 from dynamokv.protocol.membership.joining import seeds
 from dynamokv.protocol.membership.joining.address_change import AddressChange
 from dynamokv.protocol.membership.joining.join_server import JoinServer
@@ -199,7 +200,7 @@ class Lifecycle(Mechanism):
         )
         self.phase = Phase.SEEKING if stored_topology is None else Phase.CHECKING
         self.successors: tuple[str, ...] = ()
-        self.has_handed_over = False
+        self.has_handed_over = self._has_founded = False
         self.stored_topology = stored_topology
         reach.on_return += [self.changes.removals.on_return, self.changes.attendance.on_return]
         self._set_handlers()
@@ -381,8 +382,11 @@ class Lifecycle(Mechanism):
             return []
         if self.phase is Phase.JOINING and self.state.settings.wait and self._moves():
             return []
+        entered = "founded" if self._has_founded else "joined"
+        how = "restarted in" if self.phase is Phase.RETURNING else entered
+        report = own_event(self.state, f"{how} the ring {self.state.ring.record.cluster!r}")
         self.phase, self.profile.has_served = Phase.SERVING, True
-        return [*self.reach.begin(), e.Ready()]
+        return [report, *self.reach.begin(), e.Ready()]
 
     def _is_newcomer(self) -> bool:
         """Whether it has not had its first share yet, also in an earlier run."""
@@ -417,7 +421,7 @@ class Lifecycle(Mechanism):
         try:
             topology = decode(fields)
         except ValueError as error:
-            return [e.Report("ring", "ERROR", state.damaged_topology(peer.hex(), error))]
+            return [e.Report("ring", "ERROR", state.damaged_topology(ring.address_of(peer), error))]
         if ring.topology is None:
             if not _names(topology, state.node_id):
                 return self.seeker.on_topology(state, topology, peer) if self.seeker else []
@@ -458,8 +462,9 @@ class Lifecycle(Mechanism):
             may_ask_voters = not self.remembered.unconfirmed
             return effects + (self.adopt(encode(topology), b"") if may_ask_voters else [])
         text = (
-            f"member {state.node_id.hex()[:8]} was replaced or removed while it was away, in "
-            f"epoch {topology.epoch} or before, so its data directory is out of date"
+            f"member {full_name(state.settings.address, state.node_id)} was replaced or removed "
+            f"while it was away, in epoch {topology.epoch} or before, so its data directory is out "
+            "of date"
         )
         if before and not left and self.profile.sketch().rejoins and _may_lack(topology, before):
             return self._give_way([*addresses_of(topology).values()], text)
@@ -476,7 +481,9 @@ class Lifecycle(Mechanism):
             state.adopt(topology)
             effects = [self._store(topology, also=rows)._replace(then=None, otherwise=None)]
         if left:
-            return effects + self._end(Phase.LEFT, LEFT)
+            # A member that starts in this phase has said so in its previous run.
+            said = [] if self.phase is Phase.LEFT else [own_event(state, "left the ring")]
+            return [*effects, *said, *self._end(Phase.LEFT, LEFT)]
         return effects + self._end(Phase.OUT, f"{text}: {AS_NEW}")
 
     def _give_way(self, addresses: list[str], why: str) -> list[Effect]:
@@ -496,6 +503,7 @@ class Lifecycle(Mechanism):
         """Switch to this topology, and connect to its members."""
         state = self.state
         old, effects = addresses_of(state.ring.topology), losses(state.ring.topology, topology)
+        effects += member_changes(state.ring.topology, topology)
         effects += self.transfers.leftovers.carry_over(topology)
         state.adopt(topology)
         self.ballots.adopt(topology.epoch)
@@ -525,6 +533,7 @@ class Lifecycle(Mechanism):
         self.changes.due = self.state.clock.monotonic()
         if event.founded is None:
             return []
+        self._has_founded = True
         effects, message = self._enter(event.founded), m.Announce(encode(event.founded))
         others = [peer for peer in self.state.ring.member_ids if peer != self.state.node_id]
         return effects + [Send(peer, message) for peer in others]
@@ -634,7 +643,9 @@ class Lifecycle(Mechanism):
         if peer in self.meetings.asked:
             return self._after_meeting(self.meetings.on_other_ring(peer, message))
         self.changes.removals.on_greeted(NodeId(peer), is_stranger=True)
-        text = f"the address of {peer.hex()} now belongs to another ring, {message.cluster!r}"
+        text = (
+            f"{self.state.ring.address_of(peer)} now belongs to another ring, {message.cluster!r}"
+        )
         return [e.Report("ring", "ERROR", text)]
 
 

@@ -36,8 +36,9 @@ def convert(topology: Topology) -> RingRecord:
             are complete.
     """
     if topology.change is not None:
+        address = {it.node_id: it.address for it in topology.members}.get(topology.change)
         raise ConversionError(
-            f"cannot upgrade this data directory, because member {topology.change.hex()} is still "
+            f"cannot upgrade this data directory, because member {address} is still "
             "copying its data: start the members with the earlier release, wait until no member "
             "is joining or being replaced, and then upgrade"
         )

@@ -205,9 +205,12 @@ class Runtime:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline):
                     await self.committer.wait_idle()
+        was_member = self.committer is not None and self.startup.done
         self.startup.abort()
         self.transport.close_sockets()
         await self._in_thread(self._end, deadline)
+        if was_member:
+            log.info("this member, %s (id %.8s), has closed", self.address, self.node_id.hex())
 
     async def _hand_over(self, deadline: float) -> None:
         """Let other members take over, for a moment at most."""

@@ -24,7 +24,9 @@ def regions(core: MemberNode) -> dict[str, StatusOfRegion]:
             "cut_off": region.is_cut_off,
             "round_trip": min(filter(None, trips), default=None),
             "lag": _lag(core, region),
-            "notice": ": ".join(filter(None, region_fault(state.ring.record, region))),
+            "notice": ": ".join(
+                filter(None, region_fault(state.ring.record, region, state.contact))
+            ),
         }
     return found
 

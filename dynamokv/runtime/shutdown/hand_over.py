@@ -51,7 +51,7 @@ async def hand_over(runtime: Runtime, *, for_good: bool, is_guess: IsGuess = boo
     except DynamoKVError as error:
         log.warning("this member stops before its hand-over has ended: %s", error)
     else:
-        what = "left the ring" if for_good else "stepped aside"
-        log.info("this member has %s, and the others have its data", what)
+        if not for_good:  # the member itself logs that it has left
+            log.info("this member has stepped aside, and the others have its data")
         return True
     return False

@@ -250,7 +250,7 @@ def test_a_stand_in_that_fails_may_cost_the_level(way: str) -> None:
         lone.step(e.Undelivered(fallback, message))
     assert failed(lone.last) == FailedCode.INDETERMINATE
     (reason,) = [line for line in reply(lone.last).failed if "fallback member" in line]
-    assert reason.startswith(message.target.hex()[:8])
+    assert reason.startswith(lone.state.ring.address_of(message.target))
 
 
 def test_a_put_does_not_fail_with_a_fallback_replica_that_does_not_count() -> None:

@@ -130,7 +130,9 @@ def test_what_certainly_was_not_applied_is_passed_on_again(way: str) -> None:
         return
     assert failed(effects) == FailedCode.UNAVAILABLE
     reason = {"undelivered": "unreachable", "refused": "not ready yet"}[way]
-    assert reply(effects).failed == [f"{owner.hex()[:8]} ({reason})" for owner in tried]
+    assert reply(effects).failed == [
+        f"{passing.lone.state.ring.address_of(owner)} ({reason})" for owner in tried
+    ]
 
 
 @pytest.mark.parametrize("way", ["lost", "nonsense", "late"])
@@ -225,7 +227,9 @@ def test_alone_with_a_disk_that_refuses_nothing_can_be_written() -> None:
     lone.durable(failing="DiskFull")
     effects = lone.put(ticket=2)
     assert failed(effects) == FailedCode.UNAVAILABLE
-    assert reply(effects).failed == [f"{lone.me.hex()[:8]} (its disk refuses writes)"]
+    assert reply(effects).failed == [
+        f"{lone.state.ring.address_of(lone.me)} (its disk refuses writes)"
+    ]
 
 
 # --- reads and status, as a client passes them on -------------------------------------------------
@@ -257,7 +261,7 @@ def test_a_read_at_its_deadline_failed() -> None:
     assert pending.tick(lone.state.clock.monotonic() + 0.1) == []
     effects = pending.tick(lone.state.clock.monotonic() + 5.0)
     assert failed(effects) == FailedCode.READ_FAILED
-    assert reply(effects).failed == [f"{target.hex()[:8]} (no answer in time)"]
+    assert reply(effects).failed == [f"{lone.state.ring.address_of(target)} (no answer in time)"]
 
 
 def test_a_read_that_one_coordinator_could_not_end_is_asked_of_the_next() -> None:

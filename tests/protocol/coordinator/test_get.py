@@ -83,7 +83,9 @@ def test_a_read_with_too_few_owners_up_is_unavailable_at_once() -> None:
     lone = SingleNode(up=[])
     effects = lone.get()
     assert (failed(effects), of(e.Send, effects)) == (FailedCode.UNAVAILABLE, [])
-    assert sorted(reply(effects).failed) == sorted(f"{p.hex()[:8]} (down)" for p in lone.peers)
+    assert sorted(reply(effects).failed) == sorted(
+        f"{lone.state.ring.address_of(p)} (down)" for p in lone.peers
+    )
 
 
 def test_a_member_without_a_copy_asks_as_many_owners_as_needed_and_has_no_digests() -> None:
@@ -247,7 +249,10 @@ def test_a_read_fails_when_no_owner_is_left_to_ask() -> None:
     assert failed(effects) == FailedCode.READ_FAILED
     answered = reply(effects)
     assert (answered.needed, answered.got) == (2, 1)
-    reasons = [f"{first.hex()[:8]} (full)", f"{second.hex()[:8]} (connection lost)"]
+    reasons = [
+        f"{lone.state.ring.address_of(first)} (full)",
+        f"{lone.state.ring.address_of(second)} (connection lost)",
+    ]
     assert answered.failed == reasons
 
 

@@ -136,7 +136,9 @@ def test_unavailable_only_before_anything_left() -> None:
         [],
         False,
     )
-    assert sorted(reply(effects).failed) == sorted(f"{p.hex()[:8]} (down)" for p in lone.peers)
+    assert sorted(reply(effects).failed) == sorted(
+        f"{lone.state.ring.address_of(p)} (down)" for p in lone.peers
+    )
 
 
 def test_unavailable_says_how_many_owners_there_are_left() -> None:
@@ -192,7 +194,7 @@ def test_a_lost_quorum_is_indeterminate(way: str) -> None:
             lone.step(e.Undelivered(peer, message))
     assert failed(lone.last) == FailedCode.INDETERMINATE
     reason = {"refused": "full", "down": "connection lost", "undelivered": "unreachable"}[way]
-    expected = [f"{peer.hex()[:8]} ({reason})" for peer in lone.peers]
+    expected = [f"{lone.state.ring.address_of(peer)} ({reason})" for peer in lone.peers]
     assert sorted(reply(lone.last).failed) == sorted(expected)
 
 
@@ -215,7 +217,9 @@ def test_at_the_deadline_what_is_missing_has_failed() -> None:
     answered = reply(effects)
     assert answered.got == 1
     missing = [lone.me, lone.peers[1]]
-    assert sorted(answered.failed) == sorted(f"{p.hex()[:8]} (no answer in time)" for p in missing)
+    assert sorted(answered.failed) == sorted(
+        f"{lone.state.ring.address_of(p)} (no answer in time)" for p in missing
+    )
     assert no_reply(lone.durable())
 
 

@@ -49,12 +49,12 @@ def test_the_verdict_over_every_history_of_four_answers(needed: int) -> None:
 
 
 def test_who_failed_is_told_with_the_latest_reason() -> None:
-    quorum = Quorum(OWNERS, 2)
+    quorum = Quorum(OWNERS, 2, address_of=lambda owner: f"host{OWNERS.index(owner)}:1")
     quorum.fail(OWNERS[0], "down")
     quorum.fail(OWNERS[0], "no answer in time")
     quorum.fail(OWNERS[1], "down")
     quorum.add(OWNERS[1])
-    assert quorum.failures() == [f"{OWNERS[0].hex()[:8]} (no answer in time)"]
+    assert quorum.failures() == ["host0:1 (no answer in time)"]
 
 
 def test_a_fallback_replica_counts_for_its_owner_once() -> None:

@@ -69,13 +69,13 @@ def test_a_loop_that_stalls_has_not_heard_that_no_client_asks() -> None:
     assert not lone.node.request_drain.poll_done()
 
 
-def test_all_that_have_asked_are_told() -> None:
+def test_active_clients_and_all_members_are_told() -> None:
     lone = SingleNode(3)
     lone.state.load.queue_delay.stamped(CLIENT, 1, 0, 0)
     told = sent(m.Refused, lone.node.request_drain.begin())
-    assert {peer: (notice.id, notice.detail) for peer, notice in told.items()} == {
-        CLIENT: (0, "closing")
-    }
+    assert {peer: (notice.id, notice.detail) for peer, notice in told.items()} == dict.fromkeys(
+        [CLIENT, *lone.peers], (0, "closing")
+    )
 
 
 def test_a_lone_member_serves_to_the_end() -> None:

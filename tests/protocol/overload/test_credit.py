@@ -244,7 +244,7 @@ def test_a_write_whose_owners_have_none_is_refused_before_any_work() -> None:
     effects = lone.put()
     assert (failed(effects), len(effects)) == (FailedCode.OVERLOADED, 1)
     assert sorted(reply(effects).failed) == sorted(
-        f"{peer.hex()[:8]} ({NotAsked.NO_CREDIT.value})" for peer in lone.peers
+        f"{lone.state.ring.address_of(peer)} ({NotAsked.NO_CREDIT.value})" for peer in lone.peers
     )
     effects = lone.put(level=ALL)
     assert failed(effects) == FailedCode.OVERLOADED

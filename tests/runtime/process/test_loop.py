@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import dynamokv
 from dynamokv import limits
 from dynamokv.config import ClientConfig, NodeConfig
 from dynamokv.errors import (
@@ -332,3 +333,12 @@ async def test_a_transport_error_is_not_silent(
     with pytest.raises(OSError, match="no sockets"):
         await open_node(NodeConfig(data_dir=tmp_path, engine=lambda _: made), 20.0)
     assert closed == [1]
+
+
+@pytest.mark.slow
+def test_a_member_logs_once_that_it_has_closed_and_a_client_does_not(caplog) -> None:
+    caplog.set_level("INFO", "dynamokv")
+    with dynamokv.join(partitions=8) as kv, dynamokv.connect(kv.address):
+        expected = f"this member, {kv.address} (id {kv.node_id[:8]}), has closed"
+    kv.close()
+    assert [line for line in caplog.messages if "has closed" in line] == [expected]

@@ -88,6 +88,7 @@ class Trace:
         self.lines: list[str] = []
         self._now_ns = now_ns
         self._names: dict[bytes, str] = {}
+        self._hosts: dict[str, str] = {}
         self._actors: dict[Actor, str] = {}
         self._times: dict[Actor, list[int]] = {}
         self._requests: dict[int, str] = {}
@@ -115,6 +116,7 @@ class Trace:
         state = process.state
         if state.node_id:
             self._names.setdefault(state.node_id, process.name)
+            self._hosts[state.settings.address] = process.name
             if state.dots.actor not in self._actors:
                 name = self._names[state.node_id]
                 process_manager = sum(other.rstrip("'") == name for other in self._actors.values())
@@ -341,10 +343,9 @@ class Trace:
             case m.Refused():
                 yield f"({message.detail})"
             case m.Failed():
-                names = [self._names.get(_id_of(line, self._names), "?") for line in message.failed]
-                reasons = [line.partition(" ")[2] for line in message.failed]
+                lines = [line.partition(" ") for line in message.failed]
                 yield f"{m.FailedCode(message.code).name} {message.got} of {message.needed}:"
-                yield ", ".join(f"{n} {r}" for n, r in zip(names, reasons, strict=True))
+                yield ", ".join(f"{self._hosts.get(at, at)} {why}" for at, _, why in lines)
             case m.JoinAnswer():
                 yield m.JoinReason(message.reason).name
             case m.JoinRequest():
@@ -387,8 +388,3 @@ def _content(value: bytes) -> bytes:
 def _shown(value: bytes) -> str:
     """Without what only makes it long."""
     return value.rstrip(b".").decode(errors="replace")
-
-
-def _id_of(line: str, names: dict[bytes, str]) -> bytes:
-    """The node id that a line of failures starts with."""
-    return next((known for known in names if known.hex()[:8] == line[:8]), b"")

@@ -20,7 +20,7 @@ class ClearForward(ForwardOp):
     def start(self, state: ProcessState) -> list[Effect]:
         if self._candidates(state):
             return super().start(state)
-        return self._end(FailedCode.UNSUPPORTED, EARLIER_RELEASE)
+        return self._end(state, FailedCode.UNSUPPORTED, EARLIER_RELEASE)
 
     def _candidates(self, state: ProcessState) -> tuple[NodeId, ...]:
         members = state.ring.member_ids

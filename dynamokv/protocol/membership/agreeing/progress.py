@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, Final
 
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import recover_advice
 from dynamokv.protocol.membership.health.alerts import why_undecidable
 from dynamokv.protocol.membership.leaving.lost_owners import lost_members, without_quorum
 from dynamokv.protocol.membership.lifecycle import Lifecycle
@@ -73,7 +73,10 @@ def blocked_by(life: Lifecycle, node_id: NodeId, *, leaves: bool) -> str:
         return text if node_id in state.peers.up else text + cure
     lost = lost_members(topology)
     if incomplete := without_quorum(topology, lost):
-        return f"{len(incomplete)} partitions have too few owners to copy from: {RECOVER_ADVICE}"
+        return (
+            f"{len(incomplete)} partitions have too few owners to copy from: start the members "
+            f"that are down; {recover_advice(state.contact)}"
+        )
     if (bound := state.health.memory_full) and node_id == state.node_id and not leaves:
         return bound.text
     needed: set[NodeId] = set()

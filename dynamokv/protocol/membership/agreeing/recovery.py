@@ -31,7 +31,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dynamokv import limits
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import recover_advice
 from dynamokv.protocol.base.effects import Effect, Origin, Report, Send
 from dynamokv.protocol.base.rpc import ANY_LEADER, Rpc, RpcCaller
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted
@@ -175,7 +175,8 @@ def _is_up(name: str) -> str:
 def _no_answer(state: NodeState, silent: Set[NodeId], lost: Set[NodeId]) -> str:
     ring = state.ring
     names = ", ".join(sorted(map(ring.address_of, silent)))
-    command = recover_command(map(ring.address_of, silent | (lost & set(ring.member_ids))))
+    missing = silent | (lost & set(ring.member_ids))
+    command = recover_command(state.contact, map(ring.address_of, missing))
     return (
         f"the recovery got no answer from {names}: start each of these members, which may have "
         f"the only copy of a write. If they are lost too, run {command}"
@@ -295,7 +296,7 @@ class Recovery:
         text = (
             f"the ring waits for a majority of its voters: {', '.join(it.address for it in down)} "
             "cannot be reached, and may only be cut off; if these processes have exited, restart "
-            f"them at their addresses; {RECOVER_ADVICE}"
+            f"them at their addresses; {recover_advice(self.state.contact)}"
         )
         return [Report("ring", "WARNING", text)]
 

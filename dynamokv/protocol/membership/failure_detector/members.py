@@ -22,7 +22,7 @@ Rules:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import Enum
 from math import ceil, inf, log, log2, log10
 
@@ -196,17 +196,16 @@ class Peer:
         silent = now - (now if self.silent_since is None else self.silent_since)
         return self.probed_at + max(settings.recheck_every, silent / 10) <= now
 
-    def judge(self, now: float) -> bool:
+    def judge(self, now: float, address_of: Callable[[NodeId], str]) -> bool:
         """Update the status. Returns whether the verdict changed."""
-        verdict, why = self._verdict()
+        verdict, why = self._verdict(address_of)
         changed = verdict is not self.status.verdict
         if changed or why != self.status.why:
             self.status = MemberStatus(verdict, why, now if changed else self.status.since)
         return changed
 
-    def _verdict(self) -> tuple[MemberVerdict, str]:
+    def _verdict(self, address_of: Callable[[NodeId], str]) -> tuple[MemberVerdict, str]:
         update = self.update
-        by = update.by.hex()[:8]
         if self.linked is False:
             others = (
                 "; other members report it as alive" if update.state < ProbedState.SUSPECT else ""
@@ -214,7 +213,7 @@ class Peer:
             return MemberVerdict.DOWN, f"no link to it{others}"
         unknown = "" if self.known else "not heard of yet"
         if self.accused and update.state == ProbedState.DOWN and self.linked is None:
-            return MemberVerdict.DOWN, unknown or f"declared down by {by}"
+            return MemberVerdict.DOWN, unknown or f"declared down by {address_of(update.by)}"
         if update.by == DISK:
             return MemberVerdict.SLOW, "its disk refuses writes"
         if update.by == WITHDRAWN:
@@ -222,7 +221,10 @@ class Peer:
         if self.silent_since is not None:
             return MemberVerdict.SLOW, "does not answer in time"
         if self.accused:
-            return MemberVerdict.SLOW, unknown or f"did not answer a probe from {by}"
+            return (
+                MemberVerdict.SLOW,
+                unknown or f"did not answer a probe from {address_of(update.by)}",
+            )
         if update.state == ProbedState.SLOW:
             return MemberVerdict.SLOW, f"its event loop lags by {update.lag_ms} ms"
         if self.lateness.slow:
@@ -236,6 +238,7 @@ class MemberTable:
     Attributes:
         full, stalled, withdrawn: the members by the state of their disks, as in ``Peers``.
         refuses_writes: this node's disk has lately refused a write.
+        address_of: names an accuser in the reason for a verdict.
     """
 
     def __init__(
@@ -246,6 +249,7 @@ class MemberTable:
         counters: Counter[str] | None = None,
     ) -> None:
         self.me = me
+        self.address_of: Callable[[NodeId], str] = bytes.hex
         self.own = Update(me, *max(incarnation, NEVER.next()), ProbedState.ALIVE, 0, me)
         self.settings = settings
         self.peers: dict[NodeId, Peer] = {}
@@ -327,7 +331,7 @@ class MemberTable:
         """Update all verdicts. Returns the members whose verdict has changed."""
         touched = [self.peers[id] for id in self.touched if id in self.peers]
         self.touched.clear()
-        return [peer.update.id for peer in touched if peer.judge(now)]
+        return [peer.update.id for peer in touched if peer.judge(now, self.address_of)]
 
     def take_to_check(self) -> list[NodeId]:
         """Members that were suspected since the last call."""

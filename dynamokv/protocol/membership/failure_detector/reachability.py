@@ -38,6 +38,9 @@ FULL_SECONDS: Final = 10.0
 """How long a disk counts as full after it refused a write. One that is nearly full takes some
 writes, and another voter needs this time to take the lead and choose a record."""
 
+CLEAN_STOP: Final = "it has shut down cleanly"
+NO_NOTICE: Final = "connection lost without a shutdown notice, as in a crash or a network fault"
+
 
 class Reachability(Mechanism):
     """Keeps the sets of reachable members in ``state`` current.
@@ -64,6 +67,7 @@ class Reachability(Mechanism):
         self._full_until = -inf
         peers, table = state.peers, self.detector.member_table
         peers.full, peers.stalled, peers.withdrawn = table.full, table.stalled, table.withdrawn
+        table.address_of = state.ring.address_of
         self.handlers = dict.fromkeys(PROBES, self.on_message)
 
     def member_status(self, peer: NodeId) -> MemberStatus:
@@ -162,11 +166,15 @@ class Reachability(Mechanism):
     def on_link(self, peer: NodeId, *, up: bool) -> list[Effect]:
         """The connection to a member was established, or broke."""
         state = self.state
+        is_lost = not up and peer in state.peers.linked
         (state.peers.linked.add if up else state.peers.linked.discard)(peer)
+        if up:
+            # A shutdown notice that was read after its connection broke is of the previous run.
+            state.peers.stopping.pop(peer, None)
         out: Outgoing = []
         if self.is_probing:
             out = self.detector.on_link(peer, up, state.clock.monotonic())
-        return self._update_routing(peer) + self._route(out)
+        return self._update_routing(peer) + self._route(out, peer if is_lost else None)
 
     def on_message(self, peer: bytes, message: LivenessMessage) -> list[Effect]:
         if not self.speaks or peer in self.state.features.refused:
@@ -200,21 +208,26 @@ class Reachability(Mechanism):
         """When ``tick`` has something to do, in monotonic seconds."""
         return self.detector.next_deadline() if self.is_probing else inf
 
-    def _route(self, out: Outgoing) -> list[Effect]:
-        """Turn outgoing messages into effects, and apply the verdicts that changed."""
+    def _route(self, out: Outgoing, lost: NodeId | None = None) -> list[Effect]:
+        """Turn outgoing messages into effects, and apply the verdicts that changed. ``lost`` is a
+        member whose connection has just broken."""
         effects: list[Effect] = [Send(peer, message) for peer, message in out]
         for peer in self.detector.changed():
             if self.is_probing:
-                effects += [*self._report(peer), *self._update_routing(peer)]
+                effects += [*self._report(peer, peer == lost), *self._update_routing(peer)]
         return effects
 
-    def _report(self, peer: NodeId) -> list[Effect]:
+    def _report(self, peer: NodeId, is_lost: bool) -> list[Effect]:
         # Not a warning: restarts of other members are routine, and no fault of this one.
         if not self.detector.member_table.peers[peer].known:
             return []
         verdict, why, _ = self.detector.verdict(peer)
-        self.state.counters[f"peers_{verdict.value}"] += 1
-        return [Report("ring", "INFO", f"member {peer.hex()[:8]} is {verdict.value}: {why}")]
+        state = self.state
+        state.counters[f"peers_{verdict.value}"] += 1
+        if is_lost:
+            why = CLEAN_STOP if peer in state.peers.stopping else NO_NOTICE
+        text = f"member {state.ring.address_of(peer)} is {verdict.value}: {why}"
+        return [Report("ring", "INFO", text)]
 
     def _update_routing(self, peer: NodeId) -> list[Effect]:
         """Update the sets of reachable members for one peer."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import RECOVER_ADVICE, recover_advice
 from dynamokv.protocol.base.effects import Effect, Report
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.protocol.membership.health.regions import region_healths, region_title, why_cut_off
@@ -21,7 +21,7 @@ def why_undecidable(state: ProcessState) -> str:
     peers, voters = state.peers, state.ring.record.voters
     down = [state.ring.address_of(voter) for voter in voters if voter not in peers.up]
     full = [state.ring.address_of(voter) for voter in voters if voter in peers.full & peers.up]
-    return undecidable(down, len(voters), full)
+    return undecidable(state.contact, down, len(voters), full)
 
 
 def why_no_majority(state: NodeState) -> str:
@@ -32,7 +32,7 @@ def why_no_majority(state: NodeState) -> str:
         return ""
     counted = up - peers.in_doubt - ({state.node_id} if state.health.doubt.partitions else set())
     service = GroupService(record, counted, peers.up)
-    cure = f"start the members that are down; {RECOVER_ADVICE}"
+    cure = f"start the members that are down; {recover_advice(state.contact)}"
 
     def lacking(level: int, region: str, members: Set[NodeId]) -> str:
         # A doubt or a move ends by itself while all owners are up.
@@ -51,7 +51,7 @@ def why_no_majority(state: NodeState) -> str:
         ):
             return f"{text} in {region_title(region.name)}: {cure}"
     down = [state.ring.address_of(voter) for voter in record.voters if voter not in up]
-    return undecidable(down, len(record.voters))
+    return undecidable(state.contact, down, len(record.voters))
 
 
 def with_cure(state: NodeState, text: str) -> str:

@@ -48,7 +48,7 @@ class HealthLog(Mechanism):
             names.append("the ring is degraded")
         copies = alerts.copies_text(alerts.write_copies(state), record.copies) if names else ""
         faults = dict.fromkeys(names, copies) | {
-            **dict(region_fault(record, region) for region in regions),
+            **dict(region_fault(record, region, state.contact) for region in regions),
             "the ring has lost a majority": alerts.why_no_majority(state),
             "the site is split": life.meetings.split,
             "the seeds are gone": life.meetings.why_gone(),

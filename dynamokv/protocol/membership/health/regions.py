@@ -54,16 +54,17 @@ def region_healths(state: NodeState) -> list[RegionHealth]:
     return found
 
 
-def region_fault(record: RingRecord, region: RegionHealth) -> tuple[str, str]:
-    """What needs an operator, and the details with the cure. Both are empty if nothing does."""
+def region_fault(record: RingRecord, region: RegionHealth, contact: str) -> tuple[str, str]:
+    """What needs an operator, and the details with the cure. Both are empty if nothing does.
+    ``contact`` is the address of a running member."""
     title = region_title(region.name)
     if region.stage is Stage.WAITING:
         return f"{title} is waiting", _why_waiting(record, region)
     if not region.is_cut_off:
         return "", ""
-    command = f"`python -m dynamokv drop-region $CACHE_URL {quote(region.name)} --accept-loss`"
+    command = f"`python -m dynamokv drop-region {contact} {quote(region.name)} --accept-loss`"
     if not region.name:
-        command = recover_command(it.address for it in record.members if not it.region)
+        command = recover_command(contact, [it.address for it in record.members if not it.region])
     return f"{title} is cut off", (
         "none of its members answers, and tombstones are not collected meanwhile. Restore the link "
         f"or start them; if the region will not return, run {command}, which loses the writes that "
@@ -95,7 +96,7 @@ def _why_waiting(record: RingRecord, region: RegionHealth) -> str:
 def why_cut_off(state: NodeState) -> str:
     """The regions with data that this member does not reach, and the cure; empty without any."""
     return "; ".join(
-        ": ".join(region_fault(state.ring.record, region))
+        ": ".join(region_fault(state.ring.record, region, state.contact))
         for region in region_healths(state)
         if region.is_cut_off and region.stage is not Stage.WAITING
     )

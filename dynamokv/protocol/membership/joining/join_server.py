@@ -32,7 +32,7 @@ from dataclasses import replace
 from typing import Final
 
 from dynamokv import limits
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import recover_advice
 from dynamokv.protocol.base.effects import Connect, Effect, Origin, Report, Send, answer
 from dynamokv.protocol.membership.agreeing.changes import Changes, Wanted, voting_without
 from dynamokv.protocol.membership.health.alerts import why_undecidable, with_cure
@@ -105,7 +105,7 @@ class JoinServer:
         if known is None:
             self.changes.departures.on_newcomer(request.node_id, request.address)
         if known is not None and known.state is MemberState.LOST:
-            text = f"member {request.node_id.hex()[:8]} was replaced, and cannot rejoin: {AS_NEW}"
+            text = f"member {request.address} was replaced, and cannot rejoin: {AS_NEW}"
             return no(origin, m.JoinReason.REPLACED, text)
         if known is not None and known == self._entry(request):
             return [answer(origin, m.TopologyReply(origin.id, encode(topology)))]
@@ -187,7 +187,7 @@ class JoinServer:
                 f"cannot remove member {self.state.ring.address_of(node_id)}, because it is up: "
                 "call leave() on it"
             )
-        return removed(record, node_id)
+        return removed(record, node_id, self.state.contact)
 
     def _leaving(self, record: RingRecord, node_id: NodeId, *, if_spare: bool) -> RingRecord:
         """The next record, in which this member leaves. Raises ``ValueError`` if it is needed."""
@@ -211,7 +211,7 @@ class JoinServer:
             return why_undecidable(self.state) or choosing
         return (
             f"{len(down)} of the {len(voters)} voters are down: start {', '.join(down)} with "
-            f"their data; {RECOVER_ADVICE}"
+            f"their data; {recover_advice(self.state.contact)}"
         )
 
     def _not_leading(self, origin: Origin, topology: RingRecord) -> list[Effect]:
@@ -225,7 +225,7 @@ class JoinServer:
         if leader is None or leader == self.state.node_id:
             voters = [it.address for it in topology.members if it.node_id in topology.voters]
             text = f"all voters are down: start at least one of {', '.join(voters)}"
-            return no(origin, m.JoinReason.BUSY, f"{text}; {RECOVER_ADVICE}")
+            return no(origin, m.JoinReason.BUSY, f"{text}; {recover_advice(self.state.contact)}")
         return no(origin, m.JoinReason.ASK, self.state.ring.address_of(leader))
 
     def _change(self, origin: Origin, known: RingMember, request: m.AnyJoinRequest) -> list[Effect]:
@@ -306,8 +306,8 @@ class JoinServer:
         for lost in [it for it in self._replacing if it.node_id not in living]:
             self.state.counters["members_replaced"] += 1
             text = (
-                f"member {lost.node_id.hex()[:8]} at {lost.address} is replaced by "
-                f"{self._replacing.pop(lost).hex()[:8]}, which copies its data from the others"
+                f"member {lost.address} (id {lost.node_id.hex()[:8]}) is replaced by a new member "
+                f"(id {self._replacing.pop(lost).hex()[:8]}), which copies its data from the others"
             )
             effects.append(Report("ring", "WARNING", text))
         wanted = self.changes.wanted

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from shlex import quote
 
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import ANY_ADDRESS, recover_advice
 from dynamokv.ring.record import MemberState, MovePhase, RingRecord
 from dynamokv.ring.regions import have_all_writes
 from dynamokv.ring.service import GroupService
@@ -36,7 +36,7 @@ def expendable(record: RingRecord, members: Iterable[NodeId]) -> list[NodeId]:
     return found
 
 
-def removed(record: RingRecord, node_id: NodeId) -> RingRecord:
+def removed(record: RingRecord, node_id: NodeId, contact: str = ANY_ADDRESS) -> RingRecord:
     """The next record, in which this member is lost.
 
     Raises:
@@ -45,7 +45,7 @@ def removed(record: RingRecord, node_id: NodeId) -> RingRecord:
     if incomplete := without_quorum(record, lost_members(record) | {node_id}):
         raise ValueError(
             f"cannot remove the member: {len(incomplete)} partitions would have too few owners "
-            f"left to copy from; start another lost member first; {RECOVER_ADVICE}"
+            f"left to copy from; start another lost member first; {recover_advice(contact)}"
         )
     return record.marked(node_id, MemberState.LOST)
 
@@ -59,10 +59,10 @@ def too_few(partitions: list[int]) -> str:
     )
 
 
-def recover_command(addresses: Iterable[str]) -> str:
-    """The command that gives up exactly these members."""
+def recover_command(contact: str, addresses: Iterable[str]) -> str:
+    """The command that gives up exactly these members, through the one at ``contact``."""
     names = " ".join(map(quote, sorted(set(addresses))))
-    return f"`python -m dynamokv recover $CACHE_URL --accept-loss {names}`"
+    return f"`python -m dynamokv recover {contact} --accept-loss {names}`"
 
 
 def with_what_is_left(record: RingRecord, partitions: list[int]) -> RingRecord:

@@ -74,7 +74,7 @@ class RegionDrops:
             lost = [member.node_id.hex() for member in members]
             return self._recover(origin, request._replace(action=Management.RECOVER, members=lost))
         if is_cut_off(record, name, up):
-            return refused(origin, _mostly_down(name, down))
+            return refused(origin, _mostly_down(state.contact, name, down))
         self.forget(origin)
         self._waiting.send(origin, ANY_LEADER, DropRegion(state.new_id(), name))
         self.due = now = state.clock.monotonic()
@@ -143,10 +143,10 @@ def _unreachable(region: str) -> str:
     )
 
 
-def _mostly_down(region: str, down: list[RingMember]) -> str:
+def _mostly_down(contact: str, region: str, down: list[RingMember]) -> str:
     # The members that are up may have the only copy of a write, so they must not be stopped.
     return (
         f"most members of the region {region!r} cannot be reached, so its latest writes cannot be "
         "copied: start them, or mend the link. If they are lost, give them up before you drop the "
-        f"region, with {recover_command(member.address for member in down)}"
+        f"region, with {recover_command(contact, [member.address for member in down])}"
     )

@@ -28,7 +28,7 @@ import math
 from collections.abc import Collection
 from typing import Final
 
-from dynamokv.errors import RECOVER_ADVICE
+from dynamokv.errors import recover_advice
 from dynamokv.protocol.base.effects import Effect, Report, Send
 from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
@@ -59,6 +59,7 @@ class Removals:
         self.state, self._reach = state, reach
         self._ticked_at = self._cut_off_since = state.clock.monotonic()
         self._away_since: dict[NodeId, float] = {}
+        self._addresses: dict[NodeId, str] = {}  # of those away: a removal takes them off the ring
         self._returned_at: dict[NodeId, float] = {}
         self._logged: dict[NodeId, str] = {}
         self._displaced = state.peers.displaced
@@ -90,7 +91,8 @@ class Removals:
             return []
         gone = sorted(self._away_since.keys() - state.ring.member_ids)
         texts = [
-            f"member {peer.hex()[:8]} was away, and has been removed from the ring" for peer in gone
+            f"member {self._addresses[peer]} was away, and has been removed from the ring"
+            for peer in gone
         ]
         is_cut_off = self._count(record, now)
         before, self._logged = self._logged, {}
@@ -112,6 +114,7 @@ class Removals:
         away = self._away(record, also=self._displaced)
         away = [peer for peer in away if not self._is_in_lost_region(record, peer)]
         self._away_since = {peer: min(now, since.get(peer, now) + uncounted) for peer in away}
+        self._addresses = {peer: self.state.ring.address_of(peer) for peer in away}
         self._ticked_at = now
         return is_cut_off
 
@@ -170,7 +173,8 @@ class Removals:
         if peer in missing and not _is_survived(record, missing):
             others = sorted(m.address for m in record.members if m.node_id in missing - {peer})
             if not others:
-                return f"it holds the only copy of some keys: start it; {RECOVER_ADVICE}"
+                cure = f"start it; {recover_advice(self.state.contact)}"
+                return f"it holds the only copy of some keys: {cure}"
             return (
                 "it may hold the last copy of acknowledged writes, while other members are away, "
                 f"in doubt, out of space or being replaced: {', '.join(others)}"

@@ -466,7 +466,7 @@ def test_helpers_that_answer_are_asked_before_others() -> None:
 def test_an_accusation_is_checked_at_once() -> None:
     life = quiet_ring(A, B)
     out = life.on_message(B, ack(B, 1, accusation(A, B)), 1.0)
-    assert life.verdict(A)[:2] == (MemberVerdict.SLOW, f"did not answer a probe from {B.hex()[:8]}")
+    assert life.verdict(A)[:2] == (MemberVerdict.SLOW, f"did not answer a probe from {B.hex()}")
     [probe] = probes(out, A)
     assert probe.ids[:2] == [ME, A], "and the accused hears of it"
     life.on_message(A, ack(A, probe.id, word(A, 1)), 1.1)

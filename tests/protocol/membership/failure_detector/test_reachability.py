@@ -9,6 +9,8 @@ from dynamokv.protocol.base.effects import Effect
 from dynamokv.protocol.membership.failure_detector.gossip import Update, columns
 from dynamokv.protocol.membership.failure_detector.members import DetectorSettings, MemberVerdict
 from dynamokv.protocol.membership.failure_detector.reachability import (
+    CLEAN_STOP,
+    NO_NOTICE,
     next_boot,
 )
 from dynamokv.ring.service import GroupService
@@ -56,7 +58,9 @@ def test_a_link_is_probed_and_an_answer_makes_its_member_up() -> None:
     first, second = lone.peers
     assert lone.state.peers.linked == lone.state.peers.up == {lone.me, first, second}
     assert lone.state.peers.slow == {first, second}, "no member has answered yet"
-    assert reports(ack(lone, first)) == [f"member {first.hex()[:8]} is up: answers"]
+    assert reports(ack(lone, first)) == [
+        f"member {lone.state.ring.address_of(first)} is up: answers"
+    ]
     assert lone.state.peers.slow == {second}
     assert lone.state.peers.up == {lone.me, first, second}
 
@@ -79,8 +83,26 @@ def test_a_link_that_breaks_takes_its_member_away_at_once() -> None:
     effects = lone.step(e.PeerDown(peer))
     assert lone.state.peers.up == lone.state.peers.linked == {lone.me, lone.peers[1]}
     [text] = reports(effects)
-    assert text.startswith(f"member {peer.hex()[:8]} is down: no link to it")
+    assert text.startswith(f"member {lone.state.ring.address_of(peer)} is down: {NO_NOTICE}")
     assert ProbeFor in {type(probe.message) for probe in lone.probes}, "do others reach it?"
+
+
+def test_a_shutdown_notice_tells_a_clean_stop_from_a_crash() -> None:
+    lone = answering()
+    peer, notice = lone.peers[0], m.Refused(0, m.RefusedReason.NOT_READY, m.CLOSING)
+    lone.receive(peer, notice)
+    assert reports(lone.step(e.PeerDown(peer)))[0].endswith(CLEAN_STOP)
+    lone.receive(peer, notice)  # a late one says nothing about the next run
+    lone.step(e.PeerUp(peer))
+    assert reports(lone.step(e.PeerDown(peer)))[0].endswith(NO_NOTICE)
+
+
+def test_an_accuser_is_named_by_its_address() -> None:
+    lone = answering()
+    suspect, accuser = lone.peers
+    lone.wait(0.01)
+    [text] = reports(ack(lone, accuser, word(suspect, ProbedState.SUSPECT, by=accuser)))
+    assert text.endswith(lone.state.ring.address_of(accuser))
 
 
 def test_who_does_not_answer_over_a_link_that_works_is_slow_and_up() -> None:
@@ -95,7 +117,7 @@ def test_who_does_not_answer_over_a_link_that_works_is_slow_and_up() -> None:
     assert lone.node.reach.member_status(held).why == "does not answer in time"
     assert lone.node.reach.member_status(held).since > lone.node.reach.member_status(other).since
     # It returns, and answers all that it was asked.
-    assert reports(ack(lone, held)) == [f"member {held.hex()[:8]} is up: answers"]
+    assert reports(ack(lone, held)) == [f"member {lone.state.ring.address_of(held)} is up: answers"]
     assert lone.state.peers.slow == set()
 
 

@@ -64,7 +64,7 @@ def test_in_a_cut_each_side_is_ready_for_the_levels_that_it_serves():
         assert 'dynamokv_region_cut_off{region="us"} 1.0' in exported
         assert 'dynamokv_region_members_up{region="eu"} 3.0' in exported
         advice = us.status()["majority_lost"]
-        assert "drop-region $CACHE_URL eu --accept-loss" in advice
+        assert f"drop-region {us.address} eu --accept-loss" in advice
         assert "splits the ring" in advice
 
         ring.heal()
@@ -120,7 +120,7 @@ def test_a_first_region_without_a_name_is_given_up_by_its_members():
         ring.crash("n1")
         ring.advance(3)
         assert "the first region is cut off" in us.status()["majority_lost"]
-        assert "recover $CACHE_URL --accept-loss n1:" in us.status()["majority_lost"]
+        assert f"recover {us.address} --accept-loss n1:" in us.status()["majority_lost"]
 
 
 @pytest.mark.slow
@@ -143,7 +143,7 @@ def test_a_region_in_memory_is_told_that_it_needs_data_directories():
         record = state.ring.topology
         members = [replace(it, durable=it.region == "eu") for it in record.members]
         record = replace(record, members=tuple(members), durable=True)
-        assert "no data_dir" in region_fault(record, region_healths(state)[-1])[1]
+        assert "no data_dir" in region_fault(record, region_healths(state)[-1], state.contact)[1]
 
 
 def test_a_region_for_which_there_is_no_room_is_told_so():

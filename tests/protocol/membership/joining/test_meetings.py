@@ -93,7 +93,7 @@ def test_equal_hosts_tell_a_seed_without_a_ring_of_theirs(is_equal):
     member = restarted(1, finds_address=is_equal)
     effects = member.receive(LINK, m.Identified(ASKS_INTRODUCTION, NOBODY, 0))
     told = m.TopologyReply(0, encode(replace(member.state.ring.topology, context_key=b"")))
-    assert effects == [e.Send(LINK, told)] * is_equal + [e.Ready()]
+    assert effects == [e.Send(LINK, told)] * is_equal + [*of(e.Report, effects), e.Ready()]
     assert e.Send(LINK, HELLO) in member.after(1.0)
 
 

@@ -206,7 +206,8 @@ class ChannelPublisher:
         return "no owner of the channel has answered in time"
 
     def _fail(self, call: PendingPublish, why: str) -> list[Effect]:
-        failures = [f"{member.hex()[:8]} ({text})" for member, text in call.tried.items()]
+        address_of = self._state.ring.address_of
+        failures = [f"{address_of(member)} ({text})" for member, text in call.tried.items()]
         failure = m.Failed(0, m.FailedCode.UNAVAILABLE, 1, 0, failures, why)
         return self._end(call, with_advice(self._state, call.request, failure))
 

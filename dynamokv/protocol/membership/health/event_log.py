@@ -1,0 +1,35 @@
+"""Event log: one line at INFO for each step in a member's life, and for each change of members.
+
+These lines have both the address and the id of a member. All other messages use the address.
+"""
+
+from __future__ import annotations
+
+from dynamokv.protocol.base.effects import Effect, Report
+from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.ring.record import RingRecord, addresses_of
+from dynamokv.types import NodeId
+
+
+def full_name(address: str, node_id: NodeId) -> str:
+    return f"{address} (id {node_id.hex()[:8]})"
+
+
+def own_event(state: ProcessState, done: str) -> Report:
+    """The line that says what this member has done."""
+    name = full_name(state.settings.address, state.node_id)
+    return Report("ring", "INFO", f"this member, {name}, has {done}")
+
+
+def member_changes(before: RingRecord | None, after: RingRecord) -> list[Effect]:
+    """A line for each member that has gone or come between two topologies."""
+    if before is None:
+        return []
+    old, new = addresses_of(before), addresses_of(after)
+    changes = (old, new, "is no longer in the ring"), (new, old, "is new in the ring")
+    return [
+        Report("ring", "INFO", f"member {full_name(address, member)} {what}")
+        for these, others, what in changes
+        for member, address in these.items()
+        if member not in others
+    ]
