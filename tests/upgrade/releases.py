@@ -36,6 +36,10 @@ class RemoteHandle(RemoteCalls):
         self._process.stdin.close()
         assert self._process.wait(SECONDS) == 0
 
+    def kill(self):
+        self._process.kill()
+        self._process.wait(SECONDS)
+
 
 class Release(ExitStack):
     """``join`` and ``connect`` of the package in this folder. Its processes end with the block."""
