@@ -95,7 +95,9 @@ def show_status(arguments: argparse.Namespace) -> int:
         if arguments.check:
             passes, said = check(status, client, arguments.addresses, _changes(status))
             # The other members are asked only if all are up, so that a dead one delays nothing.
-            if passes and (hints := _hints(_metrics_of_ring(client, status, arguments.timeout))):
+            if passes and (
+                hints := _hints(status, _metrics_of_ring(client, status, arguments.timeout))
+            ):
                 passes, said = check(status, client, arguments.addresses, hints)
             text = connection.with_ring("; ".join(said), arguments, arguments.addresses)
             show(arguments, text, {"status": status, "passes": passes, "verdict": text})
@@ -163,11 +165,13 @@ def _changes(status: Status) -> list[str]:
     return [change_text(members[node_id]["address"], change) for node_id, change in changes]
 
 
-def _hints(metrics: MetricsById) -> list[str]:
+def _hints(status: Status, metrics: MetricsById) -> list[str]:
     """The members with undelivered hints, which may be the only copies of sloppy writes."""
     counts = {node_id: figures["hinted_keys"] for node_id, figures in metrics.items()}
     return [
-        f"{it[:8]} still has {count:,} hints to deliver" for it, count in counts.items() if count
+        f"{address_of(status, it)} still has {count:,} hints to deliver"
+        for it, count in counts.items()
+        if count
     ]
 
 
@@ -179,7 +183,7 @@ def _heading(status: Status) -> list[str]:
         f"ring {status['cluster']!r}, id {status['cluster_id'][:8]}, epoch {status['epoch']}: "
         f"{len(status['members'])} members, {status['replicas']} copies of each key{where}, "
         f"{status['partitions']} partitions",
-        f"as seen by {status['node_id'][:8]} ({status['state']}, {word})",
+        f"as seen by {status['address']} ({status['state']}, {word})",
         *verdict(status)[1:],
     ]
 

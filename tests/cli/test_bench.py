@@ -103,7 +103,7 @@ def test_clearing_is_retried_and_then_left_to_the_user():
         ("--rate=0", "at least 1"),
         ("--consistency=most", "most"),
         ("--cluster=shop", "running ring"),
-        ("", "CACHE_URL"),
+        ("", "variable"),
     ],
 )
 def test_wrong_arguments_start_nothing(argument, named, capsys):

@@ -31,7 +31,7 @@ def test_status_shows_the_regions_and_drop_region_ends_one(members, capsys):
     eu, us = members
     assert main(["status", us.address, "--all"]) == 0
     shown = capsys.readouterr().out
-    assert f"as seen by {us.node_id[:8]}" in shown
+    assert f"as seen by {us.address}" in shown
     assert re.search(r"^us +serving +1 of 1", shown, re.MULTILINE)
     assert re.search(rf"^eu +{eu.node_id[:8]} ", shown, re.MULTILINE)
 

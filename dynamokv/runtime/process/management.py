@@ -23,7 +23,7 @@ from contextlib import closing
 from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from dynamokv import limits
-from dynamokv.errors import ChangeRefused, ChangeTimeout
+from dynamokv.errors import ANY_ADDRESS, ChangeRefused, ChangeTimeout
 from dynamokv.protocol.base.process_state import ProcessState
 from dynamokv.ring.record import RingRecord, named, undecidable
 from dynamokv.runtime.process.loop import Runtime
@@ -81,7 +81,8 @@ class RingView(NamedTuple):
         silent = [member["address"] for member in voters if member["state"] == "down"]
         # Members of earlier releases do not report their disks.
         full = [it["address"] for it in voters if it.get("disk_full") and it["state"] != "down"]
-        if undecided := undecidable(silent, len(voters), full):
+        running = (it["address"] for it in self.members.values() if it["state"] != "down")
+        if undecided := undecidable(next(running, ANY_ADDRESS), silent, len(voters), full):
             return undecided
         lines = []
         for node_id in wanted:
