@@ -85,5 +85,5 @@ def _what_a_stop_costs(status: Status) -> str:
         return "a host can be spared only after it has left: a region has fewer than three copies"
     is_upgraded = all((it.get("feature_level") or 0) >= Feature.HAND_OVER for it in members)
     if status["replicas"] == len(members) and is_upgraded:
-        return "one host can be spared if it stops in order, but not if it crashes"
+        return "one host can be spared if it stops cleanly, but not if it crashes"
     return "a host can be spared only after it has left the ring"

@@ -133,7 +133,7 @@ def _notices(status: Status, metrics: MetricsById) -> list[str]:
         lines.append(f"{own} keeps {keys:,} hints for {address_of(status, target)}, {oldest} old")
     lines += _changes(status)
     for node_id, why in status.get("away", {}).items():  # earlier releases do not report it
-        lines.append(f"{status['members'][node_id]['address']} is away, and stays: {why}")
+        lines.append(f"{address_of(status, node_id)} is unreachable, but is not removed: {why}")
     if "rollback" in status:  # earlier releases do not report it
         lines.append(f"{rollback_text(status['rollback'])} (matters only after an upgrade)")
     return lines
@@ -183,7 +183,7 @@ def _heading(status: Status) -> list[str]:
         f"ring {status['cluster']!r}, id {status['cluster_id'][:8]}, epoch {status['epoch']}: "
         f"{len(status['members'])} members, {status['replicas']} copies of each key{where}, "
         f"{status['partitions']} partitions",
-        f"as seen by {status['address']} ({status['state']}, {word})",
+        f"as seen by {address_of(status, status['node_id'])} ({status['state']}, {word})",
         *verdict(status)[1:],
     ]
 

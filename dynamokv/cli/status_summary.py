@@ -34,6 +34,8 @@ def summary(status: Status, metrics: MetricsById) -> list[str]:
     if local := events["local_reads"]:
         share = local / (local + events["local_read_misses"])
         rows.append(("leases", f"{share:.0%} of reads were local"))
+    if len(metrics) < len(status["members"]):
+        rows.append(("", f"(sums of only {len(metrics)} of {len(status['members'])} members)"))
     return table(rows)
 
 
@@ -44,7 +46,7 @@ def address_of(status: Status, node_id: str) -> str:
 
 def _repair(metrics: MetricsById, events: Counter[str]) -> str:
     ages = [figures["trees"]["compared_ago"] for figures in metrics.values()]
-    compared = "first comparison pending"
+    compared = "first full round under way"
     if ages and None not in ages:
         compared = f"replicas compared {duration(max(ages))} ago"
     copied = events["repaired_by_exchange_fetched"] + events["repaired_by_exchange_pushed"]

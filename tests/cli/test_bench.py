@@ -120,7 +120,7 @@ def test_a_target_is_met_only_by_a_fast_run_without_errors(result):
 def test_without_plotly_the_results_are_still_written(result, tmp_path, monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "plotly.graph_objects", None)
     report.write(result, tmp_path)
-    assert "dynamokv[plot]" in capsys.readouterr().err
+    assert "install plotly" in capsys.readouterr().err
     assert json.loads((tmp_path / "bench.json").read_text("utf-8")) == result
     assert (tmp_path / "bench.html").read_text("utf-8").count("&lt;b&gt;bold") == 2
 

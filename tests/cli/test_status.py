@@ -176,9 +176,10 @@ def test_it_starts_with_what_a_newcomer_asks(
         "22222222 a:2 down - 50% - - - -",
         "",
         "hints 17 waiting, 0 delivered, 0 dropped",
-        "repair 0 read repairs; anti-entropy: 0 rows, first comparison pending",
+        "repair 0 read repairs; anti-entropy: 0 rows, first full round under way",
         "siblings 0 puts refused for too many siblings",
         "disks 1.0 MiB stored",
+        "(sums of only 1 of 2 members)",
     ]
     assert lines[-1].startswith("a:2 is leaving")
 

@@ -19,7 +19,7 @@ from dynamokv.cli.text import printable, table
 
 PERCENTILES: Final = {"p50": 0.5, "p99": 0.99, "p99.9": 0.999}
 WITHOUT_E: Final = "Workload E needs ordered scans, which dynamokv does not have."
-WITHOUT_PLOTS: Final = "The plots need Plotly: pip install 'dynamokv[plot]'"
+WITHOUT_PLOTS: Final = "The plots need Plotly: pip install plotly"
 COLOURS: Final = ("#2f6f9f", "#d9822b")
 """Of reads and of writes."""
 

@@ -139,7 +139,7 @@ def too_few(quorum: Quorum) -> str:
     """Why a request cannot begin with this result of ``first_reachable``."""
     return (
         f"only {len(quorum.owners)} of the members that count for the level can answer, and "
-        f"{quorum.needed} must: bring members back, or use the level ANY"
+        f"{quorum.needed} must, so none was asked: bring members back, or use the level ANY"
     )
 
 

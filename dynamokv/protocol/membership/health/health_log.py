@@ -31,7 +31,7 @@ class HealthLog(Mechanism):
         before = self._logged
         self._logged = lasting = {it for it, at in self._since.items() if now - at >= WARN_SECONDS}
         return [
-            *(Report("ring", "INFO", f"no longer so: {it}") for it in sorted(before - lasting)),
+            *(Report("ring", "INFO", f"resolved: {it}") for it in sorted(before - lasting)),
             *(Report("ring", "WARNING", f"{it}: {faults[it]}") for it in sorted(lasting - before)),
         ]
 
@@ -50,7 +50,7 @@ class HealthLog(Mechanism):
         faults = dict.fromkeys(names, copies) | {
             **dict(region_fault(record, region, state.contact) for region in regions),
             "the ring has lost a majority": alerts.why_no_majority(state),
-            "the site is split": life.meetings.split,
+            "there are two rings": life.meetings.split,
             "the seeds are gone": life.meetings.why_gone(),
             "new data is refused": state.health.memory_full.text
             if state.health.memory_full

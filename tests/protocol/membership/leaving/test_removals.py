@@ -108,7 +108,10 @@ def test_a_dead_member_of_three_is_removed_when_a_fourth_has_joined():
     ring.kill(away)
     ring.cluster.run(ENOUGH)
     assert "the ring needs n=3 members" in why(leader, away)
-    assert sum("is away, and stays: the ring needs" in text for text in leader.reports) == 1
+    assert (
+        sum("is unreachable, but is not removed: the ring needs" in text for text in leader.reports)
+        == 1
+    )
     ring.join("n4")
     ring.until(lambda: is_gone(ring, away))
     ring.check()
