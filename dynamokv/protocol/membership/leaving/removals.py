@@ -100,9 +100,8 @@ class Removals:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
                 self._logged[peer] = why = self._obstacle(record, peer, now)
                 if why and why != before.get(peer) and self._reach.is_probing:
-                    texts.append(
-                        f"member {state.ring.address_of(peer)} is unreachable, but is not removed: {why}"
-                    )
+                    address = state.ring.address_of(peer)
+                    texts.append(f"member {address} is unreachable, but is not removed: {why}")
         return [Report("ring", "WARNING", text) for text in texts] + self._tell_returned(now)
 
     def _count(self, record: RingRecord, now: float) -> bool:
