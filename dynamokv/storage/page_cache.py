@@ -20,6 +20,8 @@ from contextlib import suppress
 from time import perf_counter, sleep
 from typing import Final
 
+from dynamokv.util.system import resource
+
 SLOW_SECONDS: Final = 0.0003
 """A quicker read costs an event loop little more than to pass it to a thread."""
 
@@ -28,6 +30,9 @@ BYTES_PER_SECOND: Final = 500e6
 
 SLOW_READS: Final = 3
 """The score at which the disk counts as slow. A single slow read may have been preempted."""
+
+DESPITE_FLAG: Final = 1 / 8
+"""What a slow read adds where the flag is accepted, because few systems then ignore it."""
 
 QUICK_READ: Final = 1 / 32
 BUSY_PROCESS: Final = 4
@@ -51,6 +56,12 @@ which also follows a window of frequent misses."""
 
 class WouldBlock(Exception):
     """A read would wait for the disk. It is no ``OSError``, because nothing has failed."""
+
+
+def _sleeps() -> int | None:
+    """This thread's voluntary context switches; ``None`` where the system does not count them."""
+    thread = getattr(resource, "RUSAGE_THREAD", None)
+    return None if thread is None else resource.getrusage(thread).ru_nvcsw or None
 
 
 class _ReadingThread(threading.local):
@@ -120,12 +131,13 @@ class PageCache:
     def _read_timed(self, descriptor: int, offset: int, size_bytes: int) -> bytes:
         """Read where the kernel has never reported a miss, and perhaps cannot."""
         self.check_assumption()
+        sleeps = _sleeps() if self._score > 0 else None
         began, limit = perf_counter(), SLOW_SECONDS + size_bytes / BYTES_PER_SECOND
         data = self._read_cached(descriptor, offset, size_bytes)
-        if (seconds := perf_counter() - began) > limit:
+        # A thread that has not slept was preempted, or has had page faults. No disk has delayed it.
+        if (seconds := perf_counter() - began) > limit and (sleeps is None or _sleeps() != sleeps):
             self._on_slow_read(descriptor, seconds)
         elif self._score > 0:
-            # Few systems accept the flag and ignore it, so that needs stronger evidence.
             self._score -= 1 if self._no_wait else QUICK_READ
         return data
 
@@ -155,7 +167,7 @@ class PageCache:
         if perf_counter() - began > seconds / 4:
             self._score = max(self._score - BUSY_PROCESS, -BUSY_PROCESS)
             return
-        self._score = min(self._score + 1, SLOW_READS)
+        self._score = min(self._score + (DESPITE_FLAG if self._no_wait else 1), SLOW_READS)
         if self._score == SLOW_READS:
             self.assumed_cold = ASSUMED_READS
             self.on_wait()

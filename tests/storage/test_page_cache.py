@@ -21,6 +21,7 @@ class System:
         monkeypatch.setattr(page_cache, "os", self)
         monkeypatch.setattr(page_cache, "perf_counter", lambda: self.now)
         monkeypatch.setattr(page_cache, "sleep", self.sleep)
+        monkeypatch.setattr(page_cache, "_sleeps", lambda: self.now)
         self.cache = PageCache()
         self.cache.on_wait = lambda: self.waits.append(self.now)
 
@@ -52,7 +53,7 @@ FLAGS = "works", "reads a part", "missing", "refused", "ignored"
 @pytest.mark.parametrize("flag", FLAGS)
 def test_a_slow_disk_blocks_only_a_few_reads(monkeypatch, flag):
     system = System(monkeypatch, flag, disk_seconds=0.005)
-    for _ in range(1 if flag in ("works", "reads a part") else SLOW_READS):
+    for _ in range({"works": 1, "reads a part": 1, "ignored": 24}.get(flag, SLOW_READS)):
         assert system.cache.read(0, 0, 4) == b"data"
     assert system.waits
     system.cache.thread.may_wait = False
@@ -69,13 +70,23 @@ def test_a_busy_process_is_no_slow_disk(monkeypatch, flag, gil_seconds):
     assert not system.waits
 
 
+@pytest.mark.parametrize("flag", ["missing", "refused", "ignored"])
+def test_a_busy_machine_is_no_slow_disk(monkeypatch, flag):
+    """After three preempted reads, thousands of cached rows were read by threads."""
+    system = System(monkeypatch, flag, disk_seconds=0.005)
+    monkeypatch.setattr(page_cache, "_sleeps", lambda: 7)
+    system.cache.thread.may_wait = False
+    assert {system.cache.read(0, 0, 4) for _ in range(100)} == {b"data"}
+    assert not system.waits
+
+
 def test_slow_reads_were_preempted_once_the_kernel_has_reported_a_miss(monkeypatch):
     system = System(monkeypatch, "works", disk_seconds=0.005)
     system.cache.thread.may_wait = False
     with pytest.raises(WouldBlock):
         system.cache.read(0, 0, 4)
     system.flag = "ignored"
-    assert {system.cache.read(0, 0, 4) for _ in range(3 * SLOW_READS)} == {b"data"}
+    assert {system.cache.read(0, 0, 4) for _ in range(100)} == {b"data"}
 
 
 def test_occasional_misses_of_a_quick_disk_are_awaited_and_frequent_ones_overlap(monkeypatch):
