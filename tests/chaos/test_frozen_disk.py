@@ -29,6 +29,7 @@ pytestmark = [pytest.mark.slow, needs.root, needs.program("fsfreeze"), needs.pro
 
 NOTICED_SECONDS = 5.0
 PAUSE_SECONDS = 1.0
+LONGER = ("fsync", 60), ("interval", 12), ("os", 12)
 CALLERS = ("frozen", "second", "third", "worker", "client")
 WRITES = {
     "ordinary": lambda kv, key, number: kv.put(key, number),
@@ -154,7 +155,10 @@ def check(calls, frozen_at, thawed_at, kv):
     assert len(Counter((it.caller, it.kind) for it in meanwhile)) == 4 * len(CALLERS)
 
 
-@pytest.mark.parametrize(("durability", "seconds"), [("fsync", 60), ("interval", 12), ("os", 12)])
+@pytest.mark.parametrize(
+    ("durability", "seconds"),
+    [("fsync", 12), *(pytest.param(*it, marks=pytest.mark.chaos) for it in LONGER)],
+)
 def test_calls_succeed_while_one_file_system_is_frozen(tmp_path, volume, durability, seconds):
     seeds, context = free_addresses(3), multiprocessing.get_context("spawn")
     common = {"seeds": seeds, "expect_members": 3, "durability": durability, "timeout": 60}
