@@ -27,7 +27,8 @@ class QuorumsMeet(Checker):
         self._count(read.key, "read", done.replicas, done.needed)
         if not self.durable:
             return
-        must_know = read.must_know
+        # The only copy of a write at ONE may have been removed while the read waited.
+        must_know = read.must_know & history.lasting
         if read.level not in (Consistency.QUORUM, Consistency.ALL):
             # An owner that knows no later record may have lost its copy to others.
             for epoch, known in read.everywhere.items():
