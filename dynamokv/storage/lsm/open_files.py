@@ -5,13 +5,13 @@ Rules:
 - Eviction closes nothing. It drops the cache's reference, and the last reference closes the file.
   So a descriptor is never closed, and its number reused, under a thread that reads from it.
 - No lock is taken, because a signal handler may read. Each change is one atomic dict operation.
+  Those of an ``OrderedDict`` are not atomic: other threads run while a replaced file is closed.
 - The file that was opened first is evicted first. To open it again takes microseconds, which is
   less than it would cost to note every read.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from contextlib import suppress
 from pathlib import Path
 
@@ -30,7 +30,7 @@ class OpenFiles:
     def __init__(self, files: FileSystem, count_max: int) -> None:
         self._files = files
         self._count_max = count_max
-        self.cached: OrderedDict[int, ReadFile] = OrderedDict()
+        self.cached: dict[int, ReadFile] = {}
         self.held: dict[int, ReadFile] = {}
 
     def __len__(self) -> int:
@@ -65,5 +65,5 @@ class OpenFiles:
         return self.held.pop(number, self.cached.pop(number, None))
 
     def _evict(self) -> None:
-        with suppress(KeyError):  # another thread has emptied the cache
-            self.cached.popitem(last=False)
+        with suppress(KeyError, RuntimeError, StopIteration):  # another thread has changed it
+            del self.cached[next(iter(self.cached))]

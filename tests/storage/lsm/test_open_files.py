@@ -7,13 +7,15 @@ import random
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
-from weakref import WeakSet
+from types import SimpleNamespace
+from weakref import WeakSet, finalize
 
 import pytest
 
 from dynamokv.errors import StorageError
 from dynamokv.storage.files import RealFiles
 from dynamokv.storage.lsm.engine import LSMEngine
+from dynamokv.storage.lsm.open_files import OpenFiles
 from dynamokv.storage.lsm.options import LSMOptions
 from dynamokv.storage.lsm.sstable import parts
 from dynamokv.testing.disk import SimulatedDisk
@@ -97,6 +99,14 @@ def test_threads_read_while_their_tables_are_evicted_and_replaced(tmp_path):
         readers = pool.map(read, range(4))
         fill(fill(engine))
         list(readers)
+
+
+def test_a_file_may_be_evicted_while_its_duplicate_is_closed():
+    """Closing a file lets other threads run. That broke the cache, and evictions spun for ever."""
+    files = OpenFiles(SimpleNamespace(open_read=lambda _: set()), 2)
+    finalize(files.open(1, "table"), files.forget, 1)
+    files.open(1, "table")
+    assert list(files.cached) == []
 
 
 def test_indexes_stay_within_the_cache_and_are_pinned_again_when_they_fit():
