@@ -240,7 +240,10 @@ def test_a_browser_shows_the_ring_and_no_markup_of_others(kv: dynamokv.Node) -> 
     titles = ("Members", "Hints", "Repair", "Siblings", "Disks", "Requests")
     places = [shown.index(f"<h2>{title}<") for title in titles]
     assert places == sorted(places)
-    assert all(f'hidden=""><h2>{title}<' in shown for title in ("Cache", "Read leases"))
+    assert 'hidden=""><h2>Read leases<' in shown
+    # Another test may have used this member as a cache.
+    is_cache = any(map(kv.metrics().get, ("cache_hits", "cache_misses")))
+    assert ('hidden=""><h2>Cache<' in shown) != is_cache
     assert "down" not in shown.partition("<main")[2]
 
 

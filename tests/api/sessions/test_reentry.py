@@ -152,7 +152,8 @@ def test_a_signal_handler_may_read_and_write_in_the_middle_of_a_read_of_the_disk
     config = NodeConfig(memtable_bytes=64 * KiB, cache_bytes=64 * KiB)
     with dynamokv.join(data_dir=tmp_path, config=config, durability="os") as kv:
         keys = [f"k{number}" for number in range(1000)]
-        assert kv.batch_put(dict.fromkeys(keys, bytes(1000))).ok
+        for share in range(4):
+            assert kv.batch_put(dict.fromkeys(keys[share::4], bytes(1000))).ok
         until(lambda: kv.metrics()["storage"]["tables"] > 1, "there are tables")
         with interrupted(lambda: calls[name](chance.choice(keys))) as times:
             while times[0] < 500:

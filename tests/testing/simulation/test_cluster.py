@@ -245,6 +245,7 @@ def test_rot_that_the_slow_round_finds_is_mended() -> None:
 @pytest.mark.slow
 def test_rot_that_is_there_at_the_start_is_mended() -> None:
     cluster, first = ring_with_rot(restart=True)
+    cluster.run_until(lambda: first.state.counters["partitions_mended"] > 0, 120.0)
     cluster.run_until(lambda: is_whole(cluster, first), 120.0)
     assert [held(first, f"key {number}") for number in range(KEYS)] == [["x" * 40]] * KEYS
 
