@@ -58,6 +58,7 @@ def is_ending() -> bool:
 
 def at_exit(end: Callable[[], None]) -> None:
     """Call ``end`` when this process exits, if it is a worker."""
+    is_ending()  # wraps the event now, because a signal may come before the first poll
     if "granian" in sys.modules:
         from multiprocessing import parent_process, util  # granian has loaded them
 
