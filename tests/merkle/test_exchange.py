@@ -3,6 +3,7 @@ to the messages and to the stores meanwhile, both end with the union."""
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from itertools import count
 
 import pytest
@@ -258,7 +259,7 @@ class Million(Store):
     size = 1_000_000
 
     def slice(self, start: bytes, rows: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
-        first = int(start[4:]) if start else 0
+        first = bisect_left(range(self.size), start, key=self.key)
         last = min(first + rows, self.size)
         self.rows_read += last - first
         found = [(key, self.get(key)) for key in map(self.key, range(first, last))]
@@ -273,7 +274,7 @@ class Million(Store):
 
 
 @pytest.mark.slow
-def test_one_differing_key_in_a_million_moves_less_than_64_kib() -> None:
+def test_one_differing_key_in_a_million_moves_less_than_4_kib() -> None:
     one, other = Million(), Million()
     digest = digest_of(b"same")
     for number in range(Million.size):
@@ -285,7 +286,6 @@ def test_one_differing_key_in_a_million_moves_less_than_64_kib() -> None:
     assert session.repaired == ([key], [key])
     assert one.tree == other.tree
     assert one.get(key) == other.get(key) == bytes(sorted({*b"same", *b"other"}))
-    # A leaf of about a thousand keys was listed, once, by one side; and each side read once.
-    assert session.lists == 1
-    assert 900 * 16 < session.bytes_sent < 64 * 1024
-    assert one.rows_read == other.rows_read == Million.size
+    # Its leaf has about a thousand keys. Each side reads all rows once, and a part of them again.
+    assert session.bytes_sent < 4 * 1024
+    assert Million.size <= max(one.rows_read, other.rows_read) < 1.2 * Million.size

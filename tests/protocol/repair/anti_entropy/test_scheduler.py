@@ -76,7 +76,7 @@ def test_an_answer_that_is_cut_is_asked_for_again(monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.slow
 @pytest.mark.unmeasured
-def test_one_key_among_a_million_moves_less_than_64_kib() -> None:
+def test_one_key_among_a_million_moves_less_than_8_kib() -> None:
     """Of a million keys in a partition, those of the differing leaf are here. The others would be
     read, and nothing of them travels."""
     lone = SingleNode()
@@ -89,7 +89,7 @@ def test_one_key_among_a_million_moves_less_than_64_kib() -> None:
     assert pair.equal
     for _ in range(5):
         pair.round(limits.EXCHANGE_ROUND_SECONDS)
-    assert 15_000 < pair.frames_bytes < 64 * 1024
+    assert 0 < pair.frames_bytes < 8 * 1024
 
 
 # --- when -----------------------------------------------------------------------------------------
