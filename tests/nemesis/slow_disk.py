@@ -28,7 +28,7 @@ WRITES = {
 
 @contextmanager
 def slowed(disk, write_seconds=math.inf, read_seconds=0.0):
-    """Each access to this disk takes so long, or until the end of the block."""
+    """Delay each disk access by the given time, at most until the ``with`` block ends."""
     (disk / NOTE).symlink_to(f"{write_seconds} {read_seconds}")
     try:
         yield

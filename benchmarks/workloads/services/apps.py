@@ -86,7 +86,7 @@ def compute(seconds: float, clock: Callable[[], float] = time.thread_time) -> in
 
 
 def compute_in_threads(threads: int, seconds: float) -> int:
-    """The steps that so many threads compute together in this time."""
+    """The total steps that the given number of threads compute in the given time."""
     end = time.monotonic() + seconds
 
     def job(_: int) -> int:

@@ -55,7 +55,7 @@ KEY: Final = "user:%012d"
 
 NAME: Final = row_keys.name_of(b"", KEY.encode())
 VALUES: Final = 8191
-"""Different values: so many that those of a block rarely overlap."""
+"""The number of distinct values. It is large, so that those of one block rarely overlap."""
 
 WRITER: Final = Actor(b"bulkload")
 _POOL: Final = random.Random(0).randbytes(MiB + VALUE_BYTES)

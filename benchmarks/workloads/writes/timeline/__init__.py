@@ -65,7 +65,7 @@ TARGETS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """Each round has so many `calls`. One more round comes first, to warm up."""
+    """`calls` is the number of calls in each round. A warm-up round comes first."""
 
     rounds: int = 5
     calls: int = 100
