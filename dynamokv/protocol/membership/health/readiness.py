@@ -145,7 +145,7 @@ def _copying(life: Lifecycle, progress: dict[str, Any]) -> str:
     """The progress of a member that has its place, and still copies its data."""
     state, topology = life.state, life.state.ring.record
     sources = list[str]()
-    to_do = "If a source cannot read its copy, its status() reports that as cannot_give"
+    to_do = "If these numbers stop changing, check cannot_give in each source's status()"
     for member in topology.members:
         done = progress["sources"].get(member.node_id.hex())
         if done is not None:
