@@ -7,6 +7,7 @@ import pytest
 import dynamokv
 from tests.support.ports import free_addresses
 from tests.upgrade.test_rolling_upgrade import Workload, wait_until_all_are_up
+from tests.upgrade.test_under_load import assert_understood_all
 from tests.waiting import SECONDS, until
 
 pytestmark = [
@@ -55,8 +56,7 @@ def test_a_ring_is_upgraded_and_gets_a_second_region_while_it_serves(old_release
         workload.check([*members, old_client])
         assert members[5].batch_get(workload.values, consistency="local_quorum") == workload.values
         for member in members:
-            counters = member.metrics()["counters"]
-            assert counters["frames_rejected"] == counters.get("unexpected_messages", 0) == 0
+            assert_understood_all(member)
 
 
 def test_a_ring_with_regions_serves_earlier_clients_and_refuses_earlier_members(

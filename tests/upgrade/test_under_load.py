@@ -150,7 +150,7 @@ class Ring(ExitStack):
 
 def assert_understood_all(handle):
     """A message of a later release rejects its frame. ``unexpected_messages`` proves nothing for a
-    member: it also counts the gossip of one that has just left."""
+    member: it also counts the gossip of one that has just joined or left."""
     assert handle.metrics()["counters"]["frames_rejected"] == 0
 
 
