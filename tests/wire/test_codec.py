@@ -59,6 +59,7 @@ def test_bytes_after_the_end(item: object, more: bytes) -> None:
             decode(codec.encode(item) + more)
 
 
+@pytest.mark.slow
 @given(ITEMS)
 def test_cut_short_anywhere(item: object) -> None:
     data = codec.encode(item)
