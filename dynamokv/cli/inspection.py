@@ -72,12 +72,14 @@ def _bucket_lines(found: dict[str, Any]) -> list[str]:
     for bucket in found["buckets"]:
         name = quoted(bucket["bucket"]) if bucket["bucket"] else "(none)"
         rest = f"{about}{bucket['evictable_share']:.0%}", about + size(bucket["dead_bytes"])
-        totals.append((name, bucket["kind"], *amounts(bucket), *rest))
+        with_siblings = f"{about}{bucket['keys_with_siblings']:,}"
+        totals.append((name, bucket["kind"], *amounts(bucket), *rest, with_siblings))
         if bucket["kind"] != "parts":
             for it in bucket["largest_prefixes"]:
                 prefixes.append((*amounts(it), _named(bucket | {"key": it["prefix"]})))
             keys += [(size(it["bytes"]), _named(bucket | it)) for it in bucket["largest_keys"]]
-    lines = _section(("bucket", "kind", "keys", "size", "evictable", "dead"), totals)[1:]
+    heads = "bucket", "kind", "keys", "size", "evictable", "dead", "siblings"
+    lines = _section(heads, totals)[1:]
     if any(it["kind"] == "parts" for it in found["buckets"]):
         lines.append("the parts of large entries also count in the buckets of those entries")
     if about:

@@ -23,10 +23,11 @@ def summary(status: Status, metrics: MetricsById) -> list[str]:
         events.update(figures.get("counters", {}))
     waiting = sum(figures["hinted_keys"] for figures in metrics.values())
     delivered, dropped = events["hints_delivered"], events["hints_dropped"]
+    refused = events["sibling_cap_refused"]
     rows = [
         ("hints", f"{waiting:,} waiting, {delivered:,} delivered, {dropped:,} dropped"),
         ("repair", _repair(metrics, events)),
-        ("siblings", f"{events['sibling_cap_refused']:,} puts refused for too many siblings"),
+        ("siblings", f"{refused:,} puts refused for too many; `buckets` counts keys with siblings"),
         ("disks", _disks(status, metrics)),
     ]
     if evicted := events["evicted"]:

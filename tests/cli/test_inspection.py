@@ -65,6 +65,7 @@ def test_get_says_that_a_key_has_siblings_and_explain_lists_them(kv, run):
     out, err = run("get", "k")
     assert (out, "2 siblings" in err) == ("b\n", True)
     assert run("explain", "k").out.count(" sibling ") == 1
+    assert [it.split()[-1] for it in run("buckets").out.splitlines()[:2]] == ["siblings", "1"]
 
 
 def test_a_value_beside_a_newer_delete_is_listed_and_its_delete_is_no_miss(kv, run):

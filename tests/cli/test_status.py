@@ -177,7 +177,7 @@ def test_it_starts_with_what_a_newcomer_asks(
         "",
         "hints 17 waiting, 0 delivered, 0 dropped",
         "repair 0 read repairs; anti-entropy: 0 rows, first full round under way",
-        "siblings 0 puts refused for too many siblings",
+        "siblings 0 puts refused for too many; `buckets` counts keys with siblings",
         "disks 1.0 MiB stored",
         "(sums of only 1 of 2 members)",
     ]
@@ -203,7 +203,7 @@ def test_the_summary_adds_up_members_and_shows_caches_and_leases_once_used() -> 
     other = one | {"storage_used_fraction": 0.8, "trees": {"compared_ago": 9}}
     assert summary(status, {ONE: one, OTHER: other})[1:] == [
         "repair    2 read repairs; anti-entropy: 0 rows, replicas compared 9.0 s ago",
-        "siblings  0 puts refused for too many siblings",
+        "siblings  0 puts refused for too many; `buckets` counts keys with siblings",
         "disks     2.0 MiB stored; the fullest member is a:2, at 80%",
         "cache     8 entries evicted; a:1 evicts near 1.0 GiB",
         "leases    75% of reads were local",

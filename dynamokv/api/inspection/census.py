@@ -81,6 +81,7 @@ class _BucketTally:
             "atomic": is_atomic,
             "kind": _KINDS.get(bucket, "atomic") if is_atomic else ordinary,
             "keys": round((self._rows.total() - self._rows[RowKind.DEAD]) * scale),
+            "keys_with_siblings": round(self._rows[RowKind.SIBLINGS] * scale),
             "bytes": round(size * scale),
             "evictable_share": self._bytes[RowKind.EVICTABLE] / (size or 1),
             "dead_bytes": round(self._bytes[RowKind.DEAD] * scale),

@@ -151,7 +151,9 @@ def _kind_of(state: NodeState, key: bytes, record: bytes, now_ms: int) -> tuple[
             return RowKind.DEAD, 0
         if values[0].startswith(SET_HEADER):
             return RowKind.SET, 0
-        return RowKind.EVICTABLE if values[0].startswith(evictable.HEADER) else RowKind.KEPT, 0
+        if values[0].startswith(evictable.HEADER):
+            return RowKind.EVICTABLE, 0
+        return RowKind.SIBLINGS if len(values) > 1 else RowKind.KEPT, 0
     register = latest(record)
     if register is None or not register.content or 0 < register.expires_ms <= now_ms:
         return RowKind.DEAD, 0

@@ -39,6 +39,8 @@ class RowKind(IntEnum):
     KEPT = 1
     EVICTABLE = 2
     SET = 3
+    SIBLINGS = 4
+    """As ``KEPT``, with several concurrent values. Earlier releases take it for ``KEPT``."""
 
 
 _Count: TypeAlias = Annotated[int, Bounds(most=(1 << 48) - 1)]

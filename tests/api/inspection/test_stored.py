@@ -114,6 +114,17 @@ def test_the_census_tells_kinds_prefixes_and_what_may_be_evicted(ring):
     assert plain["dead_bytes"] > plain["bytes"] == 0
 
 
+def test_the_census_counts_a_key_with_siblings_until_a_write_replaces_them(ring):
+    kv = ring[0]
+    context = kv.read("k").context
+    for value in "abc":
+        kv.put("k", value, context=context, consistency="all")
+        kv.put("calm", value, consistency="all")
+    assert [(it["keys"], it["keys_with_siblings"]) for it in counted(kv)["buckets"]] == [(2, 1)]
+    kv.put("k", "abc", context=kv.read("k").context, consistency="all")
+    assert [(it["keys"], it["keys_with_siblings"]) for it in counted(kv)["buckets"]] == [(2, 0)]
+
+
 @pytest.mark.slow
 def test_a_sample_is_called_an_estimate_and_pages_are_paced(ring):
     ring[0].batch_put({f"k{it}": it for it in range(4000)}, consistency="all")
