@@ -66,8 +66,8 @@ class KeyTooLarge(InvalidKey):
 
 
 class ValueTooLarge(UsageError):
-    """The serialized value is larger than the limit of 1 MiB. Keep large data in a file or object
-    store, and store only its location in dynamokv."""
+    """The serialized value is larger than 1 MiB, or a set would exceed 500 KiB. Keep large data in
+    a file or object store, and store only its location."""
 
 
 class SerializationError(UsageError):
@@ -96,8 +96,8 @@ class InvalidValue(SerializationError):
 
 
 class InvalidContext(UsageError):
-    """The ``context`` argument of a write is damaged, or belongs to another key or ring. Pass
-    ``read(key).context`` unchanged."""
+    """The ``context`` argument of a write is damaged, or belongs to another key or ring, or a
+    batch's ``contexts`` lacks the key. Pass ``read(key).context`` unchanged."""
 
 
 class TooManySiblings(UsageError):
@@ -110,8 +110,8 @@ class ConfigError(UsageError):
 
 
 class UpgradeRequired(UsageError):
-    """The call needs a feature that a member of the ring lacks, because it runs an earlier release
-    of dynamokv. Nothing was changed, and all other calls work."""
+    """The call needs a feature that a member lacks, because it runs an earlier release or has the
+    setting ``rollback_to``. Nothing was changed, and all other calls work."""
 
 
 class QuorumError(DynamoKVError):
@@ -140,7 +140,7 @@ class QuorumError(DynamoKVError):
 
 
 class Unavailable(QuorumError):
-    """Too few owners are reachable, so the request was not sent. It is safe to retry."""
+    """Too few owners are reachable, so nothing was changed. It is safe to retry."""
 
     summary = "too few owners are alive, nothing was sent"
 
@@ -166,8 +166,8 @@ class ReadFailed(QuorumError, TimeoutError):
 
 
 class Overloaded(DynamoKVError):
-    """The request was rejected because a queue was full, or the request timed out while queued.
-    Nothing was changed; retry with backoff."""
+    """The request was rejected because a queue or a member was full, or it timed out while queued.
+    Nothing was changed; retry with backoff, unless ``no_room`` is set."""
 
 
 class RateLimited(Overloaded):
@@ -222,8 +222,8 @@ class CorruptionError(StorageError):
 
 
 class DiskFull(StorageError):
-    """A write was rejected because the member's disk is full. Reads still work, and writes are
-    accepted again once there is free space."""
+    """A storage engine or a backup directory is out of space. Calls such as ``put`` raise another
+    error instead, with ``no_room`` set, until there is free space. Reads still work."""
 
     no_room = True
     at_bound = False
@@ -287,8 +287,8 @@ class BackupDamaged(BackupError):
 
 
 class ChangeError(DynamoKVError):
-    """Base class of the errors of the membership calls ``leave``, ``remove``, ``recover`` and
-    ``plan``."""
+    """Base class of the errors of the membership calls ``leave``, ``remove``, ``recover``,
+    ``drop_region`` and ``plan``."""
 
 
 class ChangeRefused(ChangeError):

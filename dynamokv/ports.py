@@ -204,8 +204,8 @@ class StorageEngine(Protocol):
     **Opening.** The class or function given as ``engine`` is called with the data directory, a
     ``Path``. It creates the directory if that is missing, and opens the store in it, also after a
     crash. It raises ``DataDirLocked`` while another engine has the store open; ``DirectoryLock``
-    does that. The member's own files are there too: ``ENGINE``, ``removed*``, ``*.lock``,
-    ``*.sock`` and ``*.stamp``. Leave them alone, and use other names. Keep the whole store inside
+    does that. The member's own files are there too: ``ENGINE``, ``REFUSED``, ``removed*``,
+    ``*.lock``, ``*.sock`` and ``*.stamp``. Leave these names alone. Keep the whole store inside
     the directory, because a member that has lost its place in the ring moves these files aside.
 
     **Rows.** Keys and values are ``bytes`` with any content, never ``memoryview`` or ``bytearray``.

@@ -229,10 +229,10 @@ class AsyncStore(BaseStore, Generic[V]):
         sloppy: bool | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
-        """Store ``value`` under ``key``, and return a ``Receipt`` that says which owners have it.
-        The write replaces all values that were acknowledged earlier. At ``ONE`` and ``ANY``, or if
-        its receipt or that of an earlier write is ``sloppy``, it may replace only the values known
-        to the member that coordinates it. The others stay as siblings.
+        """Store ``value`` under ``key``, and return a ``Receipt`` that says which members have it.
+        The write replaces all values that were acknowledged earlier. An earlier value may stay as
+        a sibling if the two quorums need not overlap: if either write is at ``ONE`` or ``ANY``,
+        has a ``sloppy`` receipt, or counts only its own region.
 
         Args:
             context: ``read(key).context``, to replace only the values that this read returned.
@@ -266,7 +266,7 @@ class AsyncStore(BaseStore, Generic[V]):
         sloppy: bool | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
-        """Delete ``key``, and return a ``Receipt`` that says which owners confirmed. Deleting a
+        """Delete ``key``, and return a ``Receipt`` that says which members confirmed. Deleting a
         missing key is not an error. Arguments and errors are those of ``put``.
 
         At ``SLOPPY_QUORUM`` and ``ANY``, a delete without a ``context`` raises ``Unavailable`` if
@@ -438,7 +438,7 @@ class AsyncStore(BaseStore, Generic[V]):
         ``after``.
 
         Raises:
-            ReadFailed, Unavailable: too few owners answered for the next page of keys.
+            ReadFailed, Unavailable: too few owners answered. A listing needs a quorum at any level.
         """
         return self._paged(Pages(self._scope, prefix, after), Pages.keys)
 
@@ -457,9 +457,9 @@ class AsyncStore(BaseStore, Generic[V]):
         return self._paged(Pages(self._scope, prefix, after), Pages.items)
 
     async def buckets(self, *, atomic: bool = False) -> list[Key]:
-        """Return the names of all buckets that contain keys; with ``atomic=True``, the names of the
-        atomic buckets instead. This call scans the ring's keys, so it can be slow. It raises the
-        same errors as ``keys``."""
+        """Return the names of the buckets that contain keys; with ``atomic=True``, of the atomic
+        buckets instead. This scans the ring's keys, so it can be slow. Errors are those of
+        ``keys``."""
         return await self._run(listing.buckets(self._session, self._scope, bool(atomic)))
 
     async def estimated_count(self) -> int:

@@ -31,14 +31,14 @@ class Receipt:
 
     replicas: tuple[str, ...]
     """Node ids, in hex, of the members that had answered when the request was done. If ``sloppy``
-    is True, fallback members are among them."""
+    is True, they may include fallback members."""
 
     sloppy: bool = False
-    """Whether the answer of a fallback member was needed. A write is then durable, but the next
-    read may miss it. A read may have missed writes that only unreachable members have."""
+    """Whether the request did without a strict quorum of owners. The next read may miss such a
+    write. Such a read may have missed writes that only unreachable members have."""
 
     hinted: tuple[str, ...] = ()
-    """Node ids of the owners that were unreachable. They get this write by hinted handoff."""
+    """Node ids of the unreachable owners for which a hint of this write is stored."""
 
     epoch: int = 0
     """The version number of the ring's membership when the request was served."""

@@ -291,7 +291,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         Raises:
             Overloaded: no attempt succeeded within the timeout. Nothing was written.
             UsageError: ``fn`` changed the value in place and returned None. Nothing was written.
-            Indeterminate, Unavailable: the write failed, as for ``put``.
+            QuorumError: the read or the write failed, as for ``get`` and ``put``.
         """
         call = updates.update(
             self._session.connection, self._scope, key, fn, default, ttl, timeout, renew
