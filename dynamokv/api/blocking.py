@@ -740,21 +740,19 @@ class CopiedBucket(Bucket):
             return self._run(copied.get(session, scope, key, default, consistency, timeout))
         # The usual key needs no checks here: an invalid one has no copy, and its read raises.
         if type(key) is str and key.isascii():
-            state = copies.find(scope.prefix + key.encode(), self._max_stale)
+            state = copies.find(session, scope, scope.prefix + key.encode(), self._max_stale)
         else:
-            state = copies.find(scope.name(key), self._max_stale)
+            state = copies.find(session, scope, scope.name(key), self._max_stale)
         if state is None:
             state = super()._run(copies.after_miss(session, scope, key, self._max_stale, timeout))
         return state.value(scope, default, key)
 
     def __contains__(self, key: Key) -> bool:
-        scope = self._scope
-        copies = copied.copies_of(self._session, scope)
-        state = copies.find(scope.name(key), self._max_stale)
+        session, scope = self._session, self._scope
+        copies = copied.copies_of(session, scope)
+        state = copies.find(session, scope, scope.name(key), self._max_stale)
         if state is None:
-            state = super()._run(
-                copies.after_miss(self._session, scope, key, self._max_stale, None)
-            )
+            state = super()._run(copies.after_miss(session, scope, key, self._max_stale, None))
         return calls.is_shown(scope, state.record)
 
     def _run(self, call: Call[T]) -> T:

@@ -69,6 +69,24 @@ def test_a_leased_copy_serves_these_levels_only_in_one_region(level, monkeypatch
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("level", [*LEVELS, "sloppy_quorum"])
+def test_a_regional_read_does_not_use_the_copy_of_a_quorum_read(level):
+    with Ring(6, regions=TWO, partitions=8) as ring:
+        kv = ring["n4"]
+        plain = kv.bucket("b", max_stale=60)
+        regional = kv.bucket("b", max_stale=60, consistency=level)
+        plain.put("key", 1)
+        for _ in range(3):
+            plain.get("key")
+            ring.advance(1)
+        assert (hits := kv.metrics()["local_copy_hits"])
+        assert regional.get("key") == asyncio.run(regional.asyncio.get("key")) == 1
+        assert "key" in regional
+        assert kv.metrics()["local_copy_hits"] == hits
+        assert not regional.explain("key")["read"]["local"]
+
+
+@pytest.mark.slow
 def test_every_call_at_local_quorum_stays_in_its_region_also_in_a_cut():
     with Ring(6, regions=TWO, round_trip=ROUND_TRIP) as ring:
         handles = [ring["n4"], ring.client(region="US"), ring["n1"]]

@@ -108,11 +108,15 @@ class LocalCopies:
 
     # --- in the caller's thread -------------------------------------------------------------------
 
-    def find(self, name: bytes, max_stale: float) -> CopyState | None:
-        """The state of a key, if it has a copy that may be used."""
+    def find(
+        self, session: Access, scope: Scope, name: bytes, max_stale: float
+    ) -> CopyState | None:
+        """The state of a key, if it has a copy that may be used at the level of this scope."""
         copy = self._copies.get(name)
         if copy is None:
             return None
+        if scope.level in calls.RING_DEPENDENT_LEVELS and not session.reads_locally_at(scope.level):
+            return None  # the copy was made at another level, or before the ring had regions
         copy.used = now = self._now()
         step = self._wall() - now - self._clock_offset
         if not -CLOCK_STEP_SECONDS < step < CLOCK_STEP_SECONDS:

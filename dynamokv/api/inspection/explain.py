@@ -59,7 +59,7 @@ def _read_here(
     is_regional = level in process.state.ring.regional
     if max_stale := getattr(store, "_max_stale", None):
         copies = store._session.parts().get(Copies)
-        if copies is not None and copies.has(name, max_stale):
+        if copies is not None and not is_regional and copies.has(name, max_stale):
             return {"local": True, "why": "this process has a copy within max_stale"}
         level = level if level == Consistency.ALL else Consistency.QUORUM
     if is_regional:
