@@ -95,9 +95,7 @@ def show_status(arguments: argparse.Namespace) -> int:
         if arguments.check:
             passes, said = check(status, client, arguments.addresses, _changes(status))
             # The other members are asked only if all are up, so that a dead one delays nothing.
-            if passes and (
-                hints := _hints(status, _metrics_of_ring(client, status, arguments.timeout))
-            ):
+            if passes and (hints := _hints(client, status, arguments.timeout)):
                 passes, said = check(status, client, arguments.addresses, hints)
             text = connection.with_ring("; ".join(said), arguments, arguments.addresses)
             show(arguments, text, {"status": status, "passes": passes, "verdict": text})
@@ -165,8 +163,12 @@ def _changes(status: Status) -> list[str]:
     return [change_text(members[node_id]["address"], change) for node_id, change in changes]
 
 
-def _hints(status: Status, metrics: MetricsById) -> list[str]:
+def _hints(store: connection.Store, status: Status, timeout: float) -> list[str]:
     """The members with undelivered hints, which may be the only copies of sloppy writes."""
+    metrics = _metrics_of_ring(store, status, timeout)
+    if (asked := len(metrics)) < (members := len(status["members"])):
+        notice = f"only {asked} of {members} members were checked for hints"
+        print(f"{notice}: to reach all, pass a member's host:port", file=sys.stderr)
     counts = {node_id: figures["hinted_keys"] for node_id, figures in metrics.items()}
     return [
         f"{address_of(status, it)} still has {count:,} hints to deliver"

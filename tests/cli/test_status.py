@@ -255,6 +255,19 @@ def test_check_fails_while_another_member_has_hints(monkeypatch, capsys) -> None
     assert "7 hints" in capsys.readouterr().out
 
 
+@pytest.mark.slow
+def test_check_says_if_it_cannot_ask_all_members_for_hints(tmp_path, capsys) -> None:
+    with (
+        dynamokv.join("127.0.0.1:0", data_dir=tmp_path / "a", shared=True) as kv,
+        dynamokv.join("127.0.0.1:0", data_dir=tmp_path / "b", seeds=[kv.address]),
+        dynamokv.join("127.0.0.1:0", data_dir=tmp_path / "c", seeds=[kv.address]),
+    ):
+        until(lambda: main(["status", "--check", kv.address]) == 0, "the ring is whole")
+        assert not capsys.readouterr().err
+        until(lambda: main(["status", "--check", str(tmp_path / "a")]) == 0, "the host says so")
+        assert "only 1 of 3 members were checked for hints" in capsys.readouterr().err
+
+
 def test_check_fails_while_data_moves(monkeypatch, capsys) -> None:
     with dynamokv.join() as kv:
         change = {"change": "joining", "partitions": 3, "rows": None, "blocked_by": ""}
