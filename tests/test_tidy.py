@@ -128,7 +128,7 @@ def builtin_hash(source: Source) -> Iterator[Finding]:
     """Salted per process, so that it must not reach wire, disk or placement."""
     for node in source.nodes:
         if _calls(node, "hash"):
-            yield node.lineno, "hash() differs between processes: use ring.hashing"
+            yield node.lineno, "hash() differs between processes: use xxhash"
 
 
 def fsync_outside_files(source: Source) -> Iterator[Finding]:

@@ -80,7 +80,8 @@ def _numbered(path: Path, data: bytes, rows: bool) -> Iterator[str]:
         kind = FileKind(kind_in_header)
     if kind is None:
         raise UsageError(
-            f"{path} is not a file of a dynamokv store: pass a file from a member's data directory"
+            f"{path} is not a file of a dynamokv store that can be inspected: pass a log, table "
+            "or manifest from a member's data directory"
         )
     try:
         header = decode_header(data, kind)
