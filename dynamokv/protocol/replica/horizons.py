@@ -22,7 +22,7 @@ the rounds, which call ``promise``, ``fence``, ``adopt`` and ``collect``.
     horizon row   = version u8 = 1 | horizon u64 | collected u64      one for each partition
     watermark row = version u8 = 1 | watermark u64
 
-Sources: Scylla issues 3560, 23712, 29854 (data that came back after its tombstone was collected).
+Sources: Scylla issues 3560, 14870, 23712 (data can come back after its tombstone was collected).
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ different root, an undelivered hint, a clock too far behind C. A later round tri
 a partition that is written all the time are never equal, and need a ``busy_round``.
 
 Sources: Scylla's repair-based tombstone collection, and its bugs: issues 23712 (hints), 24415
-(failures that counted as success), 24332 (collected data came back by repair).
+(failures that counted as success), 24332 (collected tombstones came back by read repair).
 """
 
 from __future__ import annotations
