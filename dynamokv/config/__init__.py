@@ -144,8 +144,8 @@ class CommonConfig:
     in_flight_bytes_max: int = field(default=_DefaultBytes(limits.IN_FLIGHT_BYTES_MAX))
     """Maximum total bytes of the keys, values and replies in flight.
 
-    Above the limit, calls raise ``Overloaded``. Increase the limit for many concurrent large
-    values, if memory allows. A member's default shrinks in a small container."""
+    Above the limit, calls queue or raise ``Overloaded``. Increase the limit for many concurrent
+    large values, if memory allows. A member's default shrinks in a small container."""
 
     local_copies_max: int = limits.LOCAL_COPIES_MAX
     """Maximum number of keys that buckets with ``max_stale`` keep in this process; at most 50,000.
@@ -434,7 +434,8 @@ class NodeConfig(CommonConfig):
     - Repair and hints: 2 MiB/s without a limit, or else 1/8 of it.
     - Other moves: 0.5 MiB/s without a limit, or else 1/32 of it.
 
-    On disks of up to 2 GiB, partitions move row by row, and not as streams."""
+    Streams need the engine ``lsm``, a disk of at least 256 MiB, and no ``data_bytes_max``.
+    Otherwise partitions move row by row."""
 
     tree_check_interval: float = limits.TREE_CHECK_SECONDS
     """Seconds between two scrubs, each of which checks one partition for damage.
@@ -499,7 +500,7 @@ class NodeConfig(CommonConfig):
     The files exceed the bound by at most a tenth, provided that no value is larger than a twentieth
     of the bound. Concurrent writes that do not fit together raise ``Indeterminate``. Deletes make
     room at once, but the freed space is estimated from samples, so deleting under 1 % of the data
-    may make none. Near the bound, partitions move slowly, row by row.
+    may make none. Partitions move row by row, and slowly near the bound.
 
     To find a user's or group's quota on Linux, a growing store briefly allocates an unnamed file:
     at most three times its own size, and at most 512 MiB (1 GiB with this setting), or 32 MiB where
