@@ -23,6 +23,7 @@ from dynamokv.api import batches
 from dynamokv.api.calls import Call, Key, Scope, is_shown, writing
 from dynamokv.api.read_ahead import ReadAhead
 from dynamokv.api.replies import shown
+from dynamokv.api.resolvers import keep_all, latest
 from dynamokv.api.sessions.access import Access
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import keys as row_keys
@@ -159,6 +160,8 @@ def _depth_in_library() -> int:
 
 def buckets(session: Access, scope: Scope, atomic: bool) -> Call[list[Key]]:
     """The names of all ordinary buckets with keys, or of all atomic ones, sorted by their bytes."""
+    # The resolvers of other buckets are unknown, and most show a value beside a newer delete.
+    scope = scope._replace(resolver=latest if atomic else keep_all)
     found = yield from bucket_prefixes(session, scope)
     wanted = [it for it in found if (it[0] >= _ATOMIC) == atomic and not row_keys.is_lease_name(it)]
     return [shown(bucket) for bucket in sorted(it[1:] for it in wanted) if bucket]

@@ -76,7 +76,9 @@ def test_a_value_beside_a_newer_delete_is_listed_and_its_delete_is_no_miss(kv, r
     assert run("get", "bob", "--bucket", "carts").out == '["tea"]\n'
     carts.delete("bob", context=seen)
     assert run("keys", "--bucket", "carts").out == "bob\n"
+    assert kv.buckets() == ["carts"]
     assert run("delete", "bob", "--bucket", "carts").err == ""
+    assert kv.buckets() == []
 
 
 def test_watch_counts_the_siblings_that_it_does_not_show(kv, capsys):
