@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
-from dynamokv.errors import Unavailable
+from dynamokv.errors import JoinTimeout, Overloaded, QuorumError
 from dynamokv.ring.regions import Stage
 from dynamokv.runtime.reports.status import why_degraded
 from dynamokv.wire.status import Status
@@ -120,7 +120,7 @@ class Collector:
             if is_client(self._store):
                 return families(status, self._ring.read(self._store, status))
             return families(status, self._store.metrics())
-        except Unavailable:
+        except (QuorumError, Overloaded, JoinTimeout):
             return iter([_ready(False)])
 
 

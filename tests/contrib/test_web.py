@@ -149,6 +149,15 @@ def test_what_prometheus_reads(kv: dynamokv.Node) -> None:
     assert b"dynamokv_events_total" in generate_latest(registry)
 
 
+@pytest.mark.parametrize("fault", ["crash", "pause"])
+def test_a_scrape_says_not_ready_while_no_member_answers(fault) -> None:
+    with Ring(1, partitions=4) as ring:
+        collector = Collector(ring.client())
+        getattr(ring, fault)(ring[0])
+        samples = [sample for family in collector.collect() for sample in family.samples]
+        assert [(it.name, it.value) for it in samples] == [("dynamokv_ready", 0)]
+
+
 def test_prometheus_counts_the_holders_of_read_leases(kv: dynamokv.Node) -> None:
     status, metrics = kv.status(), kv.metrics()
     status["read_leases"] |= {"held_from": ["a", "b"], "granted_to": ["a"]}
