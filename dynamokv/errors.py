@@ -152,9 +152,9 @@ class Indeterminate(QuorumError, TimeoutError):
     A worker also raises it if its host's member crashed during a put, or the owner that coordinated
     the put stopped, and the worker cannot find out whether the put was applied. That happens if an
     owner stays down, or if another process wrote the key meanwhile. For a put without a context,
-    "meanwhile" includes the ten seconds before it, because only timestamps then say which write
-    came first. If the worker does repeat a put, a delayed first attempt can still appear as a
-    sibling of the second."""
+    "meanwhile" includes the ten seconds before it if the host's member is not an owner of the key,
+    because another host's clock then dates the put. If the worker does repeat a put, a delayed
+    first attempt can still appear as a sibling of the second."""
 
     summary = "the write may or may not take effect"
 

@@ -582,9 +582,9 @@ class BlockingStore(BaseStore, Generic[V]):
 
         Args:
             ttl: seconds after which the lock expires if its holder crashes or is cut off.
-            on_lost: called if the lock is lost while held, before another holder can acquire it. A
-                blocking store calls it on a new thread. An asyncio store calls it on the event
-                loop, and also accepts a coroutine function.
+            on_lost: called if the lock is lost while held, before another holder can acquire it,
+                unless this process is paused. A blocking store calls it on a new thread. An asyncio
+                store calls it on the event loop, and also accepts a coroutine function.
 
         Raises:
             InvalidKey: the name is not 1 to 1,024 bytes of ``str`` or ``bytes``.

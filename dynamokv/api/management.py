@@ -47,7 +47,8 @@ class AsyncManagement(AsyncStore):
             timeout: seconds to wait; None waits until the data is restored.
 
         Raises:
-            ChangeRefused: there is no such member, or the member is up.
+            ChangeRefused: there is no such member, it is up, or a partition would have too few
+                owners left to copy from. For that case, see ``recover``.
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         await self._manage(Management.REMOVE, [member], timeout)
@@ -100,7 +101,8 @@ class AsyncManagement(AsyncStore):
                 it would receive, ``moving`` is their sum, and ``of`` counts all replicas.
 
         Raises:
-            ChangeRefused: ``leaving`` names an unknown member.
+            ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a
+                region.
         """
         return await self._manage(Management.PLAN, leaving, PLAN_SECONDS, newcomers=joining)
 
@@ -155,7 +157,8 @@ class BlockingManagement(BlockingStore):
             timeout: seconds to wait; None waits until the data is restored.
 
         Raises:
-            ChangeRefused: there is no such member, or the member is up.
+            ChangeRefused: there is no such member, it is up, or a partition would have too few
+                owners left to copy from. For that case, see ``recover``.
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         self._manage(Management.REMOVE, [member], timeout)
@@ -208,7 +211,8 @@ class BlockingManagement(BlockingStore):
                 it would receive, ``moving`` is their sum, and ``of`` counts all replicas.
 
         Raises:
-            ChangeRefused: ``leaving`` names an unknown member.
+            ChangeRefused: ``leaving`` names an unknown member, or all members of the ring or of a
+                region.
         """
         return self._manage(Management.PLAN, leaving, PLAN_SECONDS, newcomers=joining)
 
@@ -269,7 +273,8 @@ class AsyncMemberRole(AsyncManagement, MemberRole):
             timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: this is the ring's last member.
+            ChangeRefused: this is the last member of the ring or its region, or the last that can
+                vote on membership changes.
             ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         await self._manage(Management.LEAVE, [self.node_id], timeout)
@@ -286,7 +291,8 @@ class BlockingMemberRole(BlockingManagement, MemberRole):
             timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: this is the ring's last member.
+            ChangeRefused: this is the last member of the ring or its region, or the last that can
+                vote on membership changes.
             ChangeTimeout: the timeout passed. The removal continues while this member runs.
         """
         self._manage(Management.LEAVE, [self.node_id], timeout)
@@ -304,7 +310,8 @@ class AsyncClientRole(AsyncManagement):
             timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: there is no such member, or it is the ring's last member.
+            ChangeRefused: there is no such member, or it is the last member of the ring or its
+                region, or the last that can vote on membership changes.
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         await self._manage(Management.LEAVE, [member], timeout)
@@ -342,7 +349,8 @@ class BlockingClientRole(BlockingManagement):
             timeout: seconds to wait; None waits until the data is copied.
 
         Raises:
-            ChangeRefused: there is no such member, or it is the ring's last member.
+            ChangeRefused: there is no such member, or it is the last member of the ring or its
+                region, or the last that can vote on membership changes.
             ChangeTimeout: the timeout passed. The removal continues in the background.
         """
         self._manage(Management.LEAVE, [member], timeout)

@@ -117,7 +117,8 @@ class CommonConfig:
     secret_file: Path | None = None
     """A file that contains the secret, instead of ``secret``.
 
-    Changes to the file apply without a restart."""
+    Changes to the file apply without a restart, except that a member serves with the secret that
+    was first in the file when it started."""
 
     authorized_keys: Path | None = None
     """A file with the public keys of all members and clients, if each process has its own secret.
@@ -272,7 +273,7 @@ class NodeConfig(CommonConfig):
     """Relative share of the data, 1 to 100.
 
     A member of weight 2 stores about twice as much as one of weight 1, but at most one copy of each
-    key."""
+    key. Spreading a key's copies evenly over the zones takes priority over weights."""
 
     insecure: bool = False
     """Allow binding a non-loopback address without a secret: every process that can reach the port

@@ -75,8 +75,9 @@ class DynamoKVBackend(KeyValueStoreBackend):  # type: ignore[misc]  # Celery has
     """Stores the results of Celery's tasks in a ring: ``result_backend = "dynamokv://host:7401"``.
 
     ``get(timeout=...)`` also holds during an outage, but gives each read at least one second. Even
-    without ``result_backend_always_retry``, a waiting ``get()`` survives an outage of up to 20
-    seconds. Only ``result_backend_max_retries`` bounds the retries of ``state`` and ``ready()``.
+    without ``result_backend_always_retry``, it survives an outage of up to 20 seconds that begins
+    after its first read. Only ``result_backend_max_retries`` bounds the retries of ``state`` and
+    ``ready()``.
 
     A chord's header that is a generator is unrolled before its first task is sent. A chord expires
     ``result_expires`` after its latest part. If another part ends within a day after that, the body

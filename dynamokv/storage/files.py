@@ -317,7 +317,8 @@ class DirectoryLock:
     Raises:
         DataDirLocked: another engine, of this process or another, holds the lock.
         StorageError: the directory cannot be written, or its file system has no locks.
-        OSError: no space or no descriptor is left.
+        DiskFull: there is no space for the file ``LOCK``.
+        OSError: no file descriptor is left.
     """
 
     def __init__(self, directory: Path, *, labelled: bool = True) -> None:

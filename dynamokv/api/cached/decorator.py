@@ -65,7 +65,7 @@ class CachedFunction(Protocol[P, R_co, D_co]):
     - If the function raises or is cancelled, one waiting caller takes over. If that fails too, the
       rest stop waiting, so that they do not fail one after the other.
     - If its process dies, or blocks the event loop or the GIL, another takes over after
-      ``lock_ttl``, 10 seconds.
+      ``lock_ttl``, by default 10 seconds.
     - If it calls itself with the same key, the inner call skips the cache. From a thread pool, this
       needs ``contextvars.copy_context().run``, or it waits forever.
     - If it calls another cached function, it waits at most six times ``lock_ttl`` for that result,

@@ -121,6 +121,7 @@ class AsyncLock(AsyncHolder):
 
         Raises:
             UsageError: the caller already holds this lock, and would wait forever.
+            JoinTimeout: the store had not connected yet, and no member answered in time.
             HandleError: the store is closed, or was opened before a fork.
         """
         timeout = await self._connect(timeout_of(blocking, timeout))

@@ -69,6 +69,7 @@ class Lock(BlockingHolder):
 
         Raises:
             UsageError: the caller already holds this lock, and would wait forever.
+            JoinTimeout: the store had not connected yet, and no member answered in time.
             HandleError: the store is closed, or was opened before a fork.
         """
         timeout = timeout_of(blocking, timeout)

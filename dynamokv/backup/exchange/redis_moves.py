@@ -175,8 +175,8 @@ def export_for(
 ) -> Moved:
     """Copy an adapter's keys to where its library's Redis backend reads them, with each expiry.
 
-    This is the reverse of ``import_for``, and has its arguments and errors. ``overwrite`` replaces
-    the keys that Redis already has.
+    This is the reverse of ``import_for``, and has its errors and its arguments, except ``match``
+    and ``evict``. ``overwrite`` replaces the keys that Redis already has.
     """
     layouts, pace = [_layout(store, adapter, key_prefix, bucket)], Pacer(store, share)
     used, written, kept = set[Layout](), 0, 0

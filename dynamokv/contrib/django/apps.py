@@ -29,7 +29,8 @@ from dynamokv.runtime.servers.detection import is_web_server
 
 def start() -> None:
     """Start the members, or connect the clients, of all dynamokv caches in ``CACHES``, without
-    waiting for the ring. Web servers do this automatically; a Celery worker may call ``start()``.
+    waiting for the ring. With ``dynamokv.contrib.django`` in ``INSTALLED_APPS``, web servers do
+    this automatically; a Celery worker may call ``start()``.
 
     Raises:
         ConfigError: a setting of a cache is wrong; the message names it.
