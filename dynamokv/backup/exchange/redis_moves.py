@@ -127,7 +127,8 @@ def import_for(
     Raises:
         UsageError: an argument is invalid, or a package is missing.
         BackupError: the server cannot be reached, or refuses a command.
-        QuorumError, Overloaded: the ring did not answer for two minutes.
+        QuorumError, Overloaded: the ring did not answer for two minutes, or the write of a large
+            entry failed. Run the import again.
     """
     layouts = [_layout(store, adapter, key_prefix, bucket)]
     writes = RingWrites(store, Pacer(store, share), overwrite=overwrite)
