@@ -753,9 +753,9 @@ class AsyncCopiedBucket(AsyncBucket):
             return await self._run(copied.get(session, scope, key, default, consistency, timeout))
         # The usual key needs no checks here: an invalid one has no copy, and its read raises.
         if type(key) is str and key.isascii():
-            state = copies.find(session, scope, scope.prefix + key.encode(), self._max_stale)
+            state = copies.find(scope.prefix + key.encode(), self._max_stale, session, scope)
         else:
-            state = copies.find(session, scope, scope.name(key), self._max_stale)
+            state = copies.find(scope.name(key), self._max_stale, session, scope)
         if state is not None:
             return state.value(scope, default, key)
         found = await super()._run(copies.after_miss(session, scope, key, self._max_stale, timeout))

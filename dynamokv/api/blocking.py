@@ -740,9 +740,9 @@ class CopiedBucket(Bucket):
             return self._run(copied.get(session, scope, key, default, consistency, timeout))
         # The usual key needs no checks here: an invalid one has no copy, and its read raises.
         if type(key) is str and key.isascii():
-            state = copies.find(session, scope, scope.prefix + key.encode(), self._max_stale)
+            state = copies.find(scope.prefix + key.encode(), self._max_stale, session, scope)
         else:
-            state = copies.find(session, scope, scope.name(key), self._max_stale)
+            state = copies.find(scope.name(key), self._max_stale, session, scope)
         if state is None:
             state = super()._run(copies.after_miss(session, scope, key, self._max_stale, timeout))
         return state.value(scope, default, key)
@@ -750,7 +750,7 @@ class CopiedBucket(Bucket):
     def __contains__(self, key: Key) -> bool:
         session, scope = self._session, self._scope
         copies = copied.copies_of(session, scope)
-        state = copies.find(session, scope, scope.name(key), self._max_stale)
+        state = copies.find(scope.name(key), self._max_stale, session, scope)
         if state is None:
             state = super()._run(copies.after_miss(session, scope, key, self._max_stale, None))
         return calls.is_shown(scope, state.record)

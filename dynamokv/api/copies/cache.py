@@ -109,7 +109,7 @@ class LocalCopies:
     # --- in the caller's thread -------------------------------------------------------------------
 
     def find(
-        self, session: Access, scope: Scope, name: bytes, max_stale: float
+        self, name: bytes, max_stale: float, session: Access, scope: Scope
     ) -> CopyState | None:
         """The state of a key, if it has a copy that may be used at the level of this scope."""
         copy = self._copies.get(name)

@@ -101,7 +101,7 @@ class CopyReaders(Application):
             if again:
                 self._get(host)
 
-        state = copies.find(host.process.state, scope, self._name, self._max_stale)
+        state = copies.find(self._name, self._max_stale, host.process.state, scope)
         if state is not None:
             self.world.happened["gets from a local copy"] += 1
             judge(state)
