@@ -110,8 +110,8 @@ class Sessions(SessionInterface):
     - removes the last entry, what the slow request added begins a new session.
 
     A logout holds even if another request changes the id meanwhile. A request with an old id sees
-    an empty session. For five seconds after a new id has replaced that one, it saves nothing but an
-    explicit login, so that it cannot overwrite the new cookie.
+    an empty session. For five seconds after a session id rotation, such a request's session is
+    saved only on an explicit login, so that its response does not overwrite the new cookie.
 
     Concurrent logins, or requests without a cookie, each start a session. If responses arrive out
     of order, the browser may keep an invalid id, and the user has to log in again.
