@@ -31,6 +31,11 @@ _USER_AND_INODE_AT: Final = 80
 """Places in an answer: a ``nlmsghdr`` and an ``inet_diag_msg``."""
 
 
+def plain_address(host: str, port: int, *_: int) -> SocketAddress:
+    """An IP socket's address without IPv6's scope, and without its prefix for IPv4."""
+    return host.removeprefix("::ffff:").partition("%")[0], port
+
+
 def user_of(local: SocketAddress, remote: SocketAddress) -> int | None:
     """The user of the open socket with these addresses; None if there is none, or if the system
     does not tell. Raises ``OSError`` if no descriptor is free."""

@@ -16,10 +16,10 @@ Rules:
 
 from __future__ import annotations
 
+import _socket  # gevent replaces what ``socket`` has
 import asyncio
 import os
 import stat
-from _socket import AF_INET, AF_INET6, SHUT_RDWR, socket  # gevent replaces that of ``socket``
 from collections.abc import Collection
 from contextlib import closing, suppress
 
@@ -27,7 +27,7 @@ import zmq
 
 from dynamokv.transport import nonblocking
 from dynamokv.transport.monitor import ConnectionMonitor
-from dynamokv.transport.socket_users import SocketAddress, user_of
+from dynamokv.transport.socket_users import SocketAddress, plain_address, user_of
 from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT, Watched
 from dynamokv.util.logs import get_logger
 
@@ -81,14 +81,15 @@ class UserGate(Watched):
 
     def _admit_or_cut(self, descriptor: int) -> bool:
         """Whether it is admitted. One that cannot be examined ends at its handshake's timeout."""
+        # With this flag, Python applies no default timeout to what may be the application's socket.
+        kind = _socket.SOCK_STREAM | _socket.SOCK_NONBLOCK
         with suppress(OSError):
             if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
-                with closing(socket(fileno=os.dup(descriptor))) as copy:
-                    is_tcp = copy.family in (AF_INET, AF_INET6)
-                    if is_tcp and _ipv4(*copy.getsockname()) == self._address:
-                        if self._admits(user_of(_ipv4(*copy.getpeername()), self._address)):
+                with closing(_socket.socket(type=kind, fileno=os.dup(descriptor))) as copy:
+                    if _is_tcp(copy) and plain_address(*copy.getsockname()) == self._address:
+                        if self._admits(user_of(plain_address(*copy.getpeername()), self._address)):
                             return True
-                        copy.shutdown(SHUT_RDWR)
+                        copy.shutdown(_socket.SHUT_RDWR)
         return False
 
     def _admits(self, user: int | None) -> bool:
@@ -104,5 +105,6 @@ class UserGate(Watched):
         return False
 
 
-def _ipv4(host: str, port: int, *_: int) -> SocketAddress:
-    return host.removeprefix("::ffff:"), port
+def _is_tcp(socket: _socket.socket) -> bool:
+    is_stream = socket.getsockopt(_socket.SOL_SOCKET, _socket.SO_TYPE) == _socket.SOCK_STREAM
+    return is_stream and socket.family in (_socket.AF_INET, _socket.AF_INET6)

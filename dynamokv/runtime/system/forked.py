@@ -12,20 +12,23 @@ Rules:
       descriptors are checked: sockets are recognised by their addresses, files by their paths.
     - Only the copies are dropped. Nothing is unlocked, shut down or removed from an epoll set,
       because the parent shares all of these.
+    - The application's descriptors stay as they are, also a socket that has a member's port in
+      another protocol or at another IP address.
 """
 
 from __future__ import annotations
 
+import _socket  # gevent replaces what ``socket`` has
 import contextlib
 import os
 import stat
 import sys
-from _socket import socket  # gevent replaces the one of ``socket``
+from collections.abc import Iterator
 from pathlib import Path
 from weakref import WeakSet
 
-from dynamokv.config import split_address
 from dynamokv.transport.links import local_sockets
+from dynamokv.transport.socket_users import SocketAddress, plain_address
 from dynamokv.transport.zeromq import ZeroMQTransport, endpoints
 from dynamokv.util import forks
 
@@ -47,13 +50,12 @@ def watch(transport: ZeroMQTransport) -> None:
 
 @forks.in_child
 def _drop_copies() -> None:
-    listening: set[int] = set()
-    connected: set[tuple[str, int]] = set()
+    listening: set[SocketAddress] = set()
+    connected: set[SocketAddress] = set()
     for transport in _transports:
-        address, peers = endpoints(transport)
-        if address:
-            listening.add(split_address(address)[1])
-        connected.update(peers)
+        bound, peers = endpoints(transport)
+        listening.update(plain_address(*address) for address in bound)
+        connected.update(plain_address(*address) for address in peers)
     stores, locks = _stores(), _locks()
     if not listening and not connected and not stores and not locks:
         return
@@ -89,23 +91,38 @@ def _locks() -> set[int]:
 
 
 def _is_of_a_transport(
-    descriptor: int, listening: set[int], connected: set[tuple[str, int]]
+    descriptor: int, listening: set[SocketAddress], connected: set[SocketAddress]
 ) -> bool:
-    """Whether a socket listens at one of these ports, was accepted there, or is connected to a
+    """Whether a socket listens at one of these addresses, was accepted there, or is connected to a
     peer."""
-    copy = socket(fileno=os.dup(descriptor))
-    try:
-        here = copy.getsockname()
-        if isinstance(here, str):
-            return here in local_sockets or copy.getpeername() in local_sockets
-        if not isinstance(here, tuple) or len(here) < 2:
+    with _borrowed(descriptor) as socket:
+        if socket.type != _socket.SOCK_STREAM:
             return False
-        if here[1] in listening:
+        if socket.family == _socket.AF_UNIX:
+            return socket.getsockname() in local_sockets or socket.getpeername() in local_sockets
+        if socket.family not in (_socket.AF_INET, _socket.AF_INET6):
+            return False
+        host, port = plain_address(*socket.getsockname())
+        wildcards = ("::",) if ":" in host else ("::", "0.0.0.0")
+        if any((bound, port) in listening for bound in (host, *wildcards)):
             return True
-        host, port, *_ = copy.getpeername()
-        return (host.removeprefix("::ffff:"), port) in connected
+        return plain_address(*socket.getpeername()) in connected
+
+
+@contextlib.contextmanager
+def _borrowed(descriptor: int) -> Iterator[_socket.socket]:
+    """A socket object that leaves its descriptor open and unchanged. Under a default timeout,
+    Python would make the socket non-blocking, and so in the parent too."""
+    timeout = _socket.getdefaulttimeout()
+    _socket.setdefaulttimeout(None)
+    try:
+        socket = _socket.socket(fileno=descriptor)
     finally:
-        copy.close()
+        _socket.setdefaulttimeout(timeout)
+    try:
+        yield socket
+    finally:
+        socket.detach()
 
 
 def _path(descriptor: int) -> Path:

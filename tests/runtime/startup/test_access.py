@@ -86,6 +86,19 @@ def test_a_connection_of_another_user_does_not_pass_beside_an_admitted_one(monke
                 pass
 
 
+def test_the_gate_leaves_a_socket_alone_that_got_the_number_of_a_connection():
+    with dynamokv.join(partitions=8) as kv, socket.socket(type=socket.SOCK_DGRAM) as own:
+        own.bind(("127.0.0.1", int(kv.address.rpartition(":")[2])))
+        own.connect(own.getsockname())
+        socket.setdefaulttimeout(SECONDS)
+        try:
+            assert not runtime_of(kv).transport.gate._admit_or_cut(own.fileno())
+        finally:
+            socket.setdefaulttimeout(None)
+        assert os.get_blocking(own.fileno())
+        assert own.send(b"open") == 4
+
+
 def test_a_system_that_tells_no_users_says_that_the_port_is_open(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(access, "are_users_known", lambda: False)
     with dynamokv.join(data_dir=tmp_path, partitions=8) as kv:

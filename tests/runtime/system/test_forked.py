@@ -66,6 +66,45 @@ SCRIPTS = {
         assert open(folder + "/app.log").read() == "still here"
         assert client.put("k", 2).acks == 1 and kv.get("k") == 2
     """,
+    "keeps sockets that only look like a member's": """
+        kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM)
+        bound, connected = (socket.socket(type=socket.SOCK_DGRAM) for _ in range(2))
+        bound.bind(("127.0.0.1", int(port)))
+        connected.connect(bound.getsockname())
+        beside = socket.create_server(("127.0.0.2", int(port)))
+        caller = socket.create_connection(beside.getsockname())
+        own = [kernel, bound, connected, beside, caller, beside.accept()[0], *socket.socketpair()]
+        names = [one.getsockname() for one in own]
+        def life():
+            assert [one.getsockname() for one in own] == names
+            for one in own:
+                one.close()
+            assert not held(), held()
+        assert child(life) == 0
+    """,
+    "holds nothing of a transport at a wildcard or a name": """
+        from dynamokv.runtime.system import forked
+        from tests.transport.ends import ends, tcp
+        async def main(host):
+            global port
+            with ends(1) as (end,):
+                forked.watch(end.transport)
+                port = end.transport.bind(f"{host}:0").rpartition(":")[2]
+                with tcp(f"127.0.0.1:{port}") as caller:
+                    caller.recv(1)  # it was accepted
+                    assert held().count(port) >= 2, held()
+                    assert child(lambda: os._exit(len(held()))) == 0, host
+        for host in ["0.0.0.0", "localhost"] + ["[::]"] * socket.has_dualstack_ipv6():
+            asyncio.run(main(host))
+    """,
+    "leaves blocking sockets so under a default timeout": """
+        own = [socket.create_server(("127.0.0.1", 0)), *socket.socketpair()]
+        socket.setdefaulttimeout(30)
+        def life():
+            assert socket.getdefaulttimeout() == 30
+        assert child(life) == 0
+        assert all(os.get_blocking(one.fileno()) for one in own)
+    """,
     "closes its copy of the handles": """
         def life():
             with kv, client:
