@@ -31,6 +31,12 @@ _USER_AND_INODE_AT: Final = 80
 """Places in an answer: a ``nlmsghdr`` and an ``inet_diag_msg``."""
 
 
+def is_tcp(it: plain_socket) -> bool:
+    """Whether the kernel takes this for a TCP socket, whatever type its object was given."""
+    is_stream = it.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) == socket.SOCK_STREAM
+    return is_stream and it.family in (socket.AF_INET, socket.AF_INET6)
+
+
 def plain_address(host: str, port: int, *_: int) -> SocketAddress:
     """An IP socket's address without IPv6's scope, and without its prefix for IPv4."""
     return host.removeprefix("::ffff:").partition("%")[0], port

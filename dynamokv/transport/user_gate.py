@@ -27,7 +27,7 @@ import zmq
 
 from dynamokv.transport import nonblocking
 from dynamokv.transport.monitor import ConnectionMonitor
-from dynamokv.transport.socket_users import SocketAddress, plain_address, user_of
+from dynamokv.transport.socket_users import SocketAddress, is_tcp, plain_address, user_of
 from dynamokv.transport.sockets import LOCAL_DOMAIN, ZAP_ENDPOINT, Watched
 from dynamokv.util.logs import get_logger
 
@@ -86,7 +86,7 @@ class UserGate(Watched):
         with suppress(OSError):
             if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
                 with closing(_socket.socket(type=kind, fileno=os.dup(descriptor))) as copy:
-                    if _is_tcp(copy) and plain_address(*copy.getsockname()) == self._address:
+                    if is_tcp(copy) and plain_address(*copy.getsockname()) == self._address:
                         if self._admits(user_of(plain_address(*copy.getpeername()), self._address)):
                             return True
                         copy.shutdown(_socket.SHUT_RDWR)
@@ -103,8 +103,3 @@ class UserGate(Watched):
                 user,
             )
         return False
-
-
-def _is_tcp(socket: _socket.socket) -> bool:
-    is_stream = socket.getsockopt(_socket.SOL_SOCKET, _socket.SO_TYPE) == _socket.SOCK_STREAM
-    return is_stream and socket.family in (_socket.AF_INET, _socket.AF_INET6)

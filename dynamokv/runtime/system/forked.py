@@ -28,7 +28,7 @@ from pathlib import Path
 from weakref import WeakSet
 
 from dynamokv.transport.links import local_sockets
-from dynamokv.transport.socket_users import SocketAddress, plain_address
+from dynamokv.transport.socket_users import SocketAddress, is_tcp, plain_address
 from dynamokv.transport.zeromq import ZeroMQTransport, endpoints
 from dynamokv.util import forks
 
@@ -96,11 +96,9 @@ def _is_of_a_transport(
     """Whether a socket listens at one of these addresses, was accepted there, or is connected to a
     peer."""
     with _borrowed(descriptor) as socket:
-        if socket.type != _socket.SOCK_STREAM:
-            return False
         if socket.family == _socket.AF_UNIX:
             return socket.getsockname() in local_sockets or socket.getpeername() in local_sockets
-        if socket.family not in (_socket.AF_INET, _socket.AF_INET6):
+        if not is_tcp(socket):
             return False
         host, port = plain_address(*socket.getsockname())
         wildcards = ("::",) if ":" in host else ("::", "0.0.0.0")
