@@ -17,5 +17,5 @@ def test_each_release_has_a_date_and_a_row_in_the_table_of_releases():
     upgrading = (ROOT / "docs" / "operate" / "upgrading.md").read_text("utf-8")
     assert headings[0].startswith(dynamokv.__version__)
     for heading in headings:
-        assert re.fullmatch(r"[\d.]+ - \d{4}-\d\d-\d\d", heading)
+        assert re.fullmatch(r"[\d.]+( - \d{4}-\d\d-\d\d|dev0 - unreleased)", heading)
         assert f"\n| {heading.split()[0]} " in upgrading

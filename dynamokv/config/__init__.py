@@ -461,10 +461,10 @@ class NodeConfig(CommonConfig):
     All members must agree to the collection. A shorter period frees space sooner."""
 
     rollback_to: str | None = None
-    """An earlier release, ``"0.4.0"`` or ``"0.3.0"``, to keep a rollback to it possible.
+    """An earlier release, ``"0.5.0"``, ``"0.4.0"`` or ``"0.3.0"``, to keep a rollback possible.
 
     While any member has this setting, the ring stores nothing which that release would misread, and
-    refuses the levels ``SLOPPY_QUORUM`` and ``ANY``."""
+    refuses the calls that it lacks."""
 
     memtable_bytes: int = field(default=_DefaultBytes(32 * limits.MiB))
     """Bytes of new rows in memory before they are written to an SSTable; up to three memtables of

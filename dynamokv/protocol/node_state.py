@@ -32,6 +32,7 @@ from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_plan import home_of
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire.messages.atomic import READ, AtomicDone
+from dynamokv.wire.messages.features import Feature
 
 TopologyListener: TypeAlias = Callable[[frozenset[int]], None]
 """Gets the partitions whose owners or moves have changed."""
@@ -79,7 +80,7 @@ class NodeState(ProcessState):
         bounded: Bounded | None = None,
     ) -> None:
         super().__init__(settings, clock, rng, node_id)
-        if settings.rollback_to:
+        if self.named_level < Feature.SLOPPY_LEVELS:
             self.features.strict.add(node_id)  # as its peers do, to which it names an earlier level
         ring, counters = self.ring, self.counters
         self.reader, self.hybrid, self.is_arriving = reader, hybrid, False

@@ -10,7 +10,7 @@ from enum import IntEnum
 from typing import Final
 
 from dynamokv.util.classes import NamedTuple
-from dynamokv.version import PREVIOUS_RELEASE
+from dynamokv.version import VERSION
 from dynamokv.wire.declaration import message
 
 
@@ -31,15 +31,14 @@ class Feature(IntEnum):
     REGIONS = LONG_LEASES = 12
     RING_LEVELS = 13
     SLOPPY_LEVELS = KEY_RANGES = 14
+    CUSTODY = 15
 
 
 FEATURE_LEVEL: Final = max(Feature).value
 """The level of this release."""
 
-RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14}
+RELEASES: Final = {"0.2.0": 5, "0.3.0": 9, "0.4.0": 13, "0.5.0": 14, VERSION: 15}
 """The level of each release, the oldest first."""
-
-PREVIOUS_LEVEL: Final = RELEASES[PREVIOUS_RELEASE]
 
 ASKS_FEATURES: Final = 1 << 63
 """The id of a ``TopologyRequest`` that asks for ``Features``. A member of level 0 takes it for an

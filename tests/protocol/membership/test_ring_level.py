@@ -58,7 +58,7 @@ def test_the_level_rises_only_when_a_member_needs_that(asker):
     assert record_of(member).versions == (before.epoch + 1,) * 2
     assert member.state.ring.may_use(Feature.FLOORS)
     assert not member.state.ring.wants_level
-    assert rollback_text(rollback(member.state)) == "rollback to 0.4.0: possible"
+    assert rollback_text(rollback(member.state)) == "rollback to 0.5.0: possible"
     ring.check()
 
 
@@ -83,7 +83,8 @@ def test_this_release_is_listed_with_its_level():
 @pytest.mark.parametrize(
     ("own", "of_peer", "level", "text"),
     [
-        ("", VERSION, 0, "0.4.0: possible"),
+        ("", VERSION, 0, "0.5.0: possible"),
+        ("0.5.0", VERSION, RAISED_LEVEL, "0.5.0: possible, and kept so"),
         ("", "0.4.0", RAISED_LEVEL, "0.4.0: possible, and kept so"),
         ("0.4.0", VERSION, RAISED_LEVEL, "0.4.0: possible, and kept so"),
         ("", "0.3.0", 0, "0.3.0: possible, and kept so"),
@@ -101,6 +102,10 @@ def test_the_only_member_with_rollback_to_refuses_the_sloppy_levels_too():
     """It took such writes, while its peers and clients refused them."""
     refusal = reply(SingleNode(rollback_to="0.4.0").put(level=Consistency.ANY))
     assert "rollback_to" in refusal.detail
+
+
+def test_a_way_back_to_a_release_with_the_sloppy_levels_keeps_them():
+    assert not SingleNode(rollback_to="0.5.0").state.features.strict
 
 
 def test_the_level_stays_down_while_a_member_is_away():

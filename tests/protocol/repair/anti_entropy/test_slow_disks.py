@@ -10,7 +10,7 @@ from dynamokv import limits
 from dynamokv.merkle.messages import Compared, CompareKeys, StillReading
 from dynamokv.protocol.base import effects as e
 from dynamokv.wire import messages as m
-from dynamokv.wire.messages.features import FEATURE_LEVEL, PREVIOUS_LEVEL
+from dynamokv.wire.messages.features import FEATURE_LEVEL, RELEASES
 from dynamokv.wire.stored.keys import partition_range
 from tests.protocol.repair.anti_entropy.pair import Pair, Side, held, row, some
 from tests.protocol.single_node import NOW, of, sent
@@ -79,7 +79,7 @@ def test_a_listing_rests_between_its_pages() -> None:
     assert len(side.node.scans) == 1
 
 
-@pytest.mark.parametrize("level", [PREVIOUS_LEVEL, FEATURE_LEVEL])
+@pytest.mark.parametrize("level", [RELEASES["0.4.0"], FEATURE_LEVEL])
 def test_a_listing_may_take_longer_than_all_tries(
     level: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
