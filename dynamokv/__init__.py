@@ -93,7 +93,7 @@ if _typing.TYPE_CHECKING:
     from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
     from dynamokv.api.locks.blocking import Election, Lock
     from dynamokv.api.node import AsyncNode, Node, join, join_async
-    from dynamokv.api.receipts import BatchResult, Entry, Receipt
+    from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
     from dynamokv.api.secrets import new_secret, public_key
     from dynamokv.api.sets.asynchronous import AsyncSetBucket
     from dynamokv.api.sets.blocking import SetBucket
@@ -128,6 +128,7 @@ else:
         import zlib as _zlib  # noqa: F401
 
         from dynamokv.api.client import AsyncClient, Client, DistributedKVStore, connect
+        from dynamokv.api.receipts import REPLACE_NOTHING
         from dynamokv.api.url import from_url
         from dynamokv.util import libc as _libc  # noqa: F401  # It makes ``ctypes`` load a module.
 
@@ -138,7 +139,7 @@ else:
 
 __version__ = _VERSION
 
-__all__ = [
+__all__ = [  # noqa: RUF022  # In the order of ``sorted``, also the constant.
     "AddressInUse",
     "AsyncAtomicBucket",
     "AsyncBucket",
@@ -200,6 +201,7 @@ __all__ = [
     "Overloaded",
     "Quarantines",
     "QuorumError",
+    "REPLACE_NOTHING",
     "RateLimit",
     "RateLimited",
     "ReadFailed",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, overload
 
 from dynamokv.api import batches, calls, listing, updates, waiting
 from dynamokv.api.blocking import BlockingStore, Bucket, CopiedBucket
-from dynamokv.api.calls import Call, Contexts, Items, Key, Level, Scope
+from dynamokv.api.calls import Call, Contexts, Items, Key, Level, PutContexts, Scope
 from dynamokv.api.copies import copied
 from dynamokv.api.generics import V
 from dynamokv.api.handles import BaseStore
@@ -236,6 +236,7 @@ class AsyncStore(BaseStore, Generic[V]):
 
         Args:
             context: ``read(key).context``, to replace only the values that this read returned.
+                ``dynamokv.REPLACE_NOTHING`` keeps all values, and adds this one as a sibling.
             ttl: seconds until the value expires.
             sloppy: False requires a strict quorum, where no member stands in for a down owner.
             consistency, timeout: the consistency level, and seconds to wait; None uses the default.
@@ -267,7 +268,8 @@ class AsyncStore(BaseStore, Generic[V]):
         timeout: Duration | None = None,
     ) -> Receipt:
         """Delete ``key``, and return a ``Receipt`` that says which members confirmed. Deleting a
-        missing key is not an error. Arguments and errors are those of ``put``.
+        missing key is not an error. Arguments and errors are those of ``put``, but the context
+        ``REPLACE_NOTHING`` raises ``InvalidContext``.
 
         At ``SLOPPY_QUORUM`` and ``ANY``, a delete without a ``context`` raises ``Unavailable`` if
         the value could show again: it needs an owner, and a strict quorum unless the bucket's
@@ -389,7 +391,7 @@ class AsyncStore(BaseStore, Generic[V]):
         self,
         items: Items[V],
         *,
-        contexts: Contexts | None = None,
+        contexts: PutContexts | None = None,
         ttl: Duration | None = None,
         consistency: Level | None = None,
         sloppy: bool | None = None,
@@ -401,8 +403,8 @@ class AsyncStore(BaseStore, Generic[V]):
 
         Args:
             contexts: the ``context`` for each key, or None for a key that is written without one.
-                A key that is left out fails with ``InvalidContext``. The other options are those
-                of ``put``.
+                A key that is left out fails with ``InvalidContext``. ``dynamokv.REPLACE_NOTHING``
+                in place of the mapping applies to all keys. The other options are those of ``put``.
         """
         options = calls.writing(self._scope, ttl, consistency, sloppy, timeout)
         return await self._run(batches.batch_put(self._session, options, items, timeout, contexts))

@@ -19,9 +19,19 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
-from dynamokv.api.calls import Call, CallingProcess, Contexts, Items, Key, Level, Scope, Writing
+from dynamokv.api.calls import (
+    Call,
+    CallingProcess,
+    Contexts,
+    Items,
+    Key,
+    Level,
+    PutContexts,
+    Scope,
+    Writing,
+)
 from dynamokv.api.failed_batches import watched
-from dynamokv.api.receipts import BatchResult, Entry, Receipt
+from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
 from dynamokv.api.replies import error_of, put_error, receipt_of
 from dynamokv.api.resolvers import keep_all
 from dynamokv.api.values import encode_value, evictable_value
@@ -195,13 +205,13 @@ def batch_put(
     options: Writing,
     items: Items,
     timeout: Duration | None,
-    contexts: Contexts | None = None,
+    contexts: PutContexts | None = None,
 ) -> Call[BatchResult[Receipt]]:
     """Write many keys. If a key is given twice, its last value is written."""
     result: BatchResult[Receipt] = BatchResult()
     given = pairs_of(items)
     names = names_of(options.scope, given, result)
-    tokens = _contexts_of(names, contexts, result)
+    tokens = _contexts_of(names, contexts, result, delete=False)
     parts = _encoded(options.scope, tokens, given, result)
     return (yield from _batch_write(session, options, names, tokens, parts, timeout, result))
 
@@ -217,18 +227,20 @@ def batch_delete(
     result: BatchResult[Receipt] = BatchResult()
     names = names_of(options.scope, keys, result)
     options = options._replace(delete=True, ttl_ms=0)
-    tokens = _contexts_of(names, contexts, result)
+    tokens = _contexts_of(names, contexts, result, delete=True)
     parts = (dict.fromkeys(part, b"") for part in _parts(list(tokens)))
     return (yield from _batch_write(session, options, names, tokens, parts, timeout, result))
 
 
 def _contexts_of(
-    keys: Iterable[Key], given: Contexts | None, result: BatchResult[Receipt]
+    keys: Iterable[Key], given: PutContexts | None, result: BatchResult[Receipt], *, delete: bool
 ) -> dict[Key, bytes]:
     """The context of each key that may be written, ``b""`` for none. The other keys go into the
     result's errors."""
     if given is None:
         return dict.fromkeys(keys, b"")
+    if isinstance(given, bytes) and given == REPLACE_NOTHING:
+        return dict.fromkeys(keys, calls.checked_context(given, delete=delete))
     if not isinstance(given, Mapping):
         raise errors.UsageError(
             f"contexts must be a mapping from keys to their contexts, not {type(given).__name__}"
@@ -243,8 +255,11 @@ def _contexts_of(
                 "None to replace all its values"
             )
             continue
+        context = by_key[key]
         try:
-            contexts[key] = b"" if by_key[key] is None else calls.checked_context(by_key[key])
+            contexts[key] = (
+                b"" if context is None else calls.checked_context(context, delete=delete)
+            )
         except errors.InvalidContext as error:
             result.errors[key] = error
     return contexts
@@ -318,7 +333,8 @@ def _batch_write(
                     assert type(reply) is m.Failed
                     result.errors[keys[at]] = error_of(reply)
                 elif reply.errors and reply.errors[position]:
-                    result.errors[keys[at]] = put_error(reply.errors[position], written[at])
+                    code, context = reply.errors[position], contexts[keys[at]]
+                    result.errors[keys[at]] = put_error(code, written[at], context)
                 else:
                     result[keys[at]] = receipt_of(reply, position, duration)
     fail_unsent(names, result)

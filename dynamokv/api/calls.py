@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Mapping
 from datetime import timedelta
 from functools import partial
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Literal, Protocol, TypeAlias, TypeVar
 from weakref import ref
 
 from dynamokv import errors, limits
 from dynamokv.api.generics import V
-from dynamokv.api.receipts import Entry, Receipt
+from dynamokv.api.receipts import REPLACE_NOTHING, Entry, Receipt
 from dynamokv.api.replies import error_of, hex_of, key_and_bucket, receipt_in
 from dynamokv.api.resolvers import Resolver, ResolverName, keep_all, latest, resolve, resolver_of
 from dynamokv.api.values import CBOR, TypedSerializer, decode_value, encode_value, evictable_value
@@ -33,7 +33,7 @@ from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.wire import messages as m
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import SEAL_BYTES, token_of
+from dynamokv.wire.stored.context import NOTHING_SEEN, SEAL_BYTES, token_of
 
 Key: TypeAlias = str | bytes
 Items: TypeAlias = Mapping[str, V] | Mapping[bytes, V] | Mapping[Key, V] | Iterable[tuple[Key, V]]
@@ -42,6 +42,8 @@ Items: TypeAlias = Mapping[str, V] | Mapping[bytes, V] | Mapping[Key, V] | Itera
 Contexts: TypeAlias = (
     Mapping[str, bytes | None] | Mapping[bytes, bytes | None] | Mapping[Key, bytes | None]
 )
+PutContexts: TypeAlias = Contexts | Literal[b"replace nothing"]
+"""The literal is ``REPLACE_NOTHING``, for all keys of a batch."""
 
 T = TypeVar("T")
 
@@ -488,7 +490,7 @@ def put_request(options: Writing, key: Key, value: Any, context: bytes | None) -
 def delete(options: Writing, key: Key, context: bytes | None) -> Call[Receipt]:
     """Write a tombstone."""
     options = deleting(options, has_context=context is not None)
-    contexts = [] if context is None else [checked_context(context)]
+    contexts = [] if context is None else [checked_context(context, delete=True)]
     scope = options.scope
     names, started = [scope.name(key)], scope.clock.monotonic()
     request = options.request(names, [b""], contexts)
@@ -518,17 +520,26 @@ def write(scope: Scope, names: list[bytes], request: Any) -> Call[Any]:
             scope.note_writes(names)
 
 
-def checked_context(context: object) -> bytes:
-    """A context from the caller. Raises ``InvalidContext`` if it is empty, or not bytes."""
+def checked_context(context: object, *, delete: bool = False) -> bytes:
+    """The token that is sent for a context from the caller. Raises ``InvalidContext`` if it is
+    empty or not bytes, or if a delete is to replace nothing."""
     if not isinstance(context, bytes):
         raise errors.InvalidContext(
             f"context must be the bytes of read(key).context, not {type(context).__name__}"
         )
     if not context:
         raise errors.InvalidContext(
-            "context is empty: pass read(key).context, which is set even for a missing key"
+            "context is empty: pass read(key).context, which is set even for a missing key, or "
+            "dynamokv.REPLACE_NOTHING for a put that adds a sibling"
         )
-    return context
+    if context != REPLACE_NOTHING:
+        return context
+    if delete:
+        raise errors.InvalidContext(
+            "a delete with REPLACE_NOTHING would remove no value: pass read(key).context to delete "
+            "the values that you have read, or no context to delete all"
+        )
+    return NOTHING_SEEN
 
 
 # --- the ring -------------------------------------------------------------------------------------

@@ -13,7 +13,7 @@ from dynamokv.api.feeds.watch import AsyncWatch, Watch
 from dynamokv.api.locks.asynchronous import AsyncElection, AsyncLock
 from dynamokv.api.locks.blocking import Election, Lock
 from dynamokv.api.node import AsyncNode, Node, join, join_async
-from dynamokv.api.receipts import BatchResult, Entry, Receipt
+from dynamokv.api.receipts import REPLACE_NOTHING, BatchResult, Entry, Receipt
 from dynamokv.api.secrets import new_secret, public_key
 from dynamokv.api.sets.asynchronous import AsyncSetBucket
 from dynamokv.api.sets.blocking import SetBucket

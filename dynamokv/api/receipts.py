@@ -14,6 +14,12 @@ from dynamokv.util.interrupts import ignoring
 ERRORS_SHOWN: Final = 3
 """The failed keys that a batch's ``repr`` and warning name. Thousands may fail for one reason."""
 
+# Not the token that is sent for it: a coalesced put returns that one, and ``delete`` accepts it.
+REPLACE_NOTHING: Final = b"replace nothing"
+"""The ``context`` of a put that keeps all values of its key, and adds its own as a sibling. It
+needs no read, and is valid for every ordinary key. Only a merging resolver, ``"keep_all"`` and
+``Entry.values`` show the older siblings."""
+
 
 # Not frozen, because that would add a tenth to the cost of a put.
 @with_field_docs

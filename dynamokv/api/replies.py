@@ -9,6 +9,7 @@ from dynamokv import errors
 from dynamokv.api.receipts import Receipt
 from dynamokv.wire import messages as m
 from dynamokv.wire.schema import code_without_answer
+from dynamokv.wire.stored.context import NOTHING_SEEN
 from dynamokv.wire.stored.keys import split_name
 
 _blank: Final = object.__new__
@@ -69,13 +70,18 @@ def shown(key: bytes) -> str | bytes:
         return key
 
 
-def put_error(code: int, name: bytes = b"") -> errors.UsageError:
-    """The exception for a refused name of a write."""
+def put_error(code: int, name: bytes = b"", context: bytes = b"") -> errors.UsageError:
+    """The exception for a refused name of a write, which was sent with this context."""
     if code == m.PutError.SIBLINGS:
         return errors.TooManySiblings(
             f"{errors.key_phrase(*key_and_bucket(name))} has too many concurrent values "
             "(siblings), so nothing was written: read() the key, merge .values, and put() the "
             "result with the new .context"
+        )
+    if context == NOTHING_SEEN:
+        return errors.UpgradeRequired(
+            "the key's coordinator runs a release without REPLACE_NOTHING, so nothing was written: "
+            "upgrade all members, or pass read(key).context"
         )
     return errors.InvalidContext(
         "the context is damaged, or belongs to another key or ring: pass read(key).context "
@@ -89,7 +95,7 @@ def receipt_in(reply: m.PutDone | m.Failed, duration: float, request: m.PutReque
         assert type(reply) is m.Failed
         raise error_of(reply)
     if reply.errors:
-        raise put_error(reply.errors[0], request.names[0])
+        raise put_error(reply.errors[0], request.names[0], *request.contexts[:1])
     return receipt_of(reply, 0, duration)
 
 

@@ -67,6 +67,21 @@ def test_a_receipt_says_that_a_read_was_sloppy(apart, level):
     assert {*entry.receipt.replicas} == {it.node_id for it in apart.others}
 
 
+def test_a_put_without_an_owner_can_keep_what_it_cannot_read(split, level):
+    bucket = split.kv.bucket("b", consistency=level, resolver="union")
+    one, other = keys = split.keys(2)
+    bucket.batch_put({key: {"bread"} for key in keys}, consistency="ALL").raise_for_errors()
+    split.cut()
+    with pytest.raises(dynamokv.Unavailable, match="owner"):
+        bucket.get(one)
+    for item in ("tea", "milk"):
+        assert bucket.put(one, {item}, context=dynamokv.REPLACE_NOTHING).sloppy
+        assert bucket.batch_put({other: {item}}, contexts=dynamokv.REPLACE_NOTHING).ok
+    split.heal()
+    cart = {"bread", "tea", "milk"}
+    assert bucket.batch_get(keys, consistency="ALL") == {one: cart, other: cart}
+
+
 def test_each_key_of_a_batch_has_its_own_outcome(split, level):
     bucket, keys = split.kv.bucket("b", consistency=level), split.keys(3)
     known, blind, unknown = keys

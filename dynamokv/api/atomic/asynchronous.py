@@ -144,6 +144,7 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         ttl: Duration | None = None,
         request: Key | None = None,
         timeout: Duration | None = None,
+        context: None = None,
     ) -> int:
         """Store ``value`` under ``key``, and return the key's new version number.
 
@@ -151,11 +152,14 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
             ttl: seconds until the value expires.
             request: an idempotency key. If you retry the call with the same ``request``, it is
                 applied only once. Each key remembers its last 64 writes, for one minute.
+            context: raises ``UsageError``, because an atomic key has no siblings.
 
         Raises:
             Indeterminate: no confirmation arrived in time; the write may still take effect.
             Unavailable: nothing was written, because a majority of the owners is unreachable.
         """
+        if context is not None:
+            calls.refuse_context()
         options: Any = {"ttl": ttl, "request": request, "timeout": timeout}
         return (await self._run(calls.write(self._scope, key, value, **options))).version
 
@@ -326,11 +330,18 @@ class AsyncAtomicBucket(BaseStore, Generic[V]):
         )
 
     async def batch_put(
-        self, items: Items[V], *, ttl: Duration | None = None, timeout: Duration | None = None
+        self,
+        items: Items[V],
+        *,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+        contexts: None = None,
     ) -> BatchResult[int]:
         """Write a mapping or (key, value) pairs, and return a dict with each key's new version.
         This is not a transaction: if a key fails, its exception is put in the result's
-        ``errors``."""
+        ``errors``. ``contexts`` raises ``UsageError``, as in ``put``."""
+        if contexts is not None:
+            calls.refuse_context()
         return await self._run(batches.batch_put(self._scope, items, ttl, timeout))
 
     async def batch_delete(

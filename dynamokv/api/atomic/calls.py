@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, NoReturn, Protocol, TypeVar
 
 from xxhash import xxh3_128_digest
 
@@ -236,6 +236,14 @@ def _token_of(scope: Scope, request: Key | None) -> bytes:
 def negated(delta: int) -> int:
     """``-delta``. Other types than ``int`` are returned unchanged, for ``increment`` to refuse."""
     return -delta if type(delta) is int else delta
+
+
+def refuse_context() -> NoReturn:
+    """Raise ``UsageError`` for a put that was given a context, as if its key were ordinary."""
+    raise errors.UsageError(
+        "an atomic key has no siblings, so a put takes no context: use add() to keep an existing "
+        "value, compare_and_set() to replace what you have read, or kv.bucket(name) for siblings"
+    )
 
 
 def _checked_version(version: int | None) -> int:

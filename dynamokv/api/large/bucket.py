@@ -140,9 +140,12 @@ class LargeBucket(AtomicBucket[Any]):
         ttl: Duration | None = None,
         request: Key | None = None,
         timeout: Duration | None = None,
+        context: None = None,
     ) -> int:
         try:
-            version = super().put(key, value, ttl=ttl, request=request, timeout=timeout)
+            version = super().put(
+                key, value, ttl=ttl, request=request, timeout=timeout, context=context
+            )
         except ValueTooLarge:
             if not self._may_split():
                 raise
@@ -167,10 +170,15 @@ class LargeBucket(AtomicBucket[Any]):
         return self._run(self._write(key, value, 0, ttl, None, timeout)).applied
 
     def batch_put(
-        self, items: Items[Any], *, ttl: Duration | None = None, timeout: Duration | None = None
+        self,
+        items: Items[Any],
+        *,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+        contexts: None = None,
     ) -> BatchResult[int]:
         values = pairs_of(items)
-        result = super().batch_put(values, ttl=ttl, timeout=timeout)
+        result = super().batch_put(values, ttl=ttl, timeout=timeout, contexts=contexts)
         self._sweep_seen(result)
         for key in [key for key, it in result.errors.items() if isinstance(it, ValueTooLarge)]:
             try:
