@@ -291,7 +291,10 @@ class AsyncStore(BaseStore, Generic[V]):
         timeout: Duration | None = None,
     ) -> Receipt:
         """Read ``key``, and store ``fn(value)`` in its place. This is not atomic: a concurrent
-        write is kept as a second value (a sibling). For counters, use ``atomic()``.
+        write is kept as a second value (a sibling). So ``lambda n: n + 1`` loses increments with
+        every resolver: for counters, use ``atomic()``. If the bucket was given no resolver, the
+        next update discards all but the newest sibling, and the logger ``dynamokv.resolvers``
+        warns, once for each bucket.
 
         Args:
             fn: takes the current value, or ``default`` if the key is missing, and returns the new

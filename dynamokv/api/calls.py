@@ -114,6 +114,7 @@ class Scope(NamedTuple):
 
     Attributes:
         evict: its writes are marked as values that the ring may evict.
+        chose_resolver: the application has named its resolver, even if that is ``latest``.
         copies: the local copies of all handles of the process, which its writes must not leave
             behind. Empty until a bucket with ``max_stale`` is read. Not a ``WeakSet``, whose
             test for emptiness would cost every put a call.
@@ -129,6 +130,7 @@ class Scope(NamedTuple):
     budget_ms: int = 10_000
     serializer: Serializer = CBOR
     evict: bool = False
+    chose_resolver: bool = False
     clock: Clock = SYSTEM_CLOCK
     copies: dict[ref[Copies], None] = _PROCESS_COPIES
     copy_limits: tuple[int, int] = (limits.LOCAL_COPIES_MAX, limits.LOCAL_COPIES_BYTES_MAX)
@@ -209,6 +211,7 @@ class Scope(NamedTuple):
             self.budget_ms if timeout is None else self.budget_of(timeout),
             serializer.inner if type(serializer) is TypedSerializer else serializer,
             False,
+            self.chose_resolver or resolver is not None,
         )
         return _new(Scope, changed + self[len(changed) :])
 

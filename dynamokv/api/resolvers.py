@@ -52,8 +52,8 @@ def union(values: list[Any]) -> Any:
 
 
 def merge(values: list[Any]) -> Any:
-    """As ``union``, but the greatest of numbers: for counters that only grow, and for high-water
-    marks."""
+    """As ``union``, but the greatest of numbers: for high-water marks. It cannot count, because
+    two concurrent increments of 5 merge to 6: use ``incr`` of an atomic key."""
     return _merged(values, greatest=True)
 
 

@@ -16,6 +16,9 @@ Rules:
       write would hide values that were put meanwhile.
     - Nothing is written for a result that is probably a mistake: ``None`` where there is no value,
       and ``None`` after the function has changed the value in place.
+    - If the default resolver discards a sibling, a warning is logged, once for each bucket. Options
+      are not stored, so this process may have forgotten the resolver that the others pass. It is
+      no ``warnings.warn``, which a filter can turn into a failed update.
 """
 
 from __future__ import annotations
@@ -24,20 +27,26 @@ from collections.abc import Callable
 from inspect import iscoroutine
 from math import inf
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from dynamokv import errors, limits
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Level, Scope, Writing
-from dynamokv.api.receipts import Receipt
-from dynamokv.api.replies import error_of, is_shed
+from dynamokv.api.receipts import Entry, Receipt
+from dynamokv.api.replies import error_of, is_shed, key_and_bucket
+from dynamokv.api.resolvers import latest, log
 from dynamokv.api.sessions.access import Access
 from dynamokv.api.turns import TURN_SECONDS, Turn
 from dynamokv.api.values import PLAIN, decode_value, encode_value
 from dynamokv.ports import Serializer
 from dynamokv.util.durations import Duration
-from dynamokv.util.interrupts import raise_interrupt
+from dynamokv.util.interrupts import ignoring, raise_interrupt
 from dynamokv.wire import messages as m
+
+WARNED_BUCKETS_MAX: Final = 4096
+"""Buckets that are remembered as warned of. With more, each may be logged again."""
+
+_warned: Final[dict[object, object]] = {}
 
 
 def update(
@@ -95,6 +104,8 @@ def _attempt(
             return error
         raise
     found = entry.value
+    # Before the function runs, which may change the value in place.
+    discards = (entry.hidden or entry.values[1:]) and _default_discards(scope, entry)
     before = None if type(found) in PLAIN else encoded(found, scope.serializer)
     value = change(found)
     if iscoroutine(value):
@@ -111,12 +122,46 @@ def _attempt(
         if 0 < expires_ms <= scope.clock.wall_ms():
             return entry.receipt
         options = options._replace(ttl_ms=0, expires_ms=expires_ms)
+    if discards:
+        _warn_of_discard(scope, key)
     try:
         return (yield from calls.put(options, key, value, entry.context))
     except errors.DynamoKVError as error:
         if is_shed(error) or isinstance(error, errors.TooManySiblings):
             return error
         raise
+
+
+def _default_discards(scope: Scope, entry: Entry) -> bool:
+    """Whether no resolver was chosen, and a live sibling differs from what the default shows."""
+    if scope.chose_resolver or scope.resolver is not latest or not entry.values:
+        return False
+    newest, *older = entry.values
+    return entry.hidden or not all(_are_equal(newest, it, scope.serializer) for it in older)
+
+
+def _are_equal(one: object, other: object, serializer: Serializer) -> bool:
+    with ignoring(Exception):  # arrays have no truth value
+        if one == other:
+            return True
+    # NaN is not equal to itself, nor are two objects of a class without ``__eq__``.
+    return encoded(one, serializer) == encoded(other, serializer)
+
+
+def _warn_of_discard(scope: Scope, key: Key) -> None:
+    if len(_warned) > WARNED_BUCKETS_MAX:
+        _warned.clear()
+    # ``lookups`` tells simulated processes apart. Of several threads, only one sets its mark.
+    mark = object()
+    if _warned.setdefault((scope.lookups, scope.cluster, scope.prefix), mark) is mark:
+        _, bucket = key_and_bucket(scope.name(key))
+        log.warning(
+            "update() discards a concurrent value (a sibling) %s, because the default resolver "
+            "takes only the newest. To keep such values, pass the same resolver in every process, "
+            'as in kv.bucket(name, resolver="union"); to count, use kv.atomic(name).incr(key). If '
+            'the newest is meant to win, pass resolver="latest". This is logged once for a bucket',
+            f"in the bucket {bucket!r}" if bucket else "of a key without a bucket",
+        )
 
 
 def extend(
