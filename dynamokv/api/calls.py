@@ -337,16 +337,20 @@ def entry_in(
     scope: Scope, name: bytes, reply: m.GetDone, position: int, default: Any, started: float
 ) -> tuple[Entry, int]:
     """The entry of one name of a read, and its expiry as for ``read_expiring``."""
-    record, seal = reply.records[position], reply.seals[position]
-    receipt = Receipt(
-        context=token_of(record, seal),
+    record, receipt = reply.records[position], receipt_of_read(scope, reply, position, started)
+    return entry_of(scope, name, record, receipt, default, scope.clock.wall_ms())
+
+
+def receipt_of_read(scope: Scope, reply: m.GetDone, position: int, started: float) -> Receipt:
+    """The receipt of one name of a read that has asked for contexts."""
+    return Receipt(
+        context=token_of(reply.records[position], reply.seals[position]),
         needed=reply.needed,
         replicas=hex_of(reply.members),
         sloppy=reply.sloppy,
         epoch=reply.epoch,
         duration=scope.clock.monotonic() - started,
     )
-    return entry_of(scope, name, record, receipt, default, scope.clock.wall_ms())
 
 
 def entry_of(

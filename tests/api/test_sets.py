@@ -465,3 +465,16 @@ def test_a_malformed_set_gives_a_typed_error():
         except dynamokv.SerializationError:
             refused += 1
     assert refused > 500
+
+
+def test_read_returns_the_items_with_their_expiry() -> None:
+    with Ring(1, partitions=8) as ring:
+        carts = ring[0].sets("carts")
+        for _ in range(2):  # missing, and then emptied
+            entry = carts.read("ada")
+            assert (entry.value, entry.exists, entry.ttl) == (set(), False, None)
+            carts.add("ada", "tea", "milk", ttl=60)
+            entry = carts.read("ada")
+            assert (entry.value, entry.exists) == ({"tea", "milk"}, True)
+            assert entry.ttl == pytest.approx(60, abs=1)
+            carts.delete("ada")

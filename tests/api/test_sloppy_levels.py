@@ -1,5 +1,6 @@
 """The calls at ``SLOPPY_QUORUM`` and ``ANY``, on a side of a split that lacks a key's owners."""
 
+import asyncio
 from itertools import count, islice
 
 import pytest
@@ -111,6 +112,31 @@ def test_a_set_removes_only_what_it_shows_without_an_owner(split, level):
     carts.add(key, "eggs")
     split.heal()
     assert carts.get(key, consistency="ALL") == {"bread", "eggs"}
+
+
+def test_the_read_of_a_set_tells_a_partial_one_from_a_whole_one(split, level):
+    carts, [key] = split.kv.sets("b", consistency=level), split.keys(1)
+
+    def reads():
+        entries = [carts.read(key) for _ in range(5)]  # enough for a read lease
+        entries.append(asyncio.run(carts.asyncio.read(key)))
+        return {(frozenset(it.value), it.receipt.sloppy) for it in entries}
+
+    carts.add(key, "bread", consistency="ALL")
+    assert reads() == {(frozenset({"bread"}), False)}
+    split.cut()
+    split.ring.advance(30)
+    carts.add(key, "tea")
+    assert reads() == {(frozenset({"tea"}), True)}
+    split.heal()
+    assert reads() == {(frozenset({"bread", "tea"}), False)}
+
+
+def test_the_read_of_a_set_at_a_lone_owner_is_sloppy_as_that_of_a_value(split, level):
+    owner, [key, plain] = split.owners[0], split.keys(2)
+    carts, bucket = owner.sets("b", consistency=level), owner.bucket("b", consistency=level)
+    split.cut(owners_left=1)
+    assert carts.read(key).receipt.sloppy == bucket.read(plain).receipt.sloppy == (level != "ANY")
 
 
 def change_of(split, key, level, added=(), removed=()):

@@ -11,6 +11,7 @@ from dynamokv.api.atomic.calls import Run
 from dynamokv.api.calls import Key, Level, Scope
 from dynamokv.api.handles import BaseStore
 from dynamokv.api.listing import Pages
+from dynamokv.api.receipts import Entry
 from dynamokv.api.sessions.access import Access
 from dynamokv.util.durations import Duration
 
@@ -51,6 +52,19 @@ class SetBucket(BaseStore):
             SerializationError: the key holds an ordinary value.
         """
         return self._run(calls.get(self._scope, key, consistency, timeout))
+
+    def read(
+        self, key: Key, *, consistency: Level | None = None, timeout: Duration | None = None
+    ) -> Entry[set[Any]]:
+        """Read the set ``key`` like ``get``, but return its metadata as well as its items.
+
+        Returns:
+            An ``Entry`` whose ``value`` is the set, and which ``exists`` unless that is empty. If
+                ``receipt.sloppy`` is True, too few owners have answered, and items may be missing.
+                At ``ANY``, one owner is enough, even if it is cut off: to tell a partial set from a
+                whole one, read at ``SLOPPY_QUORUM``.
+        """
+        return self._run(calls.read(self._scope, key, consistency, timeout))
 
     def explain(self, key: Key, *, timeout: Duration | None = None) -> dict[str, Any]:
         """Ask each owner of ``key`` what it holds, and repair nothing. Arguments, result and errors

@@ -34,6 +34,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
+from functools import partial
 from math import ceil
 from typing import Any, Final, Self
 
@@ -41,6 +42,7 @@ from dynamokv import errors, limits
 from dynamokv.api import calls
 from dynamokv.api.calls import Call, Key, Level, Scope
 from dynamokv.api.listing import Pages
+from dynamokv.api.receipts import Entry
 from dynamokv.api.record_reads import read_records
 from dynamokv.api.replies import error_of, receipt_in
 from dynamokv.api.sessions.access import Access
@@ -108,6 +110,27 @@ def get(
     if type(reply) is not m.GetDone:
         raise error_of(reply)
     return items_of(_set_of(scope, reply.records[0]).state, scope.serializer)
+
+
+def read(
+    scope: Scope, key: Key, consistency: Level | None, timeout: Duration | None
+) -> Call[Entry[set[Any]]]:
+    """The items of a key, with their time to live and the receipt of the read."""
+    level, budget_ms = scope.level_of(consistency), scope.budget_of(timeout)
+    name, started = scope.name(key), scope.clock.monotonic()
+    reply = yield m.GetRequest(0, 0, budget_ms, level, True, [name])
+    if type(reply) is not m.GetDone:
+        raise error_of(reply)
+    wall_ms, found = scope.clock.wall_ms(), _set_of(scope, reply.records[0])
+    items = items_of(found.state, scope.serializer)
+    return Entry(
+        values=[items] if items else [],
+        ttl=(found.expires_ms - wall_ms) / 1000 if found.expires_ms else None,
+        receipt=calls.receipt_of_read(scope, reply, 0, started),
+        resolve=partial(scope.show, name),
+        default=set(),
+        _name=name,
+    )
 
 
 def page(session: Access, scope: Scope, pages: Pages) -> Call[list[tuple[Key, SetState]]]:
