@@ -32,7 +32,7 @@ def address_to_try(bind: str, directory: Path | None, known: Sequence[str]) -> s
     stored record, this member's first."""
     if split_address(bind)[1] or directory is None or len(known) < 2 or not known[0]:
         return ""
-    if not _is_original(directory):
+    if not is_original(directory):
         return ""
     return f"{bind.rpartition(':')[0]}:{split_address(known[0])[1]}"
 
@@ -52,7 +52,8 @@ def _identity(directory: Path) -> tuple[bytes, bytes]:
     return b"%d" % directory.stat().st_ino, os.fsencode(directory.resolve())
 
 
-def _is_original(directory: Path) -> bool:
+def is_original(directory: Path) -> bool:
+    """Whether the member has last served from this directory, and not from one that it copies."""
     # The stamp is not synced, so a power cut may leave it empty.
     with suppress(OSError):
         if text := (directory / STAMP).read_bytes():

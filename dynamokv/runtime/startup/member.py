@@ -41,6 +41,7 @@ from dynamokv.runtime.startup import (
     lost_directory,
     other_site,
     own_address,
+    seedless,
 )
 from dynamokv.runtime.startup.client import core_settings
 from dynamokv.runtime.startup.forwarding import forward_after_leaving
@@ -112,6 +113,7 @@ async def open_node(
             await _make_room(member, config, timeout)
     if is_durable and config.data_dir and not member.member.life.move.correction:
         former_port.stamp(config.data_dir)
+        seedless.stamp(config, config.data_dir)
     access.tell_if_open(config, member.transport)
     if notice := why_alone(member.member.state):
         tell_alone(config, notice)
@@ -188,6 +190,7 @@ async def _member(
             config,
             address=_own_address(known, config.advertise or own.advertise or bound),
             finds_address=is_auto(config.address),
+            moves_without_seeds=seedless.may_move(config),
             join_timeout=timeout,
             zone=config.zone or "",
             durable=has_files(config) and not in_memory,

@@ -105,11 +105,26 @@ class Meetings:
         # A process at the old address may be the original, however long it takes to say so.
         if state.health.refusal or answers.get(_link(self._old_address), me) is None:
             return True
+        if self.why_behind():
+            return True
         known = {link: it for link, it in answers.items() if it and meet(me, it) != LEARN}
         # A fellow that serves has been asking all the time.
         if any(is_fellow(me, it) and it.reach == wire.Reach.SERVING for it in known.values()):
             return bool(self._old_address) and self._expects({_link(self._old_address)} - {*known})
         return self._expects(self.asked.keys() - known.keys())
+
+    def why_behind(self) -> str:
+        """Why a member without seeds waits for a newer record; empty if it does not. That record
+        may name the address to which the original has moved."""
+        for address in sorted(self._remembered.stand_ins):
+            if (it := self._answers.get(_link(address))) and meet(
+                self._profile.sketch(), it
+            ) is LEARN:
+                return (
+                    f"the member at {address} has a newer record of the ring, but does not send it "
+                    "here: if this directory is a copy, its original runs, so stop one of them"
+                )
+        return ""
 
     @property
     def may_be_copy(self) -> bool:
@@ -129,6 +144,10 @@ class Meetings:
             # A restart needs neither DNS nor seeds, so this wait must not use up a short timeout.
             seconds = max(seconds, min(seeds.SLOW_SECONDS, state.settings.join_timeout / 2))
         return bool(links) and state.clock.monotonic() < self._began + seconds
+
+    def _has_heard_out(self, link: bytes) -> bool:
+        """Whether the process at this link has answered, or there is none."""
+        return bool(self._answers[link]) if link in self._answers else not self._expects({link})
 
     def why_gone(self) -> str:
         """A warning if no seed is a member that is up, so that a new host would find no ring."""
@@ -161,8 +180,11 @@ class Meetings:
         wanted = {*seeds.addresses(state).values()}
         self._remembered.on_seeds(wanted)
         self._remembered.forget_former()
+        if old_address and self._has_heard_out(_link(old_address)):
+            self._remembered.on_original_absent(old_address)
         # Later, the links to members tell when another process takes their addresses.
         wanted -= set() if is_starting else {*members.values()}
+        wanted |= self._remembered.stand_ins if is_starting else set()
         wanted |= {old_address, *(members[peer] for peer in state.peers.displaced & members.keys())}
         wanted |= self._remembered.unconfirmed
         wanted -= {"", state.settings.address}

@@ -11,6 +11,9 @@ Rules:
       settings then name this ring, even if all its members have moved since.
     - One address is confirmed if the process there calls this member, or has the same record as a
       ring that the settings lead to. Copies that have recorded their addresses have another record.
+    - A member with ``moves_without_seeds`` has no other way to its ring. The addresses of the other
+      members stand in for seeds, once the original is not found at the recorded address. That
+      address stays unconfirmed, so an original that answers late still keeps its copy out.
     - No unconfirmed address is passed on, because its receiver would call it. Clients get a
       placeholder. A new member needs the true record, so it waits until that has no such address.
     - Unconfirmed addresses are stored with the record. Copies of some members may start while the
@@ -19,7 +22,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -41,17 +44,19 @@ class RememberedAddresses:
     Attributes:
         unconfirmed: those that its settings have not led to.
         sightings: the processes of its ring that have answered at unconfirmed addresses.
+        stand_ins: the addresses that stand in for seeds, once they are confirmed.
     """
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self.unconfirmed: set[str] = set()
         self.sightings: dict[str, Introduction] = {}
+        self.stand_ins: set[str] = set()
         self._met: set[str] = set()
         self._former_seeds: set[str] = set()
         self._has_row = False
 
-    def load(self, stored: RingRecord | None, successors: Iterable[str]) -> None:
+    def load(self, stored: RingRecord | None, successors: Sequence[str]) -> None:
         """Find out whether the directory is at its own address."""
         state, members = self._state, addresses_of(stored)
         here = state.settings.address
@@ -62,6 +67,8 @@ class RememberedAddresses:
         self._former_seeds = state.seeds.keys() & words_in(state.reader, row_keys.FORMER_SEEDS_ROW)
         if home != here and not self._former_seeds:
             self.unconfirmed = {home, *members.values(), *successors, *noted} - {here}
+            if state.settings.moves_without_seeds and state.node_id in members and not successors:
+                self.stand_ins = {*members.values()} - {home, here, *noted}
         else:
             self.unconfirmed = set() if here in noted else {*noted}
         self.on_seeds(seeds.addresses(state).values())
@@ -108,6 +115,15 @@ class RememberedAddresses:
         if self.unconfirmed:
             self._met.add(address)
             self._keep(self.unconfirmed - {address})
+
+    def on_original_absent(self, address: str) -> None:
+        """No process with this member's id answers at its recorded address."""
+        if self.stand_ins and all(
+            it.member != self._state.node_id for it in self.sightings.values()
+        ):
+            # Containers swap addresses, so another member may have that one now.
+            self._met |= self.stand_ins
+            self._keep(self.unconfirmed - self.stand_ins - ({address} & self.sightings.keys()))
 
     def on_answer(self, address: str, me: Introduction, it: Introduction) -> None:
         """A process at an unconfirmed address has said who it is."""

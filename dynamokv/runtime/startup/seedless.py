@@ -1,0 +1,45 @@
+"""Moves without seeds: whether a member at a new address may use the addresses in its directory.
+
+A copied directory joins only a ring that its seeds lead to (``joining/remembered.py``). But a
+founder needs no seeds, and a container gets a new address at each start.
+
+Rules:
+    - The member has no seeds, and was given an address. A process with neither is somebody who
+      looks into a directory, and other hosts could not reach it.
+    - A copy of a directory (``former_port.py``) qualifies only if the original had no seeds either.
+      Otherwise somebody has taken them out, to keep the copy away from the ring.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from dynamokv.config import NodeConfig
+from dynamokv.runtime.startup.former_port import is_original
+from dynamokv.storage.files import open_private
+from dynamokv.util.addresses import FREE_PORT
+
+NO_SEEDS: Final = "seedless.stamp"
+
+
+def may_move(config: NodeConfig) -> bool:
+    """Whether the addresses in this member's directory stand in for seeds."""
+    if (directory := config.data_dir) is None or not _has_only_an_address(config):
+        return False
+    return is_original(directory) or (directory / NO_SEEDS).exists()
+
+
+def stamp(config: NodeConfig, directory: Path) -> None:
+    """Note whether the member serves without seeds."""
+    with suppress(OSError):  # a member on a full disk has to start, so that it can delete
+        if _has_only_an_address(config):
+            os.close(open_private(directory / NO_SEEDS, os.O_WRONLY | os.O_NOFOLLOW))
+        elif config.seeds:
+            (directory / NO_SEEDS).unlink()
+
+
+def _has_only_an_address(config: NodeConfig) -> bool:
+    return not config.seeds and bool(config.advertise or config.address != FREE_PORT)
