@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
 from enum import IntEnum
 from struct import Struct
@@ -187,6 +187,8 @@ class HintStore:
         self.doubtful: set[int] = set()
         # The targets of unreadable hints.
         self._unreadable_targets: set[NodeId] = set()
+        # By target: the bytes of the largest hints that did not fit.
+        self._refused: dict[NodeId, int] = {}
 
     # --- totals -----------------------------------------------------------------------------------
 
@@ -206,6 +208,19 @@ class HintStore:
         with suppress(StorageError):
             return not any(self._reader.scan(row_keys.HINTS, _END))
         return False
+
+    def full_for(self) -> list[NodeId]:
+        """The targets for which there is no room: for hints that were refused, or for a hundredth
+        of the limit, because a restart forgets refusals."""
+        least = min(self._target_bytes, self._all_bytes) // 100
+        targets = sorted({*self.by_target, *self._refused})
+        return [it for it in targets if not self._has_room(it, self._refused.get(it, least))]
+
+    def forget_refusals(self, absent: Container[NodeId]) -> None:
+        """Forget what did not fit for the targets that have no hints, and are not ``absent``."""
+        self._refused = {
+            it: size for it, size in self._refused.items() if it in absent or it in self.by_target
+        }
 
     def missed_by(self, key: bytes, members: Iterable[NodeId]) -> int:
         """How many of these members, and of former ones, have a hint for this row."""
@@ -316,7 +331,10 @@ class HintStore:
             grown += len(value) - len(before) if before else len(hint_key) + len(value)
         # At the limit, refuse the new hints. Old ones are never evicted to make room, because each
         # may be the last copy of an acknowledged write.
-        if bounded and (self._is_departing() or not self._has_room(target, grown)):
+        if bounded and self._is_departing():
+            return None
+        if bounded and not self._has_room(target, grown):
+            self._refused[target] = max(grown, self._refused.get(target, 0))
             return None
         for hint_key, before, value in changes:
             if before is not None:

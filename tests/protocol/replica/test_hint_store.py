@@ -511,3 +511,13 @@ def test_where_no_hint_can_be_read_that_is_said() -> None:
     shelf.store.damaged.add(hint_row(ONE, C))
     with pytest.raises(CorruptionError):
         shelf.hints.page(ONE, b"", 9)
+
+
+def test_hints_are_full_from_a_refusal_until_its_target_is_back() -> None:
+    shelf, target = Shelf(target_bytes=10), NodeId(bytes(16))
+    assert not shelf.hints.full_for()
+    assert not shelf.keep(target, A, NEW)
+    shelf.hints.forget_refusals({target})
+    assert shelf.hints.full_for() == [target]
+    shelf.hints.forget_refusals(())
+    assert not shelf.hints.full_for()
