@@ -113,7 +113,7 @@ def _status(join: Opener, config: NodeConfig) -> Status:
     """Until the join is over, the process never reports that it is ready."""
     found = node_status(_member(join), config)
     reason = found["not_ready_because"] or "joining: this member is connecting to the other members"
-    found |= {"healthy": False, "ready": False, "not_ready_because": reason}
+    found |= {"healthy": False, "ready": False, "ready_at": [], "not_ready_because": reason}
     return {**found, "state": "joining"}
 
 

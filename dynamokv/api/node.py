@@ -189,7 +189,10 @@ class AsyncNode(RealMember, AsyncMemberRole, AsyncClosing):
         await self._session.close()
 
     def _report(self, part: Literal["status", "metrics"]) -> dict[str, Any] | None:
-        return self._running().last_report(part)
+        found = (runtime := self._running()).last_report(part)
+        if found is None or part == "metrics":
+            return found
+        return dict(reports.status_in(cast("WorkerRuntime", runtime).document, self._scope.level))
 
     async def _refresh(self) -> None:
         await refresh(self)

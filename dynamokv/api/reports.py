@@ -9,6 +9,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from dynamokv.api.calls import Call, Scope
@@ -33,11 +34,15 @@ NO_SLOPPY_LEVELS: Final = (
 
 def ask_status(scope: Scope) -> Call[Status]:
     """The status of any member."""
-    document = yield from _ask(scope)
-    found: Status = document["status"]
+    return status_in((yield from _ask(scope)), scope.level)
+
+
+def status_in(document: Mapping[str, Any], level: int) -> Status:
+    """The status in a member's answer, for a caller with this default level."""
+    found: Status = document["status"].copy()
     # Members of earlier releases know no regions, and the earliest ones report no levels.
-    is_quorum = scope.level in REGIONAL - SLOPPY and "regions" not in found
-    level = Consistency.QUORUM if is_quorum else scope.level
+    is_quorum = level in REGIONAL - SLOPPY and "regions" not in found
+    level = Consistency.QUORUM if is_quorum else level
     if "healthy_at" in document:
         found["healthy"] = level in document["healthy_at"] and not found.get("split")
         found["ready"] = level in found.get("ready_at", document["healthy_at"])
@@ -62,11 +67,10 @@ def ask_own_region(session: Access, scope: Scope) -> Call[Status]:
         ):
             break
         found = yield from ask_status(scope)
-    if (
-        scope.level in LOCAL_MAJORITIES
-        and state.ring.regional
-        and state.peers.up <= state.ring.abroad
-    ):
+    if not (state.ring.regional and state.peers.up <= state.ring.abroad):
+        return found
+    found["ready_at"] = [it for it in found["ready_at"] if it not in LOCAL_MAJORITIES]
+    if scope.level in LOCAL_MAJORITIES:
         reason = (
             f"{Consistency(scope.level).name} needs members in this client's region, "
             f"{state.ring.region!r}, and it reaches none: start them, or correct the setting region"

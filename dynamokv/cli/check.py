@@ -33,7 +33,9 @@ def verdict(status: Status) -> list[str]:
     elif 0 < (copies := status.get("write_copies", 0)) < status.get("n", 0):
         lines.append(f"copies of each key: {copies} (up to {status['n']} with more members)")
     notices = [status.get("majority_lost"), status.get("seeds_gone"), status.get("alone")]
-    for notice in (*notices, *region_notices(status)):
+    if count := status.get("ownerless_partitions"):
+        notices.insert(0, f"{count} of {status['partitions']} partitions have no reachable owner")
+    for notice in (*notices, status.get("hints_full"), *region_notices(status)):
         if notice and not any(notice in line for line in lines):
             lines.append(notice)
     return lines

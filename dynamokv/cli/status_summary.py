@@ -24,8 +24,11 @@ def summary(status: Status, metrics: MetricsById) -> list[str]:
     waiting = sum(figures["hinted_keys"] for figures in metrics.values())
     delivered, dropped = events["hints_delivered"], events["hints_dropped"]
     refused = events["sibling_cap_refused"]
+    hints = f"{waiting:,} waiting, {delivered:,} delivered, {dropped:,} dropped"
+    if full := sorted(address_of(status, it) for it in metrics if metrics[it].get("hints_full")):
+        hints += f"; full at {', '.join(full)}"
     rows = [
-        ("hints", f"{waiting:,} waiting, {delivered:,} delivered, {dropped:,} dropped"),
+        ("hints", hints),
         ("repair", _repair(metrics, events)),
         ("siblings", f"{refused:,} puts refused for too many; `buckets` counts keys with siblings"),
         ("disks", _disks(status, metrics)),

@@ -26,6 +26,7 @@ from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import DynamoKVError, UsageError
+from dynamokv.types import Consistency
 from dynamokv.util.durations import Duration
 from dynamokv.wire.status import Status
 
@@ -45,10 +46,14 @@ class Monitor:
     Args:
         store: a member, or a client, whose metrics are those of the whole ring. Default: the store
             of the application which it is mounted in.
+        consistency: the level by which ``/readyz`` judges, such as ``"ANY"`` if the service's
+            buckets use that. Default: the store's. ``/readyz?consistency=ANY`` does the same.
     """
 
-    def __init__(self, store: Any = None) -> None:
-        self._store = store
+    def __init__(
+        self, store: Any = None, *, consistency: Consistency | str | int | None = None
+    ) -> None:
+        self._store, self._level = store, web.parse_level(consistency)
         self._ring = RingMetrics()
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
@@ -83,7 +88,8 @@ class Monitor:
                     found[name] = await _ask(store, name)
         except DynamoKVError as error:
             return web.failure(path, error)
-        return web.answer(path, found)
+        query = scope.get("query_string", b"").decode("latin-1")
+        return web.answer(path, found, query, self._level)
 
     async def _ring_metrics(self, client: Any, status: Status) -> dict[str, Any]:
         if isinstance(client, BlockingStore):

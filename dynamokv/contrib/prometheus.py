@@ -58,6 +58,7 @@ GAUGES: Final = {
     ),
     "subscriptions": ("subscriptions", "Channels that are served to subscribed processes."),
     "hinted_keys": ("hinted_keys", "Hints: writes stored for members that are down."),
+    "hints_full": ("hints_full", "Members that have no room for more hints."),
     "hinted_bytes": ("hinted_bytes", "Size of the hints stored for members that are down."),
     "local_copies": ("local_copies", "Keys of which this process has a local copy."),
     "local_copies_bytes": ("local_copies_bytes", "Size of this process's local copies."),
@@ -159,6 +160,12 @@ def families(status: Status, metrics: Mapping[str, Any]) -> Iterator[Metric]:
             f"{PREFIX}write_copies",
             "The fewest owners that a write reaches now.",
             status["write_copies"],
+        )
+    if "ownerless_partitions" in status:
+        yield GaugeMetricFamily(
+            f"{PREFIX}ownerless_partitions",
+            "Partitions without a reachable owner, whose keys cannot be read.",
+            status["ownerless_partitions"],
         )
     if regions := status.get("regions"):
         yield from _regions(regions)

@@ -8,6 +8,9 @@
 ``/``           a page that shows all this
 ==============  ==============================================================================
 
+``/readyz`` judges by the default consistency level of the store. A service whose buckets have
+another level names it, as in ``/readyz?consistency=ANY``.
+
 All paths are read-only and need no login. They show addresses and sizes, but no keys or values.
 """
 
@@ -17,15 +20,22 @@ import json
 from collections.abc import Mapping
 from importlib.resources import files
 from typing import Any, Final
-from urllib.parse import quote
+from urllib.parse import parse_qs, quote
 
 from dynamokv.api.background import join_error
+from dynamokv.errors import UsageError
 from dynamokv.runtime.reports.status import with_degraded
+from dynamokv.types import Consistency
 from dynamokv.util.classes import NamedTuple
 from dynamokv.wire.status import Status
 
 JSON: Final = "application/json"
 PAGE_FILE: Final = "page.html"
+
+LEVEL_NOT_REACHED: Final = (
+    "this host does not reach the probe's consistency level: start the members that are down, "
+    "finish any upgrade, or choose a lower level"
+)
 
 SHOWN: Final[Mapping[str, tuple[str, ...]]] = {
     "/livez": (),
@@ -62,13 +72,31 @@ def readiness(ready: bool, reason: str) -> Response:
     return _json(200 if ready else 503, {"ready": ready, "reason": reason})
 
 
-def answer(path: str, found: Mapping[str, Any]) -> Response:
-    """The answer for a path of ``SHOWN``, built from the results of the path's methods."""
+def parse_level(consistency: Consistency | str | int | None) -> int | None:
+    """The level of a probe; None for the store's default. Raises ``UsageError``."""
+    return None if consistency is None else Consistency.parse(consistency)
+
+
+def _probe(status: Status, query: str, level: int | None) -> Response:
+    try:
+        for name in parse_qs(query, keep_blank_values=True).get("consistency", ()):
+            level = Consistency.parse(name)
+    except UsageError as error:
+        return _json(400, {"ready": False, "reason": str(error)})
+    ready, reason = status.get("ready", status["healthy"]), status.get("not_ready_because", "")
+    if level is not None and "ready_at" in status:  # the earliest releases report no levels
+        ready, reason = level in status["ready_at"], reason or LEVEL_NOT_REACHED
+    # The status also has a reason for a host that is ready, but not healthy.
+    return readiness(ready, "" if ready else reason)
+
+
+def answer(
+    path: str, found: Mapping[str, Any], query: str = "", level: int | None = None
+) -> Response:
+    """The answer for a path of ``SHOWN``, built from the results of the path's methods.
+    ``/readyz`` judges by the level in the URL's ``query``, or else by ``level``."""
     if path == "/readyz":
-        status: Status = found["status"]
-        ready = status.get("ready", status["healthy"])
-        # The status also has a reason for a host that is ready, but not healthy.
-        return readiness(ready, "" if ready else status.get("not_ready_because", ""))
+        return _probe(found["status"], query, level)
     if path == "/metrics":
         try:
             from dynamokv.contrib import prometheus

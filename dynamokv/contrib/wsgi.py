@@ -21,6 +21,7 @@ from dynamokv.config.keywords import NodeSettings
 from dynamokv.contrib import web
 from dynamokv.contrib.ring_metrics import RingMetrics, is_client
 from dynamokv.errors import DynamoKVError
+from dynamokv.types import Consistency
 from dynamokv.util.durations import Duration
 
 
@@ -29,10 +30,12 @@ class Monitor:
 
     Args:
         store: a ``Node``, or a ``Client``, whose metrics are those of the whole ring.
+        consistency: the level by which ``/readyz`` judges, such as ``"ANY"`` if the service's
+            buckets use that. Default: the store's. ``/readyz?consistency=ANY`` does the same.
     """
 
-    def __init__(self, store: Any) -> None:
-        self._store = store
+    def __init__(self, store: Any, *, consistency: Consistency | str | int | None = None) -> None:
+        self._store, self._level = store, web.parse_level(consistency)
         self._ring = RingMetrics()
 
     def __call__(self, environ: dict[str, Any], start: Callable[..., object]) -> Iterable[bytes]:
@@ -41,11 +44,11 @@ class Monitor:
         if not path and mount.rpartition("/")[2]:
             found = web.page_without_slash(mount.encode("latin-1"))
         else:
-            found = self._answer(path or "/")
+            found = self._answer(path or "/", environ.get("QUERY_STRING", ""))
         start(f"{found.status} {HTTPStatus(found.status).phrase}", found.headers)
         return [found.body]
 
-    def _answer(self, path: str) -> web.Response:
+    def _answer(self, path: str, query: str) -> web.Response:
         if path not in web.SHOWN:
             return web.absent(path)
         if path == "/livez":
@@ -59,7 +62,7 @@ class Monitor:
                     found[name] = getattr(self._store, name)()
         except DynamoKVError as error:
             return web.failure(path, error)
-        return web.answer(path, found)
+        return web.answer(path, found, query, self._level)
 
 
 def join_in_background(

@@ -64,6 +64,14 @@ class GroupService:
         """The partitions for which a caller in this region does not reach the level."""
         return self._failing(lambda stages: self._reaches(level, region, stages))
 
+    def ownerless(self, region: str | None = None) -> list[int]:
+        """The partitions of which the group has no owner, or none in this region. A sloppy level
+        takes their writes, but cannot read what was written before."""
+        record = self._record
+        near = {it.node_id for it in record.members if region in (None, it.region)}
+        counted = self._members & near if record.regions else self._members
+        return self._failing(lambda stages: not counted.isdisjoint(stages[0]))
+
     def incomplete(self) -> list[int]:
         """The partitions of which the group may lack an acknowledged write: it has fewer than
         N - W + 1 of their owners in some region."""

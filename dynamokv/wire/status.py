@@ -123,12 +123,14 @@ class Status(StatusOfEviction):
     alone: str
     seeds_gone: str
     majority_lost: str
+    ownerless_partitions: int
     write_copies: int
     lacks_copies: bool
     away: dict[str, str]
 
     # The figures of single mechanisms, most of which ``metrics()`` has too.
     hints: dict[str, dict[str, Any]]
+    hints_full: str
     filling: dict[str, Any] | None
     trees: dict[str, Any]
     horizons: dict[str, Any]

@@ -7,8 +7,21 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} does not serve requests"
-          description: "GET /readyz of this member says why. If most hosts are down: docs/operate/operations.md, A majority is lost."
+          summary: "{{ $labels.instance }} cannot serve some requests"
+          description: "python -m dynamokv status says why. If most hosts are down: docs/operate/operations.md, A majority is lost."
+      - alert: DynamokvKeysCannotBeRead
+        expr: dynamokv_ownerless_partitions > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} reaches no owner of {{ $value }} partitions"
+          description: "Start the members that are down, or restore the link."
+      - alert: DynamokvHintsFull
+        expr: dynamokv_hints_full > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has no room for more hints, so sloppy writes fail"
+          description: "Bring the absent members back, or raise hint_bytes and hint_bytes_per_target."
       - alert: DynamokvMemberDown
         expr: max(dynamokv_members{state="down"}) > 0
         for: 10m

@@ -324,4 +324,6 @@ def test_the_probes_answer_a_kubelet_that_the_site_would_refuse(project, kind):
         assert seeds[1] not in get("/readyz X-Forwarded-For")
         with dynamokv.join(seeds[1], seeds=seeds, partitions=8):
             waiting.until(lambda: get("/readyz").startswith("200"), "it is ready")
+            assert get("/readyz?consistency=ANY").startswith("200")
+            assert get("/readyz?consistency=9").startswith("503")
         assert get("/page").startswith("400")

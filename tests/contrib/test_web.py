@@ -107,6 +107,32 @@ def test_a_member_that_is_not_ready_says_why(over: Any) -> None:
         assert http.get("/livez").status_code == 200
 
 
+@pytest.mark.slow
+def test_a_probe_judges_by_the_level_that_it_names() -> None:
+    """A lone host answered 503, although its buckets at ``ANY`` took writes."""
+    with Ring(4, partitions=8) as ring:
+        client = ring.client([ring[0]])
+        ring.partition([ring[0], client])
+        ring.advance(15)
+        for store in (ring[0], client):
+            status = SimpleNamespace(status=store.status().copy)
+            by_wsgi = httpx2.WSGITransport(app=wsgi.Monitor(store, consistency="any"))
+            for default, code in (
+                (over_wsgi(store), 503),
+                (over_asgi(status), 503),
+                (httpx2.Client(transport=by_wsgi, base_url="http://ring"), 200),
+                (Requests(asgi.Monitor(status, consistency="ANY")), 200),
+            ):
+                with default as http:
+                    assert http.get("/readyz").status_code == code
+                    assert http.get("/readyz?consistency=ANY").status_code == 200
+                    assert http.get("/readyz?consistency=SLOPPY_QUORUM").status_code == 503
+                    wrong = http.get("/readyz?consistency=some")
+                    assert (wrong.status_code, "'some'" in wrong.text) == (400, True)
+    with pytest.raises(dynamokv.UsageError, match="'some'"):
+        wsgi.Monitor(None, consistency="some")
+
+
 def test_a_member_that_is_ready_but_not_healthy_gives_no_reason() -> None:
     """The answer said ``ready: true``, and why the host is not ready."""
     with Ring(3) as ring, over_wsgi(ring[0]) as http:

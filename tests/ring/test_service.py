@@ -44,3 +44,12 @@ def test_sloppy_quorum_counts_the_members_of_the_callers_region():
     service = GroupService(TWO, set(EU + US[:1]))
     assert service.sloppy_levels("eu") == [Consistency.ANY, Consistency.SLOPPY_QUORUM]
     assert service.sloppy_levels("us") == service.sloppy_levels("asia") == [Consistency.ANY]
+
+
+def test_a_partition_is_ownerless_in_a_region_although_another_has_it():
+    service, every = GroupService(TWO, set(EU[:1])), [*range(TWO.partitions)]
+    assert (service.ownerless(), service.ownerless("eu"), service.ownerless("us")) == (
+        [],
+        [],
+        every,
+    )

@@ -48,21 +48,24 @@ vars(probes).update(sync_capable=True, async_capable=True)
 
 
 def _probe(request: Any) -> Any:
+    query = request.META.get("QUERY_STRING", "")
     if request.path_info.startswith("/livez"):
         found = web.liveness(None)  # a server retries its member, so a restart would not help
     elif any(header in request.META for header in PROXY_HEADERS):
-        found = web.readiness(_readiness().status == 200, "")
+        found = web.readiness(_readiness(query).status == 200, "")
     else:
-        found = _readiness()
+        found = _readiness(query)
     response = HttpResponse(found.body, status=found.status, headers=dict(found.headers))
     response._has_been_logged = True  # or Django mails each 503 to ADMINS
     return response
 
 
-def _readiness() -> web.Response:
+def _readiness(query: str) -> web.Response:
     """The worst answer of all caches. A site without one of ours waits for nothing."""
     try:
-        answers = [web.answer("/readyz", {"status": source.status()}) for source in sources()]
+        answers = [
+            web.answer("/readyz", {"status": source.status()}, query) for source in sources()
+        ]
     except DynamoKVError as error:
         return web.failure("/readyz", error)
     return max(answers, default=web.readiness(True, ""))

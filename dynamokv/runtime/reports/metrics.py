@@ -104,6 +104,7 @@ def metrics_of(
         **state.load.figures(),
         "hinted_keys": sum(account.keys for account in state.hints.by_target.values()),
         "hinted_bytes": state.hints.size,
+        "hints_full": int(bool(state.hints.full_for())),
         "subscriptions": core.feeds.channels.subscriptions,
         "counters": counters | read_counters(core),
         "local_reads": local_reads(core),

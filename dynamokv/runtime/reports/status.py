@@ -27,6 +27,7 @@ from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.recovery.catching_up import doubt_status
 from dynamokv.ring.record import MemberState, RingMember, RingRecord
 from dynamokv.ring.record_plan import newcomers
+from dynamokv.ring.service import GroupService
 from dynamokv.runtime.commits.commit_queue import EngineFailure, lacks_space
 from dynamokv.runtime.process.loop import Runtime
 from dynamokv.runtime.reports.local_reads import local_reads, read_leases
@@ -167,6 +168,14 @@ def _judge(
     return judgement.judge(core.life, level, fault=fault, full_disk=full_disk)
 
 
+def _store_faults(state: NodeState, disk_error: str) -> tuple[str, str]:
+    """Why the store is full, and any other error of the disk."""
+    full = refusal.text if (refusal := state.health.memory_full) else ""
+    if full and isinstance(disk_error, EngineFailure) and disk_error.at_bound:
+        return full, ""  # The member still serves reads and deletes, so it stays ready.
+    return full, disk_error
+
+
 def status_of(
     core: MemberNode,
     config: NodeConfig,
@@ -179,9 +188,7 @@ def status_of(
     """The status of a member, and the consistency levels that it can reach now. A client checks its
     own default level against these, which may differ from this member's."""
     state, topology = core.state, core.state.ring.topology
-    full = refusal.text if (refusal := state.health.memory_full) else ""
-    if full and isinstance(disk_error, EngineFailure) and disk_error.at_bound:
-        disk_error = ""  # The member still serves reads and deletes, so it stays ready.
+    full, disk_error = _store_faults(state, disk_error)
     verdict = _judge(core, config.consistency, sound, disk_error, storage)
     if phase == "closed":
         verdict = judgement.MemberHealth("this member is closed")
@@ -200,6 +207,7 @@ def status_of(
         "alone": why_alone(state),
         "seeds_gone": core.life.meetings.why_gone(),
         "majority_lost": alerts.why_no_majority(state),
+        "ownerless_partitions": _ownerless(core),
         "disk_error": why_stalled(state) or str(disk_error),
         "in_doubt": doubt_status(state),
         "standing": state.health.status(),
@@ -224,6 +232,7 @@ def status_of(
         "trees": {**tree_status(state), "waiting": core.anti_entropy.waiting},
         "horizons": horizons(state),
         "hints": state.hints.status(),
+        "hints_full": alerts.why_hints_full(state),
         "local_reads": local_reads(core),
         "read_leases": read_leases(core),
         "filling": filling(core.life),
@@ -237,6 +246,11 @@ def status_of(
         "server": "unknown",
     }
     return with_degraded(found), list(verdict.healthy_at)
+
+
+def _ownerless(core: MemberNode) -> int:
+    topology = core.state.ring.topology
+    return len(GroupService(topology, core.reach.answering()).ownerless()) if topology else 0
 
 
 def why_alone(state: NodeState) -> str:

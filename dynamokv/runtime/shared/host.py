@@ -377,7 +377,8 @@ class WorkerRuntime(DirectWorker):
             self.document = codec.decode(reply.document)
         elif self.document:
             lost = {"healthy": False, "ready": False, "not_ready_because": reply.detail}
-            self.document = {**self.document, "status": {**self.document["status"], **lost}}
+            status = {**self.document["status"], **lost, "ready_at": []}
+            self.document = {**self.document, "status": status, "healthy_at": []}
 
     async def catch_up(self, *, waits: bool = True) -> None:
         """Fetch the topology, whose changes are announced only at the member's next poll.

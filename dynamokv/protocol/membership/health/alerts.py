@@ -96,6 +96,33 @@ def why_unavailable(state: NodeState) -> str:
     return text if (cut := why_cut_off(state)) in text else f"{text}; {cut}"
 
 
+def why_unreadable(state: NodeState, members: Set[NodeId], level: int = Consistency.ANY) -> str:
+    """How many partitions have no owner among these members that counts at this sloppy level, and
+    what helps; empty if all have one."""
+    ring = state.ring
+    region = ring.region if level == Consistency.SLOPPY_QUORUM and ring.regional else None
+    if not (ownerless := GroupService(ring.record, members).ownerless(region)):
+        return ""
+    where = "" if region is None else f" in {region_title(region)}"
+    return (
+        f"{len(ownerless)} of {ring.record.partitions} partitions have no reachable owner{where}, "
+        "so even the sloppy levels find only their newest writes: start the members that are "
+        "down, or restore the link"
+    )
+
+
+def why_hints_full(state: NodeState) -> str:
+    """For which members this one keeps no further hints, and what helps; empty if it has room."""
+    if not (targets := state.hints.full_for()):
+        return ""
+    return (
+        f"{state.settings.address} has no room for more hints for "
+        f"{', '.join(sorted(map(state.ring.address_of, targets)))}, so writes that need it as a "
+        "fallback member fail: bring those members back, or raise hint_bytes and "
+        "hint_bytes_per_target"
+    )
+
+
 def losses(before: RingRecord | None, after: RingRecord) -> list[Effect]:
     """Log lines if the ring went on without most voters, or without most copies of a partition."""
     if before is None:

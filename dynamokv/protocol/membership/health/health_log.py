@@ -9,9 +9,13 @@ from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.membership.health import alerts
 from dynamokv.protocol.membership.health.regions import region_fault, region_healths
 from dynamokv.protocol.membership.lifecycle import Lifecycle
+from dynamokv.types import Consistency
 
 WARN_SECONDS: Final = 10.0
 """A member that moves to a recycled worker is back before this."""
+
+HINTS_FULL: Final = "hints are full"
+"""This fault is logged at once, because writes fail already."""
 
 
 class HealthLog(Mechanism):
@@ -26,14 +30,24 @@ class HealthLog(Mechanism):
 
     def upkeep(self, now: float) -> list[Effect]:
         """Log what has changed."""
+        state = self._life.state
+        state.hints.forget_refusals(set(state.ring.member_ids) - state.peers.up)
         faults = self._faults()
         self._since = {name: self._since.get(name, now) for name in faults}
-        before = self._logged
-        self._logged = lasting = {it for it, at in self._since.items() if now - at >= WARN_SECONDS}
+        lasting = {it for it, at in self._since.items() if now - at >= WARN_SECONDS}
+        lasting |= faults.keys() & {HINTS_FULL}
+        before, self._logged = self._logged, lasting
         return [
             *(Report("ring", "INFO", f"resolved: {it}") for it in sorted(before - lasting)),
             *(Report("ring", "WARNING", f"{it}: {faults[it]}") for it in sorted(lasting - before)),
         ]
+
+    def _why_unreadable(self) -> str:
+        state, reach = self._life.state, self._life.reach
+        # A region that owns nothing yet has a warning of its own.
+        has_data = state.ring.region in state.ring.record.regions
+        level = Consistency.SLOPPY_QUORUM if has_data else Consistency.ANY
+        return alerts.why_unreadable(state, reach.answering(), level) if reach.missing_since else ""
 
     def _faults(self) -> dict[str, str]:
         life, state = self._life, self._life.state
@@ -50,6 +64,8 @@ class HealthLog(Mechanism):
         faults = dict.fromkeys(names, copies) | {
             **dict(region_fault(record, region, state.contact) for region in regions),
             "the ring has lost a majority": alerts.why_no_majority(state),
+            "some keys cannot be read": self._why_unreadable(),
+            HINTS_FULL: alerts.why_hints_full(state),
             "there are two rings": life.meetings.split,
             "the seeds are gone": life.meetings.why_gone(),
             "new data is refused": state.health.memory_full.text

@@ -13,6 +13,8 @@ Rules:
     - A member is ready only while its region serves. In a cut, its consistency level decides.
     - The sloppy levels need members, not owners. A member in doubt that cannot catch up until a
       split heals is ready at these levels, if the others on its side reach them.
+    - To be healthy at a sloppy level, it also needs an owner of each partition, for reads.
+    - A member whose hints are full is not healthy. It stays ready, as with a full disk.
 """
 
 from __future__ import annotations
@@ -21,7 +23,12 @@ from typing import Final
 
 from dynamokv.protocol.membership.agreeing.progress import blocked_by
 from dynamokv.protocol.membership.failure_detector.disk_watch import why_stalled
-from dynamokv.protocol.membership.health.alerts import why_unavailable, with_cure
+from dynamokv.protocol.membership.health.alerts import (
+    why_hints_full,
+    why_unavailable,
+    why_unreadable,
+    with_cure,
+)
 from dynamokv.protocol.membership.health.readiness import why_not_ready
 from dynamokv.protocol.membership.health.regions import why_region_unfit
 from dynamokv.protocol.membership.lifecycle import Lifecycle
@@ -73,11 +80,15 @@ def judge(
     if reason := _why_unfit(life) or fault:
         ready_at = () if fault else _ready_in_doubt_at(life)
         return MemberHealth(reason, level in ready_at, (), ready_at)
-    reached, ready_at = levels_served(life.state, life.reach.answering()), _ready_at(life)
-    full_disk = why_stalled(life.state) or full_disk
-    outage = "" if level in reached else _why_unserved(life.state, level)
-    reason = outage or full_disk or life.meetings.split
-    return MemberHealth(reason, level in ready_at, () if full_disk else reached, ready_at)
+    state, members, ready_at = life.state, life.reach.answering(), _ready_at(life)
+    reached = levels_served(state, members)
+    unreadable = {it: why_unreadable(state, members, it) for it in SLOPPY}
+    outage = unreadable.get(level, "") if level in reached else _why_unserved(state, level)
+    full = why_stalled(state) or full_disk or why_hints_full(state)
+    # Both are named, because a caller at another level may be affected by only one.
+    reason = "; ".join(filter(None, (outage, full))) or life.meetings.split
+    healthy_at = () if full else tuple(it for it in reached if not unreadable.get(it))
+    return MemberHealth(reason, level in ready_at, healthy_at, ready_at)
 
 
 def levels_served(

@@ -146,3 +146,19 @@ def test_the_cure_that_the_last_of_two_hosts_names_makes_it_ready(survivor):
     assert ring.result(left, ticket) == {}
     ring.cluster.run_until(lambda: not health(left).reason, 30)
     ring.check()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("level", [Consistency.ANY, Consistency.SLOPPY_QUORUM])
+def test_a_sloppy_level_is_ready_but_not_healthy_while_keys_have_no_owner(level):
+    """It was healthy, although gets raised ``Unavailable``."""
+    ring = ChangingRing(5)
+    owners = record_of(ring.members[0]).owners[0]
+    ring.kill(*(gone := [it for it in ring.members if it.state.node_id in owners]))
+    first = ring.members[0]
+    ring.cluster.run(15)
+    found = health(first, level=level)
+    assert ("no reachable owner" in found.reason, found.ready, found.healthy_at) == (True, True, ())
+    for member in gone:
+        ring.back(member)
+    ring.cluster.run_until(lambda: not health(first, level=level).reason, 30)
