@@ -368,3 +368,16 @@ def test_a_client_reports_the_whole_ring_and_its_counters_never_fall(tmp_path: P
         with member("b", a.address):
             until(lambda: scraped("dynamokv_degraded") == [0, 0, 0], "it is back")
             assert scraped("dynamokv_requests_total") == before
+
+
+@pytest.mark.slow
+def test_a_worker_is_judged_by_its_own_level_or_by_that_of_the_probe(tmp_path: Path) -> None:
+    """An asyncio worker was judged by the level of the process that ran the member."""
+    settings: dict[str, Any] = {"shared": True, "data_dir": tmp_path, "partitions": 4}
+    app = FastAPI(lifespan=asgi.lifespan(startup_wait=None, consistency="TWO", **settings))
+    app.mount("/ring", asgi.Monitor())
+    with dynamokv.join(**settings) as member, over_wsgi(member) as first, Requests(app) as second:
+        assert first.get("/readyz").status_code == 200
+        assert first.get("/readyz?consistency=TWO").status_code == 503
+        assert second.get("/ring/readyz").status_code == 503
+        assert second.get("/ring/readyz?consistency=ANY").status_code == 200
