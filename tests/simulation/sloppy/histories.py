@@ -4,40 +4,49 @@ which fallback members coordinate writes."""
 from __future__ import annotations
 
 from collections import defaultdict
+from itertools import combinations
+from typing import Final
 
 from dynamokv.causality.vector_clock import FLOOR, covers
 from dynamokv.protocol.base import effects as e
-from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.wire.stored import keys as row_keys
 from dynamokv.wire.stored import record as records
 from dynamokv.wire.stored.context import context_in, own_dot
 from tests.simulation.floor_trial import Histories
+from tests.simulation.sloppy import custody
+from tests.simulation.sloppy.survival import Survival
+
+ORDER_SECONDS: Final = 0.5
+"""With exact clocks, a sibling that was written this much later than another is the newer one."""
 
 
 def copy_in(key, value):
     """The name of the key and the record in a stored row or hint. Both are empty for other rows."""
-    if value and row_keys.is_data_row(key):
-        return key[row_keys.ROW_PREFIX_BYTES :], value
-    if value and row_keys.HINTS <= key < row_keys.END_OF_HINTS:
-        hint = StoredHint.read(key, value)
-        if hint.kind is HintKind.DATA:
-            return copy_in(hint.key, hint.content)
-    return b"", b""
+    row, record = custody.copy_in(key, value)
+    return row[row_keys.ROW_PREFIX_BYTES :], record
 
 
 class SloppyHistories(Histories):
     """Writes are identified by their dots.
 
+    Args:
+        now: the true time, in seconds.
+
     Attributes:
         bits: one for each write, in the order of their creation.
         by_value: the bits of the writes with a context that have this value.
-        durable: by name, the acknowledged writes of which a copy has survived.
+        durable: by name, the acknowledged writes.
+        at_quorum: those that were acknowledged at ``QUORUM`` or above.
+        has_exact_clocks: the order of siblings is checked.
         collected: by name, the writes that a dead row knew when it was deleted.
         owners: by epoch, those of each partition.
     """
 
-    def __init__(self):
+    def __init__(self, now):
         super().__init__()
+        self.survival = Survival(self.writes_in, self.seen)
+        self.at_quorum, self.has_exact_clocks = set(), False
+        self._now, self._made_at, self._writes_in = now, {}, {}
         self.bits, self.by_value, self.owners = {}, defaultdict(int), {}
         self.durable, self.collected = defaultdict(set), defaultdict(set)
         self._unstored, self._hints = set(), defaultdict(dict)
@@ -48,6 +57,7 @@ class SloppyHistories(Histories):
         super().made(dot, held, replaced, value)
         self.bits[dot] = 1 << len(self.bits)
         self._unstored.add(dot)
+        self._made_at[dot] = self._now()
 
     def update(self, state, seen, version, own=None):
         # A receipt that names its write apart replaces it only where the coordinator has it.
@@ -64,6 +74,28 @@ class SloppyHistories(Histories):
         """All writes behind a record."""
         return self.history(records.context_of(record)) if record else set()
 
+    def writes_in(self, record):
+        """The versions of a record, and the writes that were replaced in it. It may know others,
+        which a horizon has kept out."""
+        if record not in self._writes_in:
+            replaced = map(self.replaces.get, self.known_to(record))
+            self._writes_in[record] = frozenset(records.dots_of(record)).union(*replaced)
+        return self._writes_in[record]
+
+    def compare(self, where, held, record):
+        super().compare(where, held, record)
+        dots = [it.dot for it in records.newest_first(record)] if self.has_exact_clocks else ()
+        for newer, older in combinations(dots, 2):
+            late = self._made_at[older] - self._made_at[newer]
+            self.seen["siblings in the order of time"] += late < -ORDER_SECONDS
+            if late > ORDER_SECONDS:
+                self.wrong.append(f"{where} takes a write for newer that is {late:.1f} s older")
+
+    def findings(self):
+        """All that is wrong, once the ring has been repaired."""
+        acknowledged = set().union(*self.durable.values())
+        return [*dict.fromkeys(self.wrong + self.survival.findings(acknowledged, self.at_quorum))]
+
     def bits_of(self, dots):
         return sum(map(self.bits.get, dots))
 
@@ -73,18 +105,11 @@ class SloppyHistories(Histories):
 
     def is_gone(self, dot):
         is_needed = dot in self.lasting and dot not in self.overwritten
-        return dot.time < self.horizon and not (
-            is_needed and any(dot in dots for dots in self.durable.values())
-        )
-
-    def keep_only(self, disks):
-        """Excuse the writes of which none of these disks has a copy."""
-        rows = [row for disk in disks for row in disk.scan(b"", b"\xff" * 64)]
-        surviving = set().union(*[self.known_to(copy_in(*row)[1]) for row in rows])
-        for name, dots in self.durable.items():
-            dots &= surviving | self.collected[name]
+        is_needed = is_needed and any(dot in dots for dots in self.durable.values())
+        return dot.time < self.horizon and not (is_needed and self.survival.is_in_ring(dot))
 
     def watch(self, process, event, effects):
+        self.survival.watch(process, event, effects)
         for effect in effects:
             if type(effect) is e.Write:
                 state = process.state
@@ -107,7 +132,7 @@ class SloppyHistories(Histories):
                 self.seen[f"coordinated by {'a fallback member' if is_hint else 'an owner'}"] += 1
                 if is_hint:
                     self._check_base(process, copy_in(key, value)[0], new.pop())
-        elif held and not is_hint and not records.live_values(held, process.clock.wall_ms()):
+        elif held and not is_hint and self.writes_in(held) <= self.survival.collected:
             self.collected[name] |= self.known_to(held)
             self.seen["dead rows deleted"] += 1
         if is_hint:

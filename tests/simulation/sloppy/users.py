@@ -4,8 +4,10 @@ Rules:
     - A reply has the siblings of its exact causal history, and a set the items that follow from it.
     - A read sees each earlier write whose quorum overlaps its own: see ``_quorums``.
     - Fallback members count only where the caller allows it, and the reply says so.
+    - A copy in memory does not count towards a quorum, because the ring has data directories.
     - Only an owner can say that a key is missing.
-    - In a settled partition, a sloppy put or add succeeds if its side has enough members.
+    - In a settled partition, a sloppy put or add succeeds if its side has enough durable members,
+      with room for hints.
 """
 
 from __future__ import annotations
@@ -29,6 +31,9 @@ from tests.simulation.campaign.checkers.sets import Change, why_wrong
 from tests.simulation.campaign.set_users import ITEMS, KEY
 
 NAMES: Final = [name_of(b"", b"%d" % number) for number in range(3)]
+ONCE: Final = name_of(b"", b"once")
+"""The prefix of the keys that are written only once."""
+
 BUDGET_MS: Final = 1_500
 """Long enough to give up on silent owners."""
 
@@ -42,6 +47,9 @@ LEVELS: Final = (
     *(Consistency.LOCAL_QUORUM, Consistency.ONE, Consistency.ALL),
 )
 
+LEVELS_APART: Final = (Consistency.QUORUM, Consistency.SLOPPY_QUORUM, *[Consistency.ANY] * 2)
+"""Of the writes of members that are cut off."""
+
 
 class Users:
     """All callers of one run. Each call is a generator that yields its requests.
@@ -54,7 +62,7 @@ class Users:
     def __init__(self, ring, histories):
         self.ring, self.random, self.histories = ring, ring.random, histories
         self.sides, self.promised = {}, defaultdict(set)
-        self._contexts = {name: [b""] for name in NAMES}
+        self._contexts = defaultdict(lambda: [b""])
         self._changes, self._open, self._schedulers, self._values = [], [], {}, 0
 
     def begin(self, at):
@@ -63,6 +71,12 @@ class Users:
             (self.get, self.put, self.update, self.get_set, self.change_set), (3, 4, 3, 1, 4)
         )[0]
         self.start(at, call(at, self.random.choice(LEVELS)))
+
+    def begin_write(self, at):
+        """Start a random write in a process that is cut off."""
+        level = self.random.choice(LEVELS_APART)
+        calls = self.put_once(at, level), self.put(at, level), self.change_set(at, level)
+        self.start(at, self.random.choices(calls, (3, 1, 2))[0])
 
     def start(self, at, call):
         def steps():
@@ -109,8 +123,35 @@ class Users:
         contexts = [self.random.choice(self._contexts[it][-age:]) for it in names if age]
         yield from self._put(at, level, names, contexts if any(contexts) else [])
 
-    def _put(self, at, level, names, contexts):
-        sloppy, delete = self.random.random() < 0.9, self.random.random() < 0.15
+    def put_once(self, at, level):
+        """Write a new key, mostly one that this member owns. No later write hides its loss."""
+        self._values += 1
+        names = [ONCE + b" %d %d" % (self._values, it) for it in range(3)]
+        name = next(filter(at.state.ring.owns, names), names[0])
+        yield from self._put(at, level, [name], [], delete=False)
+        return name in self.histories.durable
+
+    def put_unnoticed(self, at, level):
+        """Write a new key while all owners still seem to be up."""
+        is_unnoticed = at.state.peers.up.issuperset(at.state.ring.member_ids)
+        is_written = yield from self.put_once(at, level)
+        self.histories.seen["writes before the cut is noticed"] += is_unnoticed and is_written
+
+    def add_sibling(self, at):
+        yield from self._put(at, Consistency.ANY, NAMES[:1], [NOTHING_SEEN], delete=False)
+
+    def fill_set(self, at, level):
+        yield from self._change_set(at, level, self.random.sample(ITEMS, 1), ())
+
+    def delete_all(self, at):
+        """Empty the set and delete the busy keys, so that there are tombstones to collect."""
+        yield from self._change_set(at, Consistency.QUORUM, (), None)
+        for name in NAMES:
+            yield from self._put(at, Consistency.QUORUM, [name], [], delete=True)
+
+    def _put(self, at, level, names, contexts, delete=None):
+        sloppy = self.random.random() < 0.9
+        delete = self.random.random() < 0.15 if delete is None else delete
         self._values += 1
         values = [b"" if delete else b"value %d" % self._values] * len(names)
         request = m.PutRequest(0, 0, BUDGET_MS, level, sloppy, delete, 0, names, values, contexts)
@@ -129,6 +170,9 @@ class Users:
     def change_set(self, at, level):
         items = self.random.sample(ITEMS, self.random.choice((1, 1, 2)))
         added, removed = self.random.choice([(items, ()), ((), items)] * 3 + [((), None)])
+        yield from self._change_set(at, level, added, removed)
+
+    def _change_set(self, at, level, added, removed):
         call = sets.Change(_scope(at), KEY, added, removed, None, level, None).run()
         error, _ = yield from self._run_on_set(at, call, Change(0, 0, added, removed))
         if added:
@@ -139,15 +183,19 @@ class Users:
         collected = histories.collected[_scope(at).name(KEY)]
         before = histories.bits_of(collected)
         items, saw = yield from self._run_on_set(at, sets.get(_scope(at), KEY, level, None))
-        if isinstance(items, set):
+        if isinstance(items, set) and saw is not None:
             histories.seen["sets read"] += 1
             changes = [it._replace(writes=histories.by_value[value]) for value, it in self._changes]
             if wrong := why_wrong(items, changes, saw | before, histories.bits_of(collected)):
                 self._report(at, level, f"the set {wrong}")
 
     def _run_on_set(self, at, call, change=None):
-        """Returns the result or the error of a call of the API, and the writes that it has read."""
-        reply, saw = None, 0
+        """Returns the result or the error of a call of the API, and the writes that it has read.
+        Those are None if a former member has answered a read, because it may show collected items.
+        """
+        reply, saw, histories = None, 0, self.histories
+        # A change that begins after a removal was collected has no excuse for undoing it.
+        collected = histories.bits_of(histories.collected[_scope(at).name(KEY)])
         while True:
             try:
                 with patch("os.urandom", self.random.randbytes):
@@ -157,17 +205,23 @@ class Users:
             except (QuorumError, Overloaded) as error:
                 return error, saw
             if type(request) is m.PutRequest:
-                self._changes.append((request.values[0], change._replace(saw=saw)))
+                self._changes.append((request.values[0], change._replace(saw=saw | collected)))
                 reply = yield from self._write(at, request)
             else:
                 reply = yield from self._read(at, request)
                 record = reply.records[0] if type(reply) is m.GetDone else b""
-                saw = self.histories.bits_of(self.histories.known_to(record))
+                saw = histories.bits_of(histories.known_to(record))
+                if change is None and record and any(it.out_since for it in self._stores(reply)):
+                    saw = None
 
     def read_all(self, at):
-        """After the repair, each key has all acknowledged writes, and none that they replaced."""
+        """After the repair, a read shows the acknowledged writes that the owners have, and none
+        that they replaced. ``Survival`` judges those that they lack."""
+        kept = self.histories.survival.at_owners()
         for name, dots in [*self.histories.durable.items()]:
-            self.promised[name, "ring"] = dots
+            if name.startswith(ONCE):
+                continue
+            self.promised[name, "ring"] = dots & kept
             request = m.GetRequest(0, 0, BUDGET_MS, Consistency.ALL, True, [name])
             if type(reply := (yield from self._read(at, request))) is not m.GetDone:
                 self._report(at, Consistency.ALL, f"a read fails after the repair: {reply}")
@@ -206,6 +260,8 @@ class Users:
             if token not in (b"", NOTHING_SEEN):  # neither refused nor coalesced
                 dot = self.histories.dot_of(token)
                 self.histories.durable[name].add(dot)
+                if level in (Consistency.QUORUM, Consistency.ALL):
+                    self.histories.at_quorum.add(dot)
                 for quorum in self._quorums(at, level, sloppy=reply.sloppy):
                     self.promised[name, quorum].add(dot)
         return reply
@@ -239,6 +295,9 @@ class Users:
         groups = [table[partition] for table in tables]
         return {owner for it in groups for owner in (*it, *getattr(it, "next_owners", ()))}
 
+    def _stores(self, reply):
+        return [*filter(None, map(self.histories.survival.stores.get, reply.replicas))]
+
     def _check_replicas(self, at, request, reply, *, may_be_sloppy):
         """Returns whether the request has succeeded."""
         what, level = "writes" if type(request) is m.PutRequest else "reads", request.level
@@ -258,9 +317,14 @@ class Users:
         is_fixed = reply.sloppy and not is_lone
         if len(counted) < (NEEDED.get(level, reply.needed) if is_fixed else reply.needed):
             self._report(at, level, f"too few replicas: {reply}")
+        in_memory = {it.node_id for it in self._stores(reply) if not it.is_durable}
+        if what == "writes" and in_memory and len(counted - in_memory) < reply.needed > 1:
+            self._report(at, level, "a copy in memory has counted towards the quorum")
         return True
 
     def _check_available(self, at, level, what, failure):
+        if self.ring.has_small_hints:
+            return
         if level in NEEDED and len(side := self.sides.get(at, ())) >= NEEDED[level]:
             self.histories.seen[f"{what}s that had to succeed"] += 1
             if failure is not None:
