@@ -49,10 +49,18 @@ CLOCK_DRIFT_MAX_MS: Final = 10_000
 """A timestamp further ahead than this is refused. Otherwise one wrong clock would drag all other
 hybrid clocks into the future."""
 
-CLOCK_CEILING_STEP_MS: Final = 8_000
-"""How far the durable clock ceiling is raised above the present time, by the first write past it.
-It is below ``CLOCK_DRIFT_MAX_MS``, because a restarted node begins at its ceiling, and its peers
-must accept that."""
+CLOCK_CEILING_STEP_MS: Final = 250
+"""How far the stored clock ceiling is raised above the present time, by the first write past it.
+After a crash, a node's clock begins at its ceiling. So this is also by how much one of its writes
+may seem newer than a later write of another node."""
+
+CLOCK_CEILING_SYNC_MS: Final = 8_000
+"""A raised ceiling is as durable as the write that it is stored with. Whatever the setting
+``durability`` says, one is synced in each period of this length in which the clock is used."""
+
+BALLOT_LEAD_MS: Final = 8_000
+"""A node that may have lost Paxos promises refuses ballots up to this far ahead of its clock. All
+releases must agree on it, because each such bound has to exceed the earlier ones of all nodes."""
 
 # --- ring -----------------------------------------------------------------------------------------
 

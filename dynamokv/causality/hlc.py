@@ -11,6 +11,8 @@ Rules:
     - If the time advances while the wall clock is past ``ceiling``, the clock sets
       ``needs_ceiling``. The caller then stores a new ceiling with the write that has the time.
       So the time does not go back after a restart, and an unused clock costs no write.
+    - A ceiling is only a little ahead of the wall clock. After a crash the clock resumes there, and
+      its writes would otherwise win against those that other nodes make later.
     - A time too far ahead of the wall clock is not adopted. So one wrong clock does not advance all
       others.
 """

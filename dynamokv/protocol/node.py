@@ -228,7 +228,7 @@ class MemberNode:
         # New versions have to be later than all tombstones that were collected.
         state.hybrid.pass_by(state.horizons.watermark)
         # After a crash, Paxos promises may be lost. The acceptor then refuses all earlier ballots.
-        state.acceptor.load(state.dots.next_ceiling(), is_intact=state.health.was_clean)
+        state.acceptor.load(state.dots.unused_counter(), is_intact=state.health.was_clean)
         state.health.on_start(partitions)
         effects = state.horizons.before(self.life.start())
         self.stale_disk.start()
@@ -266,7 +266,7 @@ class MemberNode:
         if state.hybrid.needs_ceiling:
             # A stored upper bound keeps the hybrid clock from going back after a restart.
             state.hybrid.needs_ceiling = False
-            effects += [] if life.identity.is_written else [life.identity.write()]
+            effects += [] if life.identity.is_written else [life.identity.raise_ceiling()]
         # Requests of this member, and of others, may have waited for a newer topology.
         if self.pending.outdated:
             effects += self.pending.restart_outdated()
@@ -365,7 +365,7 @@ class MemberNode:
         state = self.state
         state.health.on_lost_writes(range(len(state.ring.owners)), cause)
         state.dots.take_new_actor(regained=True)
-        state.acceptor.on_data_loss(state.dots.next_ceiling())
+        state.acceptor.on_data_loss(state.dots.unused_counter())
         state.leases.on_loss()
         self.anti_entropy.schedule_doubted()
         return self.pending.restart_coordinated()

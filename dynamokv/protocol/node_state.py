@@ -192,6 +192,6 @@ class NodeState(ProcessState):
         if is_new:
             # Repair may restore an older record than this Paxos acceptor has accepted, so it
             # refuses all ballots up to the present time.
-            self.acceptor.on_data_loss(self.dots.next_ceiling())
+            self.acceptor.on_data_loss(self.dots.unused_counter())
         self.leases.on_damage(partitions, is_new=is_new)
         self.deadlines.report()  # their trees are built again

@@ -37,6 +37,7 @@ from typing import Any, get_args
 
 from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError
+from dynamokv.limits import CLOCK_CEILING_SYNC_MS
 from dynamokv.ports import Reader, Row, Staged
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.effects import Effect, Origin, Send
@@ -114,6 +115,14 @@ class IdentityRows:
         row = row_keys.IDENTITY_ROW, identity.encode()
         rows = state.reader.stage([row, *state.health.doubt.rows()])
         return e.Write(rows, e.IdentityStored(ceiling), e.IdentityStored(None), synced=True)
+
+    def raise_ceiling(self) -> e.Write:
+        """Write the identity row for the sake of its clock ceiling. That happens several times a
+        second under load, so it seldom forces a sync that the setting ``durability`` does not."""
+        state, period = self.state, time_at(CLOCK_CEILING_SYNC_MS)
+        is_same_period = state.dots.next_ceiling() // period == state.hybrid.ceiling // period
+        is_routine = is_same_period and self.is_durable and not self.is_due
+        return self.write()._replace(synced=not is_routine)
 
     def write_clean_shutdown(self, event: e.WriteCleanShutdown) -> list[Effect]:
         """Save the Merkle trees. Then record the clean shutdown, and the state that the next run

@@ -37,13 +37,18 @@ class DotSource:
 
     def next_ceiling(self) -> int:
         """Return a new *ceiling*: an upper bound of the hybrid clock, which is stored so that the
-        clock can resume there after a restart.
-
-        It lies a fixed step ahead of the wall clock. So it also bounds the earlier ceilings of
-        other members, as far as their wall clocks agree with this one.
-        """
+        clock can resume there after a restart. Its step counts from the wall clock, so that
+        restarts in quick succession do not add up their leads."""
         ahead = time_at(self.clock.wall_ms() + limits.CLOCK_CEILING_STEP_MS)
         return max(ahead, self.hybrid.last, self.hybrid.ceiling)
+
+    def unused_counter(self) -> int:
+        """Return a Paxos ballot counter above all that were used so far.
+
+        It lies a fixed time ahead of the clock. So it exceeds the earlier results of this member,
+        and those of other members as far as their wall clocks agree with this one.
+        """
+        return self.next_ceiling() + time_at(limits.BALLOT_LEAD_MS - limits.CLOCK_CEILING_STEP_MS)
 
     def take_new_actor(self, *, regained: bool = False) -> None:
         """Take a new actor id, because other replicas may know a write of this node that its store

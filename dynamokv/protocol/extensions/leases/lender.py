@@ -136,7 +136,8 @@ class Lender:
         forgotten_before = now - GAP_LEASES * self._lease_seconds
         for loan in [it for it in loans.running.values() if it.until < forgotten_before]:
             effects += loans.end(loan)
-        is_resting = state.clock.wall_ms() > wall_ms_of(state.hybrid.ceiling)
+        rests_from_ms = wall_ms_of(state.hybrid.ceiling) + limits.CLOCK_CEILING_SYNC_MS
+        is_resting = state.clock.wall_ms() >= rests_from_ms - limits.CLOCK_CEILING_STEP_MS
         is_kept = loans.running or state.leases.leased or is_resting
         return effects if is_kept else effects + self.close()
 
