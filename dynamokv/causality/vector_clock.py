@@ -9,6 +9,9 @@ Each crash and each new host brings a new actor. So that a context does not grow
 have a *floor*: a time up to which it knows the key's writes of all actors. Entries at or below the
 floor say nothing more, and are pruned.
 
+An actor's entry cannot cover one write without the earlier ones, which may be siblings. A *dot
+entry* does that: its actor is derived from the dot, and writes nothing.
+
 Rules:
     - If the context of one state covers a dot, but the state lacks that version, the version was
       replaced there. ``join`` drops it; otherwise replaced values would reappear.
@@ -19,6 +22,8 @@ Rules:
     - An actor creates a dot only over a state that has all its earlier dots of the key.
     - The expiry of a version may be extended without a new dot, because the write stays the same.
       Of two expiry times of one dot, ``join`` keeps the later one.
+    - A write that replaces a single dot which its state does not know adds a dot entry. Otherwise
+      the replaced version would stay as a sibling when the two states meet.
     - An eviction turns a version into a tombstone with the same dot.
     - Versions are sorted by dot, so that equal states have equal encodings.
     - A context is never cut by count or age, because replaced versions would return as siblings.
@@ -32,6 +37,7 @@ Sources: Preguica, Baquero, Almeida, Fonte, Goncalves, "Dotted Version Vectors" 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from hashlib import blake2b
 from typing import Final, TypeAlias
 
 from dynamokv.types import Actor
@@ -92,12 +98,23 @@ def known_until(context: Context, actor: Actor) -> int:
     return max(context.get(actor, 0), context.get(FLOOR, 0))
 
 
+def dot_entry(dot: Dot) -> Context:
+    """The context that covers this write alone. Its actor begins like that of the write, because
+    the first two bytes tell a fallback replica from an owner."""
+    digest = blake2b(dot.actor + dot.time.to_bytes(8), digest_size=6).digest()
+    return {Actor(dot.actor[:2] + digest): dot.time}
+
+
 def covers(context: Context, dot: Dot) -> bool:
-    return context.get(dot.actor, 0) >= dot.time or context.get(FLOOR, 0) >= dot.time
+    """Whether a context knows this write: by its actor's entry, the floor, or a dot entry."""
+    if context.get(dot.actor, 0) >= dot.time or context.get(FLOOR, 0) >= dot.time:
+        return True
+    # The first test spares nearly all calls the hash.
+    return dot.time in context.values() and dot_entry(dot).items() <= context.items()
 
 
 def dominates(a: Context, b: Context) -> bool:
-    """Whether ``a`` covers every write that ``b`` covers."""
+    """Whether ``a`` covers every write that ``b`` covers. A dot entry counts as an actor's."""
     # A loop, because ``all`` with a generator takes twice as long.
     for actor, time in b.items():  # noqa: SIM110
         if a.get(actor, 0) < time and a.get(FLOOR, 0) < time:
@@ -142,6 +159,8 @@ def update(
         return pruned((version,), {**state.context, actor: time})
     kept = [v for v in state.versions if not covers(seen, v.dot) and v.dot != own]
     context = {**join_contexts(state.context, seen), actor: time}
+    if own and not covers(context, own):
+        context.update(dot_entry(own))
     return pruned(tuple(sorted((*kept, version))), context)
 
 

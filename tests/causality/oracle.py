@@ -26,6 +26,7 @@ from dynamokv.causality.vector_clock import (
     KeyState,
     Version,
     covers,
+    dot_entry,
     join,
     update,
 )
@@ -53,10 +54,12 @@ class View(NamedTuple):
 
 
 class Event(NamedTuple):
-    """A write, and the events that its writer had seen."""
+    """A write, the events that its writer had seen, and the one that it replaced unseen, if any:
+    the write of a receipt, which its replica had never heard of."""
 
     dot: Dot
     seen: int
+    unheard: int
 
 
 BLANK = View(EMPTY, 0)
@@ -84,10 +87,7 @@ class World:
 
     def put(self, at: int, client: View | None, gap: int, own: int = -1) -> View:
         """A write at a replica by a client that read ``client``, and then wrote event ``own`` if
-        there is one; ``None`` stands for a put without context.
-
-        A replica that never heard of ``own`` cannot say that it was replaced: there both stay.
-        """
+        there is one; ``None`` stands for a put without context."""
         mine = self.replicas[at]
         context = None if client is None else client.state.context
         before = None if own < 0 else self.events[own].dot
@@ -99,7 +99,8 @@ class World:
         if before is not None:
             self.replaced.add(before)
         saw = mine.seen if client is None else client.seen
-        self.events.append(Event(dot, saw | (mine.seen & 1 << own if own >= 0 else 0)))
+        named = 1 << own if own >= 0 else 0
+        self.events.append(Event(dot, saw | mine.seen & named, named & ~(mine.seen | saw)))
         deleted = new % 5 == 4
         version = Version(dot, b"" if deleted else b"%d" % new, deleted)
         if client is not None:
@@ -159,7 +160,9 @@ class World:
         times: dict[Actor, int] = {}
         overwritten = 0
         for event in self.among(seen):
-            overwritten |= event.seen
+            overwritten |= event.seen | event.unheard
+            for unheard in self.among(event.unheard):
+                times.update(dot_entry(unheard.dot))
             name, time = event.dot
             if times.get(name, 0) < time:
                 times[name] = time
@@ -172,9 +175,12 @@ class World:
         return view
 
     def covered_exactly(self, view: View) -> None:
-        """The context covers what was seen, and nothing else that was ever written."""
+        """The context covers what was seen or replaced, and nothing else that was ever written."""
+        known = view.seen
+        for event in self.among(view.seen):
+            known |= event.unheard
         for number, event in enumerate(self.events):
-            assert covers(view.state.context, event.dot) == bool(view.seen >> number & 1)
+            assert covers(view.state.context, event.dot) == bool(known >> number & 1)
 
     def among(self, seen: int) -> Iterator[Event]:
         """The events of a set."""

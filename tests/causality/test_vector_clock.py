@@ -147,12 +147,11 @@ def test_a_writer_that_goes_on_from_its_receipt_replaces_its_own_write_alone() -
     assert join(after, mine) == join(mine, after) == after
 
 
-def test_a_coordinator_that_never_heard_of_the_own_write_keeps_both() -> None:
-    """It cannot write into its context what it knows of one dot only. The next read sees both."""
+def test_a_coordinator_that_never_heard_of_the_own_write_replaces_it() -> None:
     mine = update(EMPTY, {}, write(A, 30))
     after = update(EMPTY, {}, write(B, 40), Dot(A, 30))
-    assert after.context == {B: 40}
-    assert dots(join(after, mine)) == [(A, 30), (B, 40)]
+    assert A not in after.context
+    assert dots(join(after, mine)) == [(B, 40)]
 
 
 def test_siblings_of_one_actor_overwrite_one_by_one() -> None:

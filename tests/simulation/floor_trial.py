@@ -15,7 +15,7 @@ from collections import Counter
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from dynamokv.causality.vector_clock import FLOOR, Dot, update
+from dynamokv.causality.vector_clock import FLOOR, Dot, dot_entry, update
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.coordinator import new_versions
 from dynamokv.types import Consistency
@@ -57,7 +57,7 @@ class Histories:
             yield
 
     def history(self, context):
-        """All writes behind a context. Each entry but the floor is the dot of one."""
+        """All writes behind a context. Each entry but the floor is a dot, or a dot entry."""
         return set().union(*[self.knows[it] for it in context.items() if it[0] != FLOOR])
 
     def made(self, dot, held, replaced, value):
@@ -70,6 +70,11 @@ class Histories:
         replaced = self.history(state.context if seen is None else seen)
         replaced |= {own} & {it.dot for it in state.versions}
         self.made(version.dot, state.context, replaced, not version.expires_ms and version.value)
+        if own:
+            # The write is replaced even if it is unknown here. What it knew stays unknown.
+            self.replaces[version.dot] = replaced | {own}
+            self.overwritten.add(own)
+            self.knows.update(dict.fromkeys(dot_entry(own).items(), frozenset()))
         return update(state, seen, version, own)
 
     def encode_over(self, held, actor, time, value, *, tombstone, expires_ms):

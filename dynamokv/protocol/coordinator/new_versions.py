@@ -54,6 +54,10 @@ from dynamokv.wire.stored.record import ENTRY_COUNT, SHORT
 
 _new: Final = tuple.__new__  # builds a named tuple faster than its constructor
 
+CONTEXT_ENTRIES_MAX: Final = 4096
+"""A longer context gets no entry for a fallback replica's actor id, or for the write of a receipt.
+A record can encode only 65,535. The rest is room for merging the writes of other coordinators."""
+
 
 class NewVersion(NamedTuple):
     """A new record, and the context that is returned to its writer."""
@@ -126,6 +130,8 @@ def _make_over(
     # of the context, (a, 7) would also cover a sibling (a, 5) that the writer has never seen.
     own = own_dot(token)
     key_state = records.decode(held) if held else EMPTY
+    if own and len(key_state.context) > CONTEXT_ENTRIES_MAX and not covers(key_state.context, own):
+        return PutError.SIBLINGS  # The cure is the same: the context of a read needs no dot entry.
     claimed = join_contexts(seen, {own.actor: own.time}) if own else seen
     if actor is None:
         _check_amnesia(state, key, claimed, key_state.context)
@@ -142,8 +148,8 @@ def _make_over(
     if is_too_large and siblings > max(1, len(key_state.versions)):
         return PutError.SIBLINGS
     if siblings == 1:
-        # The write has replaced all that the context covers. Unlike a dot apart, a context replaces
-        # it even if the next coordinator lacks it.
+        # The write has replaced all that the context covers. Unlike a dot apart, a context adds no
+        # entry if the next coordinator lacks the write.
         return NewVersion(record, sealed_context(record, key, context_key))
     return NewVersion(record, token_after(token, version.dot, key, context_key))
 

@@ -20,12 +20,16 @@ from math import inf
 from types import MappingProxyType
 from typing import Final
 
-from dynamokv.causality.vector_clock import covers, join_contexts
+from dynamokv.causality.vector_clock import join_contexts
 from dynamokv.ports import Row
 from dynamokv.protocol.base.effects import Effect, Send, answer
 from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator import visibility
-from dynamokv.protocol.coordinator.new_versions import count_refusals, make_as_fallback
+from dynamokv.protocol.coordinator.new_versions import (
+    CONTEXT_ENTRIES_MAX,
+    count_refusals,
+    make_as_fallback,
+)
 from dynamokv.protocol.coordinator.put import CREATE, REPLICATE, REPLY, PutOp
 from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
 from dynamokv.protocol.coordinator.sloppy_quorum import (
@@ -51,10 +55,6 @@ UNSAFE_DELETE: Final = (
     "no owner of the key can be reached, so its value could show again after this delete: pass the "
     "context of a read() that an owner has answered, or wait for an owner"
 )
-
-CONTEXT_ENTRIES_MAX: Final = 4096
-"""A fallback replica does not extend a longer context. Each of its actor ids adds an entry, and a
-record can encode only 65,535. The rest is room for merging the hints of other coordinators."""
 
 LONG_CONTEXT: Final = (
     f"the key's context has over {CONTEXT_ENTRIES_MAX} entries, which is too many for a write "
@@ -132,12 +132,10 @@ class SloppyPut(PutOp):
             return LONG_CONTEXT
         if not self.request.delete:
             return ""
-        # A tombstone has to replace all that its writer means.
-        if all(actor.startswith(FALLBACK_PREFIX) for actor in seen):
-            return UNSAFE_DELETE  # The writer has seen only hints, and nothing that owners hold.
-        # A token may name its own write apart, and only a record that has it can replace it.
-        dot = own_dot(token)
-        return "" if dot is None or covers(held, dot) else UNSAFE_DELETE
+        # A tombstone has to replace all that its writer means. That fails if the writer has seen
+        # only hints, and nothing that owners hold.
+        actors = [*seen, own.actor] if (own := own_dot(token)) else seen
+        return UNSAFE_DELETE if all(it.startswith(FALLBACK_PREFIX) for it in actors) else ""
 
     # --- A round with the first reachable members -------------------------------------------------
 

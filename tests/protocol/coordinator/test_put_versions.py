@@ -7,6 +7,7 @@ import pytest
 from dynamokv import limits
 from dynamokv.causality.vector_clock import Dot, KeyState, join
 from dynamokv.protocol.base import effects as e
+from dynamokv.protocol.coordinator.new_versions import CONTEXT_ENTRIES_MAX
 from dynamokv.types import Actor, Consistency
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import PutError
@@ -275,7 +276,34 @@ def test_a_receipt_of_a_forgotten_write_renews_the_actor() -> None:
 
     elsewhere = record((ACTOR, NOW - 5, b"sibling"), (ACTOR, NOW - 3, b"before"))
     joined = join(lone.held(), records.decode(elsewhere))
-    assert {version.value for version in joined.versions} == {b"sibling", b"before", b"after"}
+    assert {version.value for version in joined.versions} == {b"sibling", b"after"}
+
+
+@pytest.mark.parametrize("delete", [False, True])
+def test_a_receipt_replaces_its_write_at_an_owner_that_lacks_it(delete: bool) -> None:
+    """The replaced value came back as a sibling."""
+    first, second = SingleNode(), SingleNode()
+    elsewhere = record((ELSE, NOW - 5, b"unseen"), (ELSE, NOW - 3, b"mine"))
+    receipt = token_after(
+        first.token(records.ABSENT), Dot(ELSE, NOW - 3), first.row, rings.CONTEXT_KEY
+    )
+    first.put(b"" if delete else b"next", contexts=[receipt], delete=delete, level=ONE)
+    (chained,) = reply(first.durable()).contexts
+    merged = records.join_records(elsewhere, records.encode(first.held()))
+    assert records.live_values(merged, 0) == [b"next", b"unseen"][delete:]
+
+    second.state.dots.actor = OTHER
+    second.hold(elsewhere)
+    second.put(b"last", contexts=[chained])
+    assert sorted(values(second.held())) == [b"last", b"unseen"]
+
+
+def test_a_receipt_of_an_unknown_write_does_not_extend_a_very_long_context() -> None:
+    lone = SingleNode()
+    context = {Actor(it.to_bytes(8)): 5 for it in range(CONTEXT_ENTRIES_MAX + 1)}
+    lone.hold(records.encode(KeyState((), context)))
+    receipt = token_after(lone.token(records.ABSENT), Dot(ELSE, NOW), lone.row, rings.CONTEXT_KEY)
+    assert reply(lone.put(contexts=[receipt])).errors == [PutError.SIBLINGS]
 
 
 def test_a_receipt_of_a_held_write_keeps_the_actor() -> None:

@@ -5,7 +5,7 @@ import pytest
 from dynamokv.errors import StorageError, Unavailable
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import NotAsked
-from dynamokv.protocol.coordinator.sloppy_put import CONTEXT_ENTRIES_MAX
+from dynamokv.protocol.coordinator.new_versions import CONTEXT_ENTRIES_MAX
 from dynamokv.ring.preference_list import preference_list
 from dynamokv.testing import Ring
 from dynamokv.types import Actor, Consistency
@@ -182,12 +182,23 @@ def test_without_an_owner_a_delete_needs_a_context_that_replaces_the_value():
     beside = other.write(contexts=[other.token(NEW)]).contexts
     only_hinted = Listed(5).write().contexts
     assert lone.write(b"", delete=True, contexts=[b"forged"]).errors == [m.PutError.CONTEXT]
-    for contexts in ([], [NOTHING_SEEN], beside, only_hinted):
+    for contexts in ([], [NOTHING_SEEN], only_hinted):
         assert lone.write(b"", delete=True, contexts=contexts).code == FailedCode.NO_COPY
     assert other.write(b"", delete=True, contexts=beside).sloppy
     assert lone.write(b"", delete=True, contexts=other.write().contexts).sloppy
     joined = records.join_records(*(records.encode(it.hinted()) for it in (lone, other)))
     assert not records.live_values(joined, 0)
+
+
+@pytest.mark.parametrize("delete", [False, True])
+def test_a_fallback_member_replaces_the_write_of_a_receipt_but_not_its_sibling(delete):
+    """The put left the replaced value as a sibling, and the delete was refused."""
+    owner, lone = Listed(0), Listed(3)
+    owner.write(b"unseen", contexts=[NOTHING_SEEN])
+    receipt = owner.write(b"mine", contexts=[NOTHING_SEEN]).contexts
+    assert lone.write(b"" if delete else b"next", delete=delete, contexts=receipt).sloppy
+    joined = records.join_records(records.encode(owner.held()), records.encode(lone.hinted()))
+    assert sorted(records.live_values(joined, 0)) == [b"next", b"unseen"][delete:]
 
 
 @pytest.mark.parametrize("in_hint", [0, 2000, CONTEXT_ENTRIES_MAX])

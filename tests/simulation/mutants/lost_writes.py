@@ -43,6 +43,27 @@ LOST_WRITES = (
         "test_the_context_of_a_receipt_leaves_the_siblings_that_its_writer_never_saw",
     ),
     Mutant(
+        "a receipt replaces its write only where that is known",
+        Edit("dynamokv.causality.vector_clock:update", "context.update(dot_entry(own))", "pass"),
+        "protocol/coordinator/test_put_versions.py::"
+        "test_a_receipt_replaces_its_write_at_an_owner_that_lacks_it",
+    ),
+    Mutant(
+        "a receipt's write takes the earlier ones of its actor along",
+        Edit("dynamokv.causality.vector_clock:update", "dot_entry(own)", "[own]"),
+        "protocol/coordinator/test_put_versions.py::"
+        "test_a_receipt_replaces_its_write_at_an_owner_that_lacks_it",
+    ),
+    Mutant(
+        "the clock resumes seconds ahead after a crash",
+        Edit(
+            "dynamokv.protocol.replica.dots:DotSource.next_ceiling",
+            "limits.CLOCK_CEILING_STEP_MS",
+            "limits.BALLOT_LEAD_MS",
+        ),
+        "protocol/replica/test_dots.py::test_a_later_write_is_newer_than_those_after_a_crash",
+    ),
+    Mutant(
         "the actor survives a crash",
         Edit(
             "dynamokv.protocol.replica.identity:next_identity",

@@ -60,9 +60,8 @@ class SloppyHistories(Histories):
         self._made_at[dot] = self._now()
 
     def update(self, state, seen, version, own=None):
-        # A receipt that names its write apart replaces it only where the coordinator has it.
         if own and not covers(state.context, own):
-            self.seen["excused: a coordinator lacks the write of a receipt"] += 1
+            self.seen["a coordinator lacks the write of a receipt"] += 1
         self.by_value[version.value] |= 1 << len(self.bits)
         return super().update(state, seen, version, own)
 
