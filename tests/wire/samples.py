@@ -205,6 +205,7 @@ MESSAGES: tuple[Message, ...] = (
     trees.CompareRanges(1, 2, 3, [7], 4, b"", ROWS[1], b"\x00\x03", [b"k"], [U64 - 1, 0]),
     trees.DifferingRanges(1, [0, 15]),
     trees.StillReading(1, 2000),
+    m.Renewal(43, 44, 45, PEERS[0], ROWS, [b"record 1", b"record 2"], 46),
 )
 
 MODEST: tuple[Message, ...] = (

@@ -209,6 +209,7 @@ TAGS = [
     (144, "CompareRanges", "id version partition leaves salt start end prefix cuts sums"),
     (145, "DifferingRanges", "id ranges"),
     (146, "StillReading", "id wait_ms"),
+    (147, "Renewal", "id version budget_ms target keys records read_at"),
 ]
 
 

@@ -170,9 +170,13 @@ class SloppyPut(PutOp):
         away.sort(key=state.ring.abroad.__contains__)
         fallbacks = [it for it in quorum.owners if it not in (state.node_id, *others)]
         return effects + [
-            Send(fallback, m.Hint(*head, owner, *written))
+            self._send_hint(state, fallback, m.Hint(*head, owner, *written))
             for fallback, owner in zip(fallbacks, away, strict=False)
         ]
+
+    def _send_hint(self, state: NodeState, fallback: NodeId, hint: m.Hint) -> Send:
+        """The message that asks a fallback replica to keep the records."""
+        return Send(fallback, hint)
 
     def _local_rows(self, state: NodeState, away: list[NodeId]) -> list[Row] | None:
         """This node's own copy, and a hint for each owner that is away, so that whichever returns

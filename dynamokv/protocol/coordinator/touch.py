@@ -5,13 +5,17 @@ Replicas that hold the same version keep the later of two expiries. Because no v
 touch never hides a concurrent write, any owner may coordinate it, and it may be applied twice.
 
 At the sloppy levels, one owner is enough: fallback replicas stand in for the others in both steps.
+They refuse a hint of an old version, whose tombstone may have been collected. So they get a
+``Renewal``, which says when the version was found alive. The owners still refuse it on delivery if
+it was deleted or collected since.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, answer
+from dynamokv.causality.hlc import time_at
+from dynamokv.protocol.base.effects import LOCAL, Effect, Origin, Reply, Send, answer
 from dynamokv.protocol.coordinator.get import GetOp
 from dynamokv.protocol.coordinator.new_versions import NewVersion
 from dynamokv.protocol.coordinator.operation import PendingOperation
@@ -20,8 +24,18 @@ from dynamokv.protocol.coordinator.sloppy_get import SloppyGet
 from dynamokv.protocol.coordinator.sloppy_put import SloppyPut
 from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
-from dynamokv.types import SLOPPY
-from dynamokv.wire.messages import Failed, GetDone, GetRequest, Message, PutRequest, Touch
+from dynamokv.types import SLOPPY, NodeId
+from dynamokv.wire.messages import (
+    Failed,
+    GetDone,
+    GetRequest,
+    Hint,
+    Message,
+    PutRequest,
+    Renewal,
+    Touch,
+)
+from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import record as records
 
 _HERE: Final = Origin(LOCAL, 0)
@@ -34,7 +48,8 @@ class TouchWrite(PutOp):
 
     stage = REPLICATE  # Its record exists already.
 
-    def __init__(self, touch: TouchOp, key: bytes, record: bytes, now: float) -> None:
+    def __init__(self, state: NodeState, touch: TouchOp, record: bytes) -> None:
+        now, key = state.clock.monotonic(), state.ring.locate(touch.request.name)[0]
         request, budget_ms = touch.request, max(1, round((touch.deadline - now) * 1000))
         # After the level: sloppy=False, delete=False, ttl_ms=0. The value is a placeholder, since
         # the record exists. After a sloppy quorum, the next read might find the old expiry.
@@ -43,6 +58,7 @@ class TouchWrite(PutOp):
         # The budget was rounded. With a later deadline, the last timer would fire forever.
         self.deadline = self.turn = touch.deadline
         self.writes = WriteSet([key], [NewVersion(record, token=b"")], given=None)
+        self.read_at = max(time_at(state.clock.wall_ms()), state.hybrid.last)
 
     def _receipt(self) -> Message:
         """The reply once W owners have acknowledged: the touched record, without its values."""
@@ -52,6 +68,10 @@ class TouchWrite(PutOp):
 
 class SloppyTouchWrite(TouchWrite, SloppyPut):
     """The write of a touch at a sloppy level. It spreads if too few owners acknowledge it."""
+
+    def _send_hint(self, state: NodeState, fallback: NodeId, hint: Hint) -> Send:
+        is_known = state.features.supports(fallback, Feature.CUSTODY)
+        return Send(fallback, Renewal(*hint, self.read_at) if is_known else hint)
 
 
 class TouchOp(PendingOperation[NodeState]):
@@ -102,7 +122,7 @@ class TouchOp(PendingOperation[NodeState]):
         return passed
 
     def _extend(self, state: NodeState, read: GetDone) -> list[Effect]:
-        request, wall_ms, now = self.request, state.clock.wall_ms(), state.clock.monotonic()
+        request, wall_ms = self.request, state.clock.wall_ms()
         (found,) = read.records
         touched = records.extended(found, wall_ms, wall_ms + request.ttl_ms)
         if touched is found:
@@ -110,7 +130,7 @@ class TouchOp(PendingOperation[NodeState]):
             shown = [found and records.without_values(found)]
             return self._end(read._replace(records=shown, seals=[]))
         kind = SloppyTouchWrite if request.level in SLOPPY else TouchWrite
-        self._part = kind(self, state.ring.locate(request.name)[0], touched, now)
+        self._part = kind(state, self, touched)
         return self._advance(state, self._part.start(state))
 
     def _end(self, message: GetDone | Failed) -> list[Effect]:

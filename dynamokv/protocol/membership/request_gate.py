@@ -44,7 +44,7 @@ EXPIRED: Final = "the request expired in a queue before this member read it"
 
 NEED_DISK: Final = having(Trait.NEEDS_STORED_TOPOLOGY)
 
-_WRITES: Final = frozenset({m.Replicate, m.Hint, Accept, AcceptAll})
+_WRITES: Final = frozenset({m.Replicate, m.Hint, m.Renewal, Accept, AcceptAll})
 _NEED_NO_STORE: Final = frozenset({m.CopyReport, m.Poll, m.Publish, Invalidate})
 
 _BY_KEYS: Final = having(Trait.BY_KEYS)

@@ -56,7 +56,7 @@ def keys_and_rows(
 ) -> tuple[Sequence[bytes], Sequence[bytes]]:
     """For these ``subjects`` of a message: the keys whose order it keeps, and the rows to fetch."""
     kind, ring, hinted = type(message), state.ring, state.hints.by_target
-    if kind is m.Hint and message.target != state.node_id:
+    if kind in (m.Hint, m.Renewal) and message.target != state.node_id:
         return about, [hint_row(message.target, key) for key in about]
     if kind is m.FetchHints:
         return about, [hint_row(target, key) for target in hinted for key in about]

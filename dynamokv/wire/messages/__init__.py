@@ -613,6 +613,20 @@ class Hint(NamedTuple):
     records: Parallel[list[bytes]]
 
 
+@message(147, Trait.TO_REPLICA | Trait.WRITE)
+class Renewal(NamedTuple):
+    """A ``Hint`` of records whose expiry is extended. Their versions may be of any age, because an
+    owner has found them alive at the hybrid time ``read_at``. It needs ``Feature.CUSTODY``."""
+
+    id: int
+    version: int
+    budget_ms: Duration
+    target: MemberId
+    keys: RowKeys
+    records: Parallel[list[bytes]]
+    read_at: int
+
+
 @message(142, Trait.TO_REPLICA)
 class FetchHints(NamedTuple):
     """Request for what a fallback member's hints hold of these keys; answered by ``Fetched``. It

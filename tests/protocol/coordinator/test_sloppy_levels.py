@@ -2,6 +2,7 @@
 
 import pytest
 
+from dynamokv.causality.hlc import time_at
 from dynamokv.errors import StorageError, Unavailable
 from dynamokv.protocol.base import effects as e
 from dynamokv.protocol.base.process_state import NotAsked
@@ -34,7 +35,7 @@ from tests.ring import rings
 
 SLOPPY, ANY = Consistency.SLOPPY_QUORUM, Consistency.ANY
 OLD, NEW = (record((Actor(it * 8), 5, it)) for it in (b"o", b"n"))
-QUESTIONS = m.Replicate, m.Hint, m.Fetch, m.FetchHints, m.PutRequest, m.GetRequest
+QUESTIONS = m.Replicate, m.Hint, m.Renewal, m.Fetch, m.FetchHints, m.PutRequest, m.GetRequest
 
 
 class Listed(SingleNode):
@@ -274,6 +275,50 @@ def test_one_owner_and_a_fallback_member_extend_an_expiry():
     assert type(reply(lone.answer(3))) is m.GetDone
     for kept in (lone.store.newest(lone.row), *lone.questions[3].records):
         assert records.live_values(kept, lone.state.clock.wall_ms() + 50_000)
+
+
+def renewal_for(level=FEATURE_LEVEL):
+    """What an owner sends to a fallback member of this level, to extend a value of a minute ago."""
+    owner = Listed(0, [3])
+    owner.write(ttl_ms=100_000)
+    owner.state.hybrid.pass_by(time_at(owner.state.clock.wall_ms() + 60_000))
+    owner.step(e.Request(7, m.Touch(0, 0, 5000, SLOPPY, 60_000, NAME)))
+    owner.state.features.levels[owner.listed[3]] = level
+    owner.shows(3)
+    return owner.questions[3]
+
+
+@pytest.mark.parametrize(("promised_ms", "kind"), [(30_000, m.Replicated), (90_000, m.Refused)])
+def test_a_fallback_member_keeps_an_old_version_only_if_it_was_alive_lately(promised_ms, kind):
+    """After any collection of tombstones, it refused to extend all that was written before."""
+    lone, renewal = Listed(3, [0]), renewal_for()
+    lone.state.horizons.promise(time_at(lone.state.clock.wall_ms() + promised_ms))
+    effects = lone.receive(lone.listed[0], renewal) + lone.durable()
+    assert [it.id for _, it in of(e.Send, effects) if type(it) is kind] == [renewal.id]
+    assert bool(lone.state.hints.size) is (kind is m.Replicated)
+
+
+def test_a_fallback_member_of_an_earlier_release_gets_an_extension_as_a_hint():
+    assert type(renewal_for(RELEASES["0.5.0"])) is m.Hint
+
+
+@pytest.mark.slow
+def test_an_extension_beside_one_owner_outlives_it_but_undoes_no_delete():
+    with Ring(5, partitions=1, consistency=SLOPPY, tombstone_grace=2) as ring:
+        lone, *others = owners = ring.owners("kept")
+        lone.batch_put({"kept": 1, "deleted": 1}, ttl=90)
+        ring.advance(1)
+        lone.delete("something else")
+        ring.advance(30)
+        ring.partition(others, [it for it in ring if it is lone or it not in owners])
+        ring.advance(12)
+        others[0].delete("deleted")
+        assert lone.extend("kept", 900)
+        assert lone.extend("deleted", 900)
+        ring.crash(lone)
+        ring.heal()
+        ring.advance(60)
+        assert (others[0].get("kept"), others[0].get("deleted")) == (1, None)
 
 
 def test_overloaded_owners_are_not_replaced():

@@ -64,6 +64,16 @@ LOST_WRITES = (
         "protocol/replica/test_dots.py::test_a_later_write_is_newer_than_those_after_a_crash",
     ),
     Mutant(
+        "a late renewal brings a collected value back",
+        Edit(
+            "dynamokv.protocol.repair.hinted_handoff.delivery:serve_hint",
+            " and message.read_at >= state.horizons.watermark",
+            "",
+        ),
+        "protocol/coordinator/test_sloppy_levels.py::"
+        "test_a_fallback_member_keeps_an_old_version_only_if_it_was_alive_lately",
+    ),
+    Mutant(
         "the actor survives a crash",
         Edit(
             "dynamokv.protocol.replica.identity:next_identity",

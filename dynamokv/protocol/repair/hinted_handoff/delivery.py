@@ -96,7 +96,7 @@ def hint_targets(
     return targets
 
 
-def _take_page(state: NodeState, peer: bytes, page: m.Hint) -> list[Effect]:
+def _take_page(state: NodeState, peer: bytes, page: m.Hint | m.Renewal) -> list[Effect]:
     """Merge a page of the hints that another region (*abroad*) has kept for this member."""
     size_bytes = sum(map(len, page.records))
     if len(page.keys) >= limits.HINT_PAGE_ITEMS or size_bytes >= limits.HINT_PAGE_BYTES:
@@ -106,7 +106,7 @@ def _take_page(state: NodeState, peer: bytes, page: m.Hint) -> list[Effect]:
     return serve_replicate(state, peer, repair)
 
 
-def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
+def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> list[Effect]:
     """Store the records as hints with data, and acknowledge when they are durable."""
     if message.target == state.node_id and peer in state.ring.abroad:
         return _take_page(state, peer, message)
@@ -114,12 +114,14 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint) -> list[Effect]:
         return refuse(peer, message.id, m.RefusedReason.NOT_READY, DEPARTING)
     # These writes may be of any age, because their hints have kept the horizons below them.
     is_handed_on = peer in state.ring.departing
+    # An extended version is old, but its age as a hint counts from when an owner found it alive.
+    is_renewed = type(message) is m.Renewal and message.read_at >= state.horizons.watermark
     try:
         for key, record in zip(message.keys, message.records, strict=True):
             if row_keys.partition_of(key) >= len(state.ring.owners):
                 raise ValueError("the hint names a partition that does not exist")
             state.store.validate(record)
-            if state.horizons.is_outdated(record) and not is_handed_on:
+            if state.horizons.is_outdated(record) and not (is_handed_on or is_renewed):
                 # The owners have deleted this version, so they would refuse it on delivery.
                 text = "the hinted write is older than the tombstone collection horizon"
                 return refuse(peer, message.id, m.RefusedReason.OUTDATED, text)
@@ -224,7 +226,7 @@ class HintDelivery(Mechanism):
         self.calls = RpcCaller(state.calls, self._on_outcome, ignores=())
         self.due = 0.0
         self._look_again_at = math.inf
-        self.gated = {m.Hint: serve_hint, m.FetchHints: serve_fetch_hints}
+        self.gated = {m.Hint: serve_hint, m.Renewal: serve_hint, m.FetchHints: serve_fetch_hints}
         self.events = {HintsRefused: self.on_refused}
 
     def tick(self, now: float) -> list[Effect]:
