@@ -299,7 +299,9 @@ class Trace:
         return kind + words
 
     def _words(self, message: Any) -> Iterable[str]:
-        if isinstance(message, (m.Replicate, Relay, m.Hint, m.Fetch, m.PutRequest, m.GetRequest)):
+        if isinstance(
+            message, (m.Replicate, Relay, m.Hint, m.Renewal, m.Fetch, m.PutRequest, m.GetRequest)
+        ):
             yield self.request(message.id)
             yield f"e{message.version}" if message.version else ""
         elif isinstance(
@@ -308,7 +310,7 @@ class Trace:
         ):
             yield self.request(message.id)
         match message:
-            case m.Replicate() | Relay() | m.Hint():
+            case m.Replicate() | Relay() | m.Hint() | m.Renewal():
                 yield f"for {self.name(message.target)}" if type(message) is m.Hint else ""
                 for key, held in zip(message.keys, message.records, strict=True):
                     yield f"{self.key(key)} {self.record(held)}"
@@ -370,6 +372,8 @@ class Trace:
 
 def _is_chatter(item: Event | Effect | None) -> bool:
     """Members probe each other and compare their trees all the time; what comes of it is shown."""
+    if type(item) is e.Write and type(item.then) is e.IdentityStored:
+        return not item.synced  # It only raises the clock ceiling.
     match item:
         case e.Send(_, message) | e.Received(_, message) | e.Undelivered(_, message):
             return isinstance(message, (*PROBES, *get_args(Question), *get_args(Answer)))
