@@ -29,7 +29,7 @@ from dynamokv.protocol.base.effects import Effect, Origin, Requeue, Send, StandI
 from dynamokv.protocol.base.process_state import NotAsked, ProcessState
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.operation import PendingOperation
-from dynamokv.protocol.coordinator.routing import ATOMIC, HEDGED, route
+from dynamokv.protocol.coordinator.routing import ATOMIC, HEDGED, route, within_region
 from dynamokv.ring.regions import no_copies_in
 from dynamokv.types import SINGLES, NodeId
 from dynamokv.wire import messages as m
@@ -353,7 +353,11 @@ class ForwardOp(PendingOperation[ProcessState]):
             return self._end(state, FailedCode.READ_FAILED, "")
         if self.short:
             return self._end(state, *state.overloaded(state.load.credit.refusal(self.short)))
-        return self._end(state, FailedCode.UNAVAILABLE, "no owner of this key accepted the request")
+        text, level = (
+            "no owner of this key accepted the request",
+            getattr(self.request, "level", None),
+        )
+        return self._end(state, FailedCode.UNAVAILABLE, within_region(state.ring, level, text))
 
     def _fall_back(self, state: ProcessState, now: float) -> list[Effect]:
         """Go on without the owners; no effects if that is not possible."""

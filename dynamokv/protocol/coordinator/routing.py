@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from dynamokv import limits
 from dynamokv.protocol.base.process_state import ProcessState
+from dynamokv.protocol.base.ring_map import RingMap
 from dynamokv.protocol.coordinator.batch import first_owner
 from dynamokv.protocol.coordinator.nearest_owner import atomic_route
 from dynamokv.ring.record import JointOwners
@@ -34,6 +35,17 @@ LOCAL_LEVELS: Final = SINGLES | LOCAL_MAJORITIES
 ATOMIC: Final = having(Trait.ATOMIC)
 _TO_FIRST_OWNER: Final = having(Trait.FOR_FIRST_OWNER)
 HEDGED: Final = having(Trait.HEDGED)
+
+
+def within_region(ring: RingMap, level: int | None, why: str) -> str:
+    """An error text that says that no owner answers, limited to the owners that the level asks."""
+    if not ring.abroad or level not in LOCAL_MAJORITIES:
+        return why
+    wider = "ANY" if level == Consistency.SLOPPY_QUORUM else "ONE or QUORUM"
+    return (
+        f"in the region {ring.region!r}, {why}. This level does not count the owners in other "
+        f"regions, but {wider} does"
+    )
 
 
 def route(

@@ -22,6 +22,7 @@ from dynamokv.protocol.base.process_state import NotAsked
 from dynamokv.protocol.coordinator.get import COLLECT, REPAIR, GetOp, seals_of
 from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
 from dynamokv.protocol.coordinator.read_set import ReadSet
+from dynamokv.protocol.coordinator.routing import within_region
 from dynamokv.protocol.coordinator.sloppy_quorum import SILENT, first_reachable, silent_at, too_few
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import read_hints
@@ -136,7 +137,8 @@ class SloppyGet(GetOp):
             return self._reply(state) + self._repair(state)
         silent = {it for it in self.owners if self.passed_over.get(it) == SILENT}
         if silent.isdisjoint(state.peers.up):
-            return self._end(FailedCode.NO_COPY, UNKNOWN_KEY)
+            why = within_region(state.ring, self.request.level, UNKNOWN_KEY)
+            return self._end(FailedCode.NO_COPY, why)
         # An owner may be merely slow, and a get at a strict level would wait for it too.
         self.passed_over = {it: why for it, why in self.passed_over.items() if it not in silent}
         self.needs_owner = True

@@ -32,6 +32,7 @@ from dynamokv.protocol.coordinator.new_versions import (
 )
 from dynamokv.protocol.coordinator.put import CREATE, REPLICATE, REPLY, PutOp
 from dynamokv.protocol.coordinator.quorum import LOST, WON, why_not_here
+from dynamokv.protocol.coordinator.routing import within_region
 from dynamokv.protocol.coordinator.sloppy_quorum import (
     NO_FALLBACKS,
     SILENT,
@@ -115,7 +116,7 @@ class SloppyPut(PutOp):
         tokens = request.contexts or [b""] * len(keys)
         for key, token in zip(keys, tokens, strict=True):
             if why := self._why_owner_needed(state, key, token):
-                return self._end(FailedCode.NO_COPY, why)
+                return self._end(FailedCode.NO_COPY, within_region(state.ring, request.level, why))
         made = map(partial(make_as_fallback, state, request), keys, request.values, tokens)
         self.writes = WriteSet(keys, [*made], given=None)
         count_refusals(state, self.writes.errors)

@@ -278,9 +278,9 @@ def test_one_owner_and_a_fallback_member_extend_an_expiry():
 
 
 def renewal_for(level=FEATURE_LEVEL):
-    """What an owner sends to a fallback member of this level, to extend a value of a minute ago."""
+    """What an owner sends to a fallback member of this level, a hybrid minute after the put."""
     owner = Listed(0, [3])
-    owner.write(ttl_ms=100_000)
+    owner.write(ttl_ms=1000)
     owner.state.hybrid.pass_by(time_at(owner.state.clock.wall_ms() + 60_000))
     owner.step(e.Request(7, m.Touch(0, 0, 5000, SLOPPY, 60_000, NAME)))
     owner.state.features.levels[owner.listed[3]] = level
@@ -459,6 +459,24 @@ def test_a_quorum_stays_in_its_region_and_any_goes_to_a_far_owner():
         ring.cut_off("east")
         ring.advance(5)
         assert spare.put("key", 2, consistency=ANY).sloppy
+
+
+def test_an_error_says_that_only_the_owners_of_one_region_were_asked():
+    """It said that no owner could be reached, while three in another region were up."""
+    with Ring(
+        7, regions=["east"] * 5 + ["west"] * 2, n=2, partitions=1, consistency=SLOPPY
+    ) as ring:
+        down = [it for it in ring.nodes_in("east") if it in ring.owners("key")]
+        spare = next(it for it in ring.nodes_in("east") if it not in down)
+        for owner in down:
+            ring.crash(owner)
+        ring.advance(12)
+        for call in (spare.get, spare.delete, lambda key: spare.extend(key, 60)):
+            with pytest.raises(Unavailable, match=r"region 'east'.*ANY"):
+                call("key")
+        with pytest.raises(Unavailable, match=r"region 'east'.*QUORUM"):
+            spare.put("key", 1, consistency="LOCAL_QUORUM")
+        assert spare.get("key", consistency=ANY) is None
 
 
 # --- beside an earlier release --------------------------------------------------------------------
