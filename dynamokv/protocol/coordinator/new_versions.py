@@ -95,7 +95,10 @@ def make(
     made = _make_over(state, request, key, value, token, held, None)
     if type(made) is NewVersion and made.record[ENTRY_COUNT] > SHORT:
         # The version vector has many entries.
-        return NewVersion(with_floor(state, key, made.record), made.token)
+        record = with_floor(state, key, made.record)
+        is_whole = not own_dot(made.token)  # The writer gets the record's context, so prune both.
+        token = sealed_context(record, key, _context_key(state)) if is_whole else made.token
+        return NewVersion(record, token)
     return made
 
 

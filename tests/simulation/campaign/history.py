@@ -20,7 +20,7 @@ from dynamokv.ring.record import JointOwners
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages import GetDone, PutDone, PutRequest
 from dynamokv.wire.stored import record as records
-from dynamokv.wire.stored.context import SEAL_BYTES, token_of
+from dynamokv.wire.stored.context import SEAL_BYTES, own_dot, token_of
 from dynamokv.wire.stored.keys import ROW_PREFIX_BYTES
 from tests.simulation.campaign.findings import Finding, Rule
 from tests.simulation.campaign.key_history import KeyHistory, Minted, Seen
@@ -214,7 +214,10 @@ class History:
         minted = None
         if len(new) == 1:
             context = records.context_bytes(record)
-            minted = history.add(new[0], context, saw & claimed, self.now_ns())
+            # A receipt's write is replaced even where it is unknown, by a dot entry.
+            named = history.named_by(token) if own_dot(token) else None
+            replaced = saw & (claimed | (named.bit if named else 0))
+            minted = history.add(new[0], context, replaced, self.now_ns())
         if minted is None:
             self.report(Rule.ERASURE, key, f"a write without a name of its own, among {new}")
             return None
