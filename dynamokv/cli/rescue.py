@@ -31,6 +31,7 @@ from dynamokv.protocol.replica.hint_store import HintKind, StoredHint
 from dynamokv.ring.record import RingRecord
 from dynamokv.ring.record_codec import encode
 from dynamokv.runtime.startup.boot import remembered
+from dynamokv.runtime.startup.set_aside import KEEP, REMOVED
 from dynamokv.runtime.system.clocks import SystemRng
 from dynamokv.storage.lsm.engine import LSMEngine
 from dynamokv.wire import codec
@@ -55,7 +56,16 @@ def run(arguments: argparse.Namespace) -> int:
         with dynamokv.join(config=config) as member, reporting(sys.stderr) as report:
             made = backup.create(member, arguments.target, share=1.0, progress=report)
     show(arguments, f"{made.name}: {made.keys:,} keys", made._asdict())
+    for store in _kept_beside(arguments.directories):
+        print(f"{store} may have further writes, and was not named: rescue it too", file=sys.stderr)
     return 0
+
+
+def _kept_beside(named: list[Path]) -> list[Path]:
+    """The other stores that former members have left in these data directories."""
+    stores = {it.resolve() for it in named}
+    homes = {it.parent if it.name.partition(".")[0] == REMOVED else it for it in stores}
+    return sorted({it.parent for home in homes for it in home.glob(f"{REMOVED}*/{KEEP}")} - stores)
 
 
 def _found_ring_with(stores: list[LSMEngine], directory: Path) -> dynamokv.NodeConfig:

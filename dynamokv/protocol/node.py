@@ -55,6 +55,7 @@ from dynamokv.protocol.repair.anti_entropy.scheduler import AntiEntropyScheduler
 from dynamokv.protocol.repair.anti_entropy.tree_builder import TreeBuilder
 from dynamokv.protocol.repair.hinted_handoff.delivery import HintDelivery
 from dynamokv.protocol.repair.range_transfer.backpressure import adapt_rate, on_slow_down
+from dynamokv.protocol.repair.range_transfer.handoff import OwnershipHandoff
 from dynamokv.protocol.repair.range_transfer.stream_source import StreamSource
 from dynamokv.protocol.repair.range_transfer.streams import StreamReceiver
 from dynamokv.protocol.repair.recovery.catching_up import CatchingUp
@@ -137,6 +138,7 @@ class MemberNode:
             on_caught_up=anti_entropy.wake,
             may_write=lambda: life.identity.is_durable,
         )
+        self.handoff = OwnershipHandoff(state, life.transfers.wake)
         self.catching_up = CatchingUp(state, collector.resync.is_open)
         self.stale_disk = StaleDiskDetection(state, high_water, self._on_loss, anti_entropy.wake)
         self.read_leases = ReadLeases(state)
@@ -162,7 +164,7 @@ class MemberNode:
         detectors = self.reach, self.reach.vitals, self.disk_watch
         ring = self.gate, *detectors, self.builder, self.life, self.health_log
         repair = self.state.calls, self.anti_entropy, self.hint_delivery, self.collector
-        moves = self.stream_source, self.streams, self.streams.catch_up
+        moves = self.stream_source, self.streams, self.streams.catch_up, self.handoff
         recovery = self.catching_up, self.stale_disk
         calls = self.scans, self.feeds, self.retransmission, self.read_leases
         caches = self.eviction, self.clearing

@@ -19,6 +19,7 @@ from dynamokv.protocol.base.rpc import RpcTable
 from dynamokv.protocol.extensions.leases.state.leases import Leases
 from dynamokv.protocol.extensions.paxos.acceptor import Acceptor
 from dynamokv.protocol.extensions.paxos.proposer import Proposer
+from dynamokv.protocol.replica.custody import Custody
 from dynamokv.protocol.replica.dots import DotSource
 from dynamokv.protocol.replica.eligibility import READ_ALONE
 from dynamokv.protocol.replica.health import ReplicaHealth
@@ -55,6 +56,7 @@ class NodeState(ProcessState):
         store, health, dots: the replica's records, its condition, and the stamps of new versions.
         hybrid: the hybrid logical clock.
         trees, hints, horizons: what anti-entropy, hinted handoff and tombstone collection store.
+        custody: the rows and hints that may not be deleted, because the owners may lack them.
         acceptor, proposer: the Paxos ballots of atomic keys that it has promised, and its own.
         leases: the read leases that it holds and has granted, and the copies that it has lent.
         calls: the background requests that await an answer.
@@ -114,6 +116,8 @@ class NodeState(ProcessState):
             owns=lambda partition: self.node_id in self.ring.replicas(partition),
             is_departing=lambda: self.node_id in self.ring.departing,
         )
+        self.custody = self.trees.custody = Custody(reader, ring, self.hints)
+        self.topology_listeners.append(self.custody.on_topology_changed)
 
     def adopt(self, topology: RingRecord) -> None:
         """Use a new topology, and tell all parts that depend on it."""

@@ -46,9 +46,12 @@ class GroupService:
 
     def sloppy_levels(self, region: str = "") -> list[int]:
         """The sloppy levels that a caller in this region reaches. Each member stands in for any
-        owner, so they hold for all partitions or for none."""
+        owner, except that one in memory counts only for keys with an owner in memory."""
         record = self._record
-        present = [it for it in record.members if it.node_id in self._members]
+        in_memory = {it.node_id for it in record.members if not it.durable}
+        are_durable = any(in_memory.isdisjoint(stages[0]) for stages in self._partitions)
+        counted = self._members - in_memory if are_durable else self._members
+        present = [it for it in record.members if it.node_id in counted]
         near = [it for it in present if not record.regions or it.region == region]
         copies = max(len(record.by_region(it[0]).get(region, ())) for it in self._partitions)
         has_majority = copies > 0 and len(near) >= replicas_needed(Consistency.QUORUM, copies)

@@ -115,3 +115,17 @@ def test_the_newest_copy_among_several_directories_is_saved(tmp_path, monkeypatc
     with dynamokv.join("127.0.0.1:0") as kv:
         backup.restore(kv, "saved")
         assert kv.batch_get(["changed", "deleted"]) == {"changed": 2, "deleted": None}
+
+
+@pytest.mark.parametrize("named", [".", "removed"])
+def test_the_other_kept_stores_of_a_directory_are_named(tmp_path, capsys, named):
+    """A host that was removed twice has two, and a rescue of one looked complete."""
+    home = tmp_path / "ring"
+    for folder in (".", "removed", "removed.1"):
+        dynamokv.join(data_dir=home / folder, partitions=4).close()
+    for folder in ("removed", "removed.1"):
+        (home / folder / "KEEP").touch()
+    assert main(["rescue", str(home / named), str(tmp_path / "saved")]) == 0
+    lines = [it for it in capsys.readouterr().err.splitlines() if "rescue it too" in it]
+    others = sorted({"removed", "removed.1"} - {named})
+    assert [it.split()[0] for it in lines] == [str(home.resolve() / it) for it in others]

@@ -206,6 +206,8 @@ MESSAGES: tuple[Message, ...] = (
     trees.DifferingRanges(1, [0, 15]),
     trees.StillReading(1, 2000),
     m.Renewal(43, 44, 45, PEERS[0], ROWS, [b"record 1", b"record 2"], 46),
+    blocks.SourceCopied([3, 4], [7, 9]),
+    stops.GivenUp(b"d" * 16, 1),
 )
 
 MODEST: tuple[Message, ...] = (

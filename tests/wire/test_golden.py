@@ -210,6 +210,8 @@ TAGS = [
     (145, "DifferingRanges", "id ranges"),
     (146, "StillReading", "id wait_ms"),
     (147, "Renewal", "id version budget_ms target keys records read_at"),
+    (148, "SourceCopied", "partitions versions"),
+    (149, "GivenUp", "member others"),
 ]
 
 

@@ -83,8 +83,8 @@ _IN_DOUBT: Final = (
 )
 
 _NEEDS_OWNER: Final = (
-    "no owner of the set is reachable, and items that only the owners hold cannot be removed: "
-    "retry when an owner is back, or discard only items that get() returns"
+    "no owner of the set that this level asks is reachable, and items that only the owners hold "
+    "cannot be removed: retry when an owner is back, or discard only items that get() returns"
 )
 
 _UNAVAILABLE: Final = (m.FailedCode.UNAVAILABLE, m.FailedCode.NO_COPY)

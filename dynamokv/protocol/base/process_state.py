@@ -226,7 +226,7 @@ class ProcessState:
 
     def preference_list(self, level: int, owners: tuple[NodeId, ...]) -> list[NodeId]:
         """The members that count at a sloppy level for a key with these owners, in order."""
-        members = preference_list(set(self.ring.member_ids) - self.ring.departing, owners)
+        members = preference_list(self.ring.stand_ins(owners), owners)
         if not (abroad := self.ring.abroad):
             return members
         if level == Consistency.SLOPPY_QUORUM:

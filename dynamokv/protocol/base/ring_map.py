@@ -33,6 +33,7 @@ class RingMap:
         owners: those of each partition, the primary first; none before there is a ring.
         member_ids: the members, without lost ones.
         departing: the leaving members that own nothing any more, and only hand their hints on.
+        in_memory: the members without a data directory, lost ones included.
         members_epoch: the epoch at which ``member_ids`` last changed.
         copying: partitions that this node copies as a next owner, each with the epoch at which the
             move began. A partition is entered once the rows of any earlier copy are deleted.
@@ -65,7 +66,7 @@ class RingMap:
         self.clears: tuple[ClearMark, ...] = ()
         self.copying: dict[int, int] = {}
         self.owns_data = self.owns_all = self.wants_level = False
-        self.far = self.abroad = self.departing = frozenset[NodeId]()
+        self.far = self.abroad = self.departing = self.in_memory = frozenset[NodeId]()
         self.region, self.is_idle, self.regional = "", False, frozenset[int]()
         self.unprepared: set[int] = set()
         self.shared_owners: tuple[NodeId, ...] | None = None
@@ -99,6 +100,7 @@ class RingMap:
         self.owns_data = any(self.node_id in owners for owners in set(topology.owners))
         self.requested = _requested_owners(topology)
         self.departing = _departing(topology)
+        self.in_memory = frozenset([it.node_id for it in topology.members if not it.durable])
         self.shared_owners = self.requested[0] if len(set(self.requested)) == 1 else None
         self.owns_all = self.node_id in (self.shared_owners or NO_OWNERS)
         self._stages = _stages(topology)
@@ -186,6 +188,12 @@ class RingMap:
         """The members that take the writes of a partition: its owners, and in a joint move the next
         owners."""
         return replicas_of(self.requested[partition])
+
+    def stand_ins(self, owners: tuple[NodeId, ...]) -> set[NodeId]:
+        """The members whose hints count as copies of a key with these owners. A copy must be as
+        durable as an owner's, so members in memory count only beside an owner in memory."""
+        members = set(self.member_ids) - self.departing
+        return members - self.in_memory if self.in_memory.isdisjoint(owners) else members
 
     def groups(self, partition: int) -> tuple[tuple[NodeId, ...], ...]:
         """The groups in each of which a request needs a quorum: two in a joint move, else one."""

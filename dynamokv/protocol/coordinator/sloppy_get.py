@@ -34,7 +34,8 @@ from dynamokv.wire.stored import record as records
 
 UNKNOWN_KEY: Final = (
     "no owner of the key can be reached, and no fallback member has it, so it may exist or not: "
-    "wait for an owner. Puts, and adds to a set, need none at this level"
+    "wait for an owner, or put() with context=dynamokv.REPLACE_NOTHING, which keeps the values "
+    "that you cannot read. Adds to a set need no owner either"
 )
 
 

@@ -45,7 +45,7 @@ from dynamokv.protocol.coordinator.write_set import WriteSet
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.protocol.repair.hinted_handoff.delivery import DEPARTING, HINTS_FULL
 from dynamokv.protocol.replica.identity import FALLBACK_PREFIX
-from dynamokv.ring.record import JointOwners, replicas_of
+from dynamokv.ring.record import replicas_of
 from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.messages import FailedCode
@@ -188,9 +188,7 @@ class SloppyPut(PutOp):
             rows += zip(writes.keys, writes.records, strict=True)
         elif is_owner:
             rows += writes.merge_locally(state, abstained=False)
-        # An owner's hints refer to its copy, unless a move may take that away.
-        refers = is_owner and type(owners) is not JointOwners
-        add = hints.add_reference if refers else hints.add_data
+        add = hints.add_reference if is_owner else hints.add_data
         # The hints of a fallback replica are its copy, so it needs one even if no owner is away.
         targets = away if away or is_owner else owners[:1]
         added = {it: add(it, writes.keys, writes.records) or [] for it in targets}

@@ -137,9 +137,11 @@ def first_reachable(
 
 def too_few(quorum: Quorum) -> str:
     """Why a request cannot begin with this result of ``first_reachable``."""
+    cure = "bring members back" + (", or use the level ANY" if quorum.owners else "")
     return (
         f"only {len(quorum.owners)} of the members that count for the level can answer, and "
-        f"{quorum.needed} must, so none was asked: bring members back, or use the level ANY"
+        f"{quorum.needed} must, so none was asked: {cure}. A member without a data directory does "
+        "not count if all owners have one"
     )
 
 

@@ -59,7 +59,7 @@ class FastPath:
         self.messages: dict[type[Any], FastHandler] = {
             **{kind: _start_for_peer(state, start) for kind, start in ordinary.items()},
             m.Fetch: _if_current(state, serve_fetch),
-            m.Replicate: _if_current(state, serve_replicate),
+            m.Replicate: _if_current(state, serve_replicate, members_only=True),
             # The acceptor's handlers of Prepare and Accept.
             **{kind: _if_current(state, serve) for kind, serve in general.questions.items()},
             **dict.fromkeys((*REQUESTS, Submit), _if_current(state, atomic.on_request)),
@@ -87,13 +87,18 @@ def _start_for_peer(state: NodeState, start: FastStart) -> FastHandler:
 
 
 def _if_current(
-    state: NodeState, serve: Callable[[NodeState, bytes, Any], list[Effect] | None]
+    state: NodeState,
+    serve: Callable[[NodeState, bytes, Any], list[Effect] | None],
+    *,
+    members_only: bool = False,
 ) -> FastHandler:
     """Serve only messages that name this member's topology, and have not timed out in the queue."""
     is_over = state.load.queue_delay.is_over
 
     def handle(peer: bytes, message: Any) -> list[Effect] | None:
         if message.version != state.ring.version or is_over(peer, message.budget_ms):
+            return None
+        if members_only and peer not in state.ring.member_ids:
             return None
         return serve(state, peer, message)
 

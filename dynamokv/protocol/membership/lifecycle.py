@@ -23,8 +23,8 @@ Rules:
     - A member that returns at another address waits for its ring (``address_change.py``).
     - A member that gives way to another history notes that in its store, which is then set aside
       and kept. It may hold acknowledged writes that the other history lacks.
-    - Any other store that is set aside is kept too, unless the member has seen its own hand-over
-      complete. Writes at ``ONE`` or ``LOCAL_QUORUM``, and hints, may be nowhere else.
+    - Any other store that is set aside is kept too, unless the member has left, and the ring is
+      known to have all of it (``replica/custody.py``).
     - If the topology row is damaged, an older version of it only tells whom to ask. By that record,
       the member could serve alone, or delete partitions that it owns. Only a member that knows of
       no other process goes on with it.
@@ -232,6 +232,7 @@ class Lifecycle(Mechanism):
             stops.StopNotice: self.hand_over.on_notice,
             stops.CopyProgress: self.hand_over.on_progress,
             stops.Absence: self.changes.removals.on_absence,
+            stops.GivenUp: self.changes.removals.on_given_up,
             **dict.fromkeys(get_args(VoteAnswer), self.on_vote_answer),
         }
         self.gated = {m.CopyReport: lambda _, *received: self.changes.on_report(*received)}
@@ -455,8 +456,8 @@ class Lifecycle(Mechanism):
         return e.Write(rows, e.TopologyStored(topology.epoch), e.TopologyStored(0), synced=True)
 
     def _lost_place(self, topology: RingRecord) -> list[Effect]:
-        """Handle a topology without this node. One that never served has lost nothing that counted,
-        and looks for a place again. A full member stops."""
+        """Handle a topology without this node. A newcomer looks for a place again, as a new member
+        if it has stored writes already. A full member stops."""
         state, before = self.state, self.state.ring.topology
         mine = before.member(state.node_id) if before is not None else None
         left = mine is not None and mine.state is MemberState.LEAVING and not self.manager.stays
@@ -464,7 +465,8 @@ class Lifecycle(Mechanism):
         # A member that has left forwards calls to the ring, which a copy must not do.
         left &= not (before is None and self.remembered.unconfirmed)
         self.remembered.before_adopting(topology)
-        if self._is_newcomer() and not left:
+        is_newcomer = self._is_newcomer() and not left
+        if is_newcomer and state.custody.is_empty:
             links = [member for member in state.ring.member_ids if member != state.node_id]
             state.leave_ring()
             effects = [*map(e.Disconnect, links), *self.meetings.close(), *self._seek()]
@@ -475,19 +477,17 @@ class Lifecycle(Mechanism):
             f"while it was away, in epoch {topology.epoch} or before, so its data directory is out "
             "of date"
         )
-        if before and not left and self.profile.sketch().rejoins and _may_lack(topology, before):
+        if is_newcomer or (
+            before and not left and self.profile.sketch().rejoins and _may_lack(topology, before)
+        ):
             return self._give_way([*addresses_of(topology).values()], text)
         effects = []
         if not _names(topology, state.node_id):
             rows: list[Row] = [(row_keys.LAST_ADDRESS_ROW, mine.address.encode())] if mine else []
-            if (
-                before
-                and _completes_leave(topology, before, state.node_id)
-                and state.hints.is_empty
-            ):
+            state.adopt(topology)
+            if before and left and state.custody.is_empty:
                 self.has_handed_over = True
                 rows.append((row_keys.HANDED_OVER_ROW, b"1"))
-            state.adopt(topology)
             effects = [self._store(topology, also=rows)._replace(then=None, otherwise=None)]
         if left:
             # A member that starts in this phase has said so in its previous run.
@@ -505,7 +505,9 @@ class Lifecycle(Mechanism):
     def _end(self, phase: Phase, why: str, reason: int = m.JoinReason.REPLACED) -> list[Effect]:
         self.phase = phase
         self.state.health.on_refusal(why)
-        effects = self.meetings.close() + warn_of_undelivered(self.state)
+        effects = self.meetings.close()
+        if not (self.has_handed_over or self.state.custody.is_empty):
+            effects += warn_of_undelivered(self.state)
         return effects + ([] if phase is Phase.LEFT else [e.JoinFailed(reason, why)])
 
     def _enter(self, topology: RingRecord) -> list[Effect]:
@@ -671,16 +673,6 @@ def _may_lack(newer: RingRecord, mine: RingRecord) -> bool:
     that a recovery has forced, or one that grew from a copy of a single member."""
     shared = addresses_of(mine).items() & addresses_of(newer).items()
     return newer.recoveries != mine.recoveries or len(shared) < 2
-
-
-def _completes_leave(newer: RingRecord, mine: RingRecord, node_id: NodeId) -> bool:
-    """Whether a record without this member proves that its partitions were copied from it. A
-    leaving member may also be removed by force: as lost, by a recovery, or with its region."""
-    entry = mine.member(node_id)
-    if entry is None or entry.state is not MemberState.LEAVING or newer.member(node_id):
-        return False
-    is_next = newer.epoch == mine.epoch + 1 and newer.regions == mine.regions
-    return is_next or not any(node_id in owners for owners in mine.owners)
 
 
 def _is_lost(reader: Reader, key: bytes) -> bool:

@@ -14,6 +14,8 @@ Rules:
       all earlier writes, so the comparison cannot miss one that is acknowledged later.
     - So is a vote. It replaces the vote for the present topology, which may be the only copy.
     - Both also wait for the end of read leases that were granted before a move.
+    - Only members send records. Tombstones are collected without a member that was removed, so its
+      records could bring deleted values back, or be taken for deleted themselves.
 """
 
 from __future__ import annotations
@@ -41,10 +43,12 @@ Parked: TypeAlias = list[tuple[bytes, Any, float]]
 Handler: TypeAlias = Callable[[NodeState, bytes, Any], list[Effect]]
 
 EXPIRED: Final = "the request expired in a queue before this member read it"
+NO_MEMBER: Final = "the sender is no member of the ring, so its records are not taken"
 
 NEED_DISK: Final = having(Trait.NEEDS_STORED_TOPOLOGY)
 
-_WRITES: Final = frozenset({m.Replicate, m.Hint, m.Renewal, Accept, AcceptAll})
+_RECORDS: Final = frozenset({m.Replicate, m.Hint, m.Renewal})
+_WRITES: Final = _RECORDS | {Accept, AcceptAll}
 _NEED_NO_STORE: Final = frozenset({m.CopyReport, m.Poll, m.Publish, Invalidate})
 
 _BY_KEYS: Final = having(Trait.BY_KEYS)
@@ -87,6 +91,13 @@ def _of_no_member(state: NodeState, peer: bytes, message: Any) -> m.Message:
         return m.Refresh(message.id, ring.epoch)
     why = state.health.refusal or "no ring here yet"
     return m.Refused(message.id, m.RefusedReason.NOT_READY, why)
+
+
+def _turn_away(state: NodeState, peer: bytes, message: Any) -> list[Effect]:
+    """Refuse the records of a process that was removed, or has only just joined. With the epoch,
+    the side that is behind learns which it is."""
+    refusal = e.refuse(peer, message.id, m.RefusedReason.NOT_READY, NO_MEMBER)
+    return [Send(peer, m.KnownEpoch(state.ring.epoch)), *refusal]
 
 
 def catch_up_soon(state: NodeState, refused: m.Message) -> None:
@@ -169,6 +180,8 @@ class RequestGate(Mechanism):
                 state.counters["stale_requests"] += 1
                 catch_up_soon(state, message)
                 return [Send(peer, m.Refresh(message.id, state.ring.epoch))]
+            if type(message) in _RECORDS and not state.ring.is_member(peer):
+                return _turn_away(state, peer, message)
             unfit = state.health.why_not(eligibility.COUNT, partitions_of(state, message))
             if unfit is eligibility.UNPREPARED:
                 id = getattr(message, "id", 0)

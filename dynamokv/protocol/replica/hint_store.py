@@ -222,17 +222,6 @@ class HintStore:
             it: size for it, size in self._refused.items() if it in absent or it in self.by_target
         }
 
-    def missed_by(self, key: bytes, members: Iterable[NodeId]) -> int:
-        """How many of these members, and of former ones, have a hint for this row."""
-        targets = sorted({*members, *self.by_target})
-        return sum(bool(self._read(row_keys.hint_row(target, key))) for target in targets)
-
-    def is_changing(self, partition: int) -> bool:
-        """Whether hints of this partition may still be reassigned, or are being written."""
-        firsts = (row_keys.HINTS + target + partition.to_bytes(2) for target in self.by_target)
-        is_written = self._reader.is_changing
-        return not self.counted or any(is_written(it, after_partition(it)) for it in firsts)
-
     def holds(self, partition: int) -> bool:
         """Whether this partition has undelivered hints here, or may have some."""
         if not self.counted or partition in self.doubtful:
@@ -500,8 +489,8 @@ class HintStore:
                 has_moved = hint.kind is HintKind.REFERENCE and not self._owns(hint.partition)
                 if has_moved or hint.target not in owners[hint.partition]:
                     strays.append((hint_key, value))
-                    # Reassigning it may copy its record, and costs as much as several rows.
-                    yield hint_key, self.record_of(hint) or b""
+                    # Reassigning it costs as much as several rows.
+                    yield hint_key, value
                     yield from [(hint_key, b"")] * STRAY_ITEMS
                 else:
                     yield hint_key, value

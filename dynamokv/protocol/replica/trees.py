@@ -29,6 +29,7 @@ from xxhash import xxh3_64_intdigest
 from dynamokv.errors import StorageError
 from dynamokv.merkle.tree import Tree, decode
 from dynamokv.ports import Changes, Reader, Row
+from dynamokv.protocol.replica.custody import Custody
 from dynamokv.protocol.replica.damage import DamagedPartitions
 from dynamokv.protocol.replica.expiry_index import (
     MEMBER_BYTES,
@@ -264,6 +265,7 @@ class MerkleTrees:
         was_written: a record has changed since stale-disk detection last reset this.
         index_room: bytes of memory for each expiry index.
         on_dropped: called with each partition whose tree was wrong, or stops following its writes.
+        custody: is told the keys that are written while a partition moves away.
     """
 
     def __init__(self, reader: Reader) -> None:
@@ -277,6 +279,7 @@ class MerkleTrees:
         self.compared_at: float | None = None
         self.was_written = False
         self.on_dropped: Callable[[int], None] = lambda _: None
+        self.custody: Custody | None = None
         self._reader = reader
         self.index_room = PARTITION_BYTES
 
@@ -371,6 +374,8 @@ class MerkleTrees:
         # If a batch holds a row more than once, the last one counts.
         before: dict[bytes, bytes | None] = {}
         after = dict(rows)
+        if self.custody and self.custody.handovers:
+            self.custody.on_written(after)
         for key, new in after.items():
             # ``partition_of``, inlined: this runs for each row of each write.
             partition = key[0] << 8 | key[1]

@@ -37,7 +37,7 @@ WATCHED = (
     "overloaded_owners", "overloaded_calls", "overloaded_waiting", "overloaded_memory",
     "expired", "credit_refused", "hedges_refused", "retries_refused",
     "peers_up", "peers_slow", "peers_down", "members_replaced",
-    "hints_delivered", "hints_dropped", "hints_refused",
+    "hints_delivered", "hints_dropped", "hints_refused", "rows_handed_off",
     "trees_compared", "exchanges", "exchanges_given_up", "tree_mismatches",
     "repaired_by_exchange_fetched", "repaired_by_exchange_pushed",
     "copied_bytes", "streamed_rows", "streams_retried", "streams_given_up",

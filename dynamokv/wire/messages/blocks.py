@@ -93,6 +93,15 @@ class ChangesFetched(NamedTuple):
     records: Parallel[list[bytes]]
 
 
+@message(148)
+class SourceCopied(NamedTuple):
+    """A new owner has durably stored all that the receiver had of these partitions, at some time in
+    these versions of them. It needs ``Feature.CUSTODY``, and has no answer."""
+
+    partitions: list[int]
+    versions: Parallel[list[int]]
+
+
 @dataclass(frozen=True, slots=True)
 class Block:
     """The encoded rows with start <= key < following."""

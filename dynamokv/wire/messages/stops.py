@@ -43,3 +43,12 @@ class HintsLeft(NamedTuple):
 
     epoch: int
     hints: int
+
+
+@message(149)
+class GivenUp(NamedTuple):
+    """Follows an ``Absence``: this many members were away with that one, and are not in the ring
+    any more. It needs ``Feature.CUSTODY``."""
+
+    member: MemberId
+    others: int

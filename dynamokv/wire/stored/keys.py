@@ -137,6 +137,11 @@ def partition_range(partition: int) -> tuple[bytes, bytes]:
     return partition.to_bytes(2) + b"\x00", (partition + 1).to_bytes(2) + b"\x00"
 
 
+def ordinary_range(partition: int) -> tuple[bytes, bytes]:
+    """The range of a partition's ordinary keys. Its atomic keys follow."""
+    return row_key(partition, b""), row_key(partition, bytes((_ATOMIC,)))
+
+
 def prefix_range(partition: int, prefix: bytes) -> tuple[bytes, bytes]:
     """The range of the data rows in a partition whose names begin with this prefix."""
     first = row_key(partition, prefix)

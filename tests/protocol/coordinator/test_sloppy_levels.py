@@ -75,7 +75,7 @@ class Listed(SingleNode):
         return self.answer(place, m.Refused, m.RefusedReason.NOT_READY, why)
 
     def keep(self, target, found):
-        self.receive(CLIENT, m.Hint(9, 1, 5000, self.listed[target], [self.row], [found]))
+        self.receive(self.peers[0], m.Hint(9, 1, 5000, self.listed[target], [self.row], [found]))
 
     def hinted(self):
         return records.decode(self.state.hints.newest_record(self.row, ()))

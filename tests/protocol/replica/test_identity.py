@@ -101,7 +101,8 @@ def test_a_new_life_starts_above_every_time_of_the_last_one(clean: bool) -> None
     cluster = plain_cluster()
     member = cluster.start(cluster.machine("n1", offset_ms=60_000))
     cluster.run(2.0)
-    used = member.state.dots.mint()
+    put(cluster, member, "key", "value")
+    used = member.state.hybrid.last
     machine = cluster.stop(member) if clean else cluster.power_cut(member)
     machine.clock.jump(-60_000)
     assert cluster.start(machine).state.dots.mint() > used, "although its clock went back"

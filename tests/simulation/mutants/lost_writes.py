@@ -168,7 +168,7 @@ LOST_WRITES = (
         "a horizon passes a hint",
         Edit(
             "dynamokv.protocol.repair.tombstone_gc.collector:TombstoneCollector._settle",
-            "self.state.hints.holds(p)",
+            "state.custody.holds(p)",
             "False",
         ),
         "sloppy",
@@ -184,14 +184,32 @@ LOST_WRITES = (
         "test_hints_go_to_another_member_while_all_owners_are_down",
     ),
     Mutant(
-        "a former owner deletes the rows of its hints",
+        "a former owner deletes rows that no owner has",
         Edit(
-            "dynamokv.protocol.repair.range_transfer.leftovers:Leftovers._delete",
-            "state.hints.is_changing(partition)",
+            "dynamokv.protocol.repair.range_transfer.leftovers:Leftovers.deletable",
+            "self.state.custody.owes(it)",
             "False",
         ),
-        "protocol/membership/leaving/test_hint_reports.py::"
-        "test_an_owner_whose_partition_moves_while_it_is_away_keeps_its_sloppy_writes",
+        "protocol/repair/range_transfer/test_handoff.py::test_the_rows_stay_until_an_owner_has_them",
+    ),
+    Mutant(
+        "the records of a removed member are taken",
+        Edit(
+            "dynamokv.protocol.membership.request_gate:RequestGate.serve",
+            "type(message) in _RECORDS",
+            "False",
+        ),
+        "protocol/membership/leaving/test_removed_members.py::test_its_records_are_refused",
+    ),
+    Mutant(
+        "a copy in memory counts beside owners with directories",
+        Edit(
+            "dynamokv.protocol.base.ring_map:RingMap.stand_ins",
+            "self.in_memory.isdisjoint(owners)",
+            "False",
+        ),
+        "protocol/membership/leaving/test_removed_members.py::"
+        "test_a_member_in_memory_confirms_no_write_of_durable_owners",
     ),
     Mutant(
         "a hint goes before it is acknowledged",

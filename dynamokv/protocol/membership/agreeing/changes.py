@@ -142,8 +142,8 @@ class Changes:
         self.ballots = ballots
         self.attendance = Attendance(state.ring, state.peers, state.clock)
         self.departures = Departures(state.ring, state.peers, state.clock)
-        self.removals = Removals(state, reach)
         self.hint_reports = HintReports(state, self.wake)
+        self.removals = Removals(state, reach, self.hint_reports)
         self.wanted: dict[bytes, Wanted] = {}
         self.when_idle: list[Callable[[RingRecord], RingRecord | None]] = []
         self.due = math.inf

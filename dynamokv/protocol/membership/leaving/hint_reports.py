@@ -9,7 +9,7 @@ Rules:
     - The leader drops a leaving member when it has reported no hints in the present epoch. After an
       earlier report, it may have taken its leave back, and accepted hints again.
     - A member reports only once that epoch is on its disk, so that it also refuses hints after a
-      restart.
+      restart. It reports no end before the owners have its rows (``replica/custody.py``).
     - A member that cannot report is waited for only if its last report had hints. It may be down,
       have a full disk, or run an earlier release. Otherwise a host that is killed during its leave
       would stay in the ring for good.
@@ -28,15 +28,13 @@ from dynamokv.wire.messages.stops import HintsLeft
 
 
 def warn_of_undelivered(state: NodeState) -> list[Effect]:
-    """A log line for a member that is out of its ring for good, if it still holds hints."""
-    if state.hints.is_empty:
-        return []
+    """The log line of a member that is out of its ring for good, with writes that may be lost."""
     cure = (
         "its store is kept, and `python -m dynamokv rescue` makes a backup of it"
         if state.settings.durable
         else "they are lost with its memory, which a data_dir or a completed leave() prevents"
     )
-    text = "this member ends with undelivered hints, which may be the only copies of sloppy writes"
+    text = "this member ends with rows or undelivered hints that may be the only copies of writes"
     return [Report("ring", "WARNING", f"{text}: {cure}")]
 
 
@@ -55,6 +53,10 @@ class HintReports(Mechanism):
     def hints_left(self, member: NodeId) -> int:
         """The number of hints that a departing member has last reported."""
         return self._reports[member].hints if member in self._reports else 0
+
+    def may_hold_hints(self, member: NodeId) -> bool:
+        """Whether a departing member has yet to report that it has none."""
+        return member not in self._reports or self.hints_left(member) > 0
 
     def is_awaited(self, member: NodeId) -> bool:
         """Whether a leaving member has to stay in the ring, because it may hold hints."""
@@ -76,6 +78,8 @@ class HintReports(Mechanism):
         """Tell all members how many hints are left here, because any of them may come to lead."""
         state, ring, me = self._state, self._state.ring, self._state.node_id
         if me not in ring.departing or ring.stored_epoch < ring.epoch or not state.hints.counted:
+            return []
+        if not state.hints.total and state.custody.owed():
             return []
         report = HintsLeft(ring.epoch, state.hints.total)
         self._on_report(me, report)

@@ -11,12 +11,15 @@ Rules:
       would keep a dead member in the ring.
     - A link to its address is no return if another process has answered there last.
     - The failure detector has declared the member down. So no other member reaches it either.
-    - ``n`` members that can be reached stay in the ring. A member that neither owns nor votes is
-      removed in any case, and a ring that has shrunk does not count it while it is away.
-    - An acknowledged write is on a write quorum of members, some of which may hold it as a hint. So
-      fewer owners than that may be missing, in the whole ring and in each partition.
-    - An owner is missing if it is away, in doubt, has a full disk, or is lost and not replaced yet.
+    - ``n`` members that can be reached stay in the ring. That does not protect a member that
+      neither owns nor votes, and a ring that has shrunk does not count it while it is away.
+    - A write at ``QUORUM`` is on a write quorum of *holders*: at least one owner, and members whose
+      hints count as copies. So fewer holders than that may be missing, in the whole ring and in
+      each partition, unless none of them is an owner.
+    - A holder is missing if it is away, in doubt, has a full disk, or is lost and not replaced yet.
       So is one that has just returned, because it may not have reported a doubt yet.
+    - One that was given up stays missing for the members that were away with it. No move has
+      restored what it held as a hint, so they may have the only copies.
     - With regions, the time counts only while most members of the absent one's region are reached,
       and the numbers above are those of each region. So a broken link removes nobody.
     - Members in memory have a rule of their own (``changes``).
@@ -33,6 +36,7 @@ from dynamokv.protocol.base.effects import Effect, Report, Send
 from dynamokv.protocol.base.peers import Peers
 from dynamokv.protocol.membership.failure_detector.reachability import Reachability
 from dynamokv.protocol.membership.health.alerts import why_undecidable
+from dynamokv.protocol.membership.leaving.hint_reports import HintReports
 from dynamokv.protocol.membership.leaving.lost_owners import without_quorum
 from dynamokv.protocol.node_state import NodeState
 from dynamokv.ring.record import MemberState, RingRecord, addresses_of
@@ -41,7 +45,7 @@ from dynamokv.ring.regions import is_cut_off
 from dynamokv.types import Consistency, NodeId, replicas_needed
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.messages.probes import ProbedState
-from dynamokv.wire.messages.stops import Absence
+from dynamokv.wire.messages.stops import Absence, GivenUp
 
 PAUSE_SECONDS: Final = 3.0
 PAUSE_SHARE: Final = 0.1
@@ -55,12 +59,16 @@ RETURN_SECONDS: Final = 3.0
 class Removals:
     """The members that are away, as one node sees them. Times are monotonic seconds."""
 
-    def __init__(self, state: NodeState, reach: Reachability) -> None:
-        self.state, self._reach = state, reach
+    def __init__(self, state: NodeState, reach: Reachability, reports: HintReports) -> None:
+        self.state, self._reach, self._reports = state, reach, reports
         self._ticked_at = self._cut_off_since = state.clock.monotonic()
         self._away_since: dict[NodeId, float] = {}
         self._addresses: dict[NodeId, str] = {}  # of those away: a removal takes them off the ring
         self._returned_at: dict[NodeId, float] = {}
+        # For each member that is away: the holders that went away too, and have not returned, and
+        # how many more had been given up before this process started.
+        self._away_with: dict[NodeId, set[NodeId]] = {}
+        self._given_up_earlier: dict[NodeId, int] = {}
         self._logged: dict[NodeId, str] = {}
         self._displaced = state.peers.displaced
 
@@ -77,6 +85,10 @@ class Removals:
         """A member is up again, perhaps only between two ticks."""
         if peer not in self._displaced:
             self._away_since.pop(peer, None)
+            self._away_with.pop(peer, None)
+            self._given_up_earlier.pop(peer, None)
+            for others in self._away_with.values():
+                others.discard(peer)
         self._returned_at[peer] = self.state.clock.monotonic()
         return []
 
@@ -95,6 +107,7 @@ class Removals:
             for peer in gone
         ]
         is_cut_off = self._count(record, now)
+        self._note_company(record)
         before, self._logged = self._logged, {}
         for peer in self._away_since:
             if is_cut_off or self._seconds_left(peer, now) <= 0:
@@ -119,6 +132,25 @@ class Removals:
         self._ticked_at = now
         return is_cut_off
 
+    def _note_company(self, record: RingRecord) -> None:
+        """Remember with whom each absent member could have formed a write quorum."""
+        away, region_of = self._away(record, also=self._displaced), record.region_of
+        absent = self._holders(record) - (self.state.peers.up - self._displaced) if away else set()
+        owners = absent and _owners(record)
+
+        def company(peer: NodeId) -> set[NodeId]:
+            near = {it for it in absent - {peer} if region_of[it] == region_of[peer]}
+            return near if peer in owners else near & owners
+
+        self._away_with = {it: self._away_with.get(it, set()) | company(it) for it in away}
+        earlier = self._given_up_earlier
+        self._given_up_earlier = {peer: earlier[peer] for peer in away if peer in earlier}
+
+    def _given_up(self, peer: NodeId, besides: Collection[NodeId] = ()) -> int:
+        """How many holders that were away with this member have been given up."""
+        gone = self._away_with.get(peer, set()).difference(self.state.ring.member_ids, besides)
+        return len(gone) + self._given_up_earlier.get(peer, 0)
+
     def _tell_returned(self, now: float) -> list[Effect]:
         features = self.state.features
         peers = sorted(self._returned_at.keys() & self.state.peers.up)
@@ -127,8 +159,14 @@ class Removals:
             for member, since in self._away_since.items()
             if self._is_declared_down(member)
         ]
-        told = [peer for peer in peers if features.supports(peer, Feature.HAND_OVER)]
-        return [Send(peer, absence) for peer in told for absence in absences]
+        losses = [GivenUp(it, count) for it in self._away_with if (count := self._given_up(it))]
+        return [
+            Send(peer, message)
+            for feature, messages in ((Feature.HAND_OVER, absences), (Feature.CUSTODY, losses))
+            for peer in peers
+            if features.supports(peer, feature)
+            for message in messages
+        ]
 
     def on_absence(self, _: bytes, message: Absence) -> list[Effect]:
         """Take the time over, of a member that this process has never reached."""
@@ -136,6 +174,14 @@ class Removals:
         if member in self._away_since and member not in self.state.peers.seen_up:
             since = self.state.clock.monotonic() - message.away_ms / 1000
             self._away_since[member] = min(since, self._away_since[member])
+        return []
+
+    def on_given_up(self, _: bytes, message: GivenUp) -> list[Effect]:
+        """Take over how many holders were given up while that member was away."""
+        member = NodeId(message.member)
+        if member in self._away_with and member not in self.state.peers.seen_up:
+            known = self._given_up_earlier.get(member, 0)
+            self._given_up_earlier[member] = max(known, message.others)
         return []
 
     def due(self, record: RingRecord, now: float) -> NodeId | None:
@@ -170,22 +216,34 @@ class Removals:
             return undecided
         if peer in _needed(record) and (few := too_few_without(state.peers, record, peer)):
             return few
-        missing = self._missing(record, now)
-        if peer in missing and not _is_survived(record, missing):
-            others = sorted(m.address for m in record.members if m.node_id in missing - {peer})
-            if not others:
-                cure = f"start it; {recover_advice(self.state.contact)}"
-                return f"it holds the only copy of some keys: {cure}"
-            return (
-                "it may hold the last copy of acknowledged writes, while other members are away, "
-                f"in doubt, out of space or being replaced: {', '.join(others)}"
-            )
+        if risk := self._risk(record, peer, now):
+            return risk
         if not self._is_declared_down(peer):
             return "other members may still reach it"
         if leader is not None and leader != state.node_id:
             address = state.ring.address_of(leader)
             return f"it waits for the leader, {address}, whose remove_after counts"
         return ""
+
+    def _risk(self, record: RingRecord, peer: NodeId, now: float) -> str:
+        """Why the removal could lose a write that a quorum has acknowledged; empty if it cannot."""
+        missing = self._missing(record, now)
+        given_up = self._given_up(peer, besides=missing)
+        has_owner = given_up or self._away_with.get(peer) or missing & _owners(record)
+        if peer not in missing or not has_owner or _is_survived(record, missing, given_up):
+            return ""
+        if others := sorted(m.address for m in record.members if m.node_id in missing - {peer}):
+            return (
+                "it may hold the last copy of acknowledged writes, while other members are away, "
+                f"in doubt, out of space or being replaced: {', '.join(others)}"
+            )
+        if given_up:
+            return (
+                "it may hold the last copy of acknowledged writes, because a member that was away "
+                "with it has been given up: start it, or remove() it and rescue its directory"
+            )
+        cure = f"start it; {recover_advice(self.state.contact)}"
+        return f"it holds the only copy of some keys: {cure}"
 
     def _away(self, record: RingRecord, also: Collection[NodeId] = ()) -> list[NodeId]:
         up = self.state.peers.up
@@ -214,24 +272,35 @@ class Removals:
         return self._reach.gossiped_state(peer) == ProbedState.DOWN
 
     def _missing(self, record: RingRecord, now: float) -> set[NodeId]:
-        """The owners whose copies cannot be counted on."""
+        """The holders whose copies cannot be counted on."""
         state, peers = self.state, self.state.peers
         sound = (addresses_of(record).keys() & peers.up) - peers.full - peers.in_doubt
         sound -= {peer for peer, at in self._returned_at.items() if now - at < RETURN_SECONDS}
         if state.health.doubt.partitions:
             sound.discard(state.node_id)
-        return {owner for owners in record.owners for owner in owners} - sound
+        return self._holders(record) - sound
+
+    def _holders(self, record: RingRecord) -> set[NodeId]:
+        """The members that may have a copy which has counted towards a quorum."""
+        ring, owners = self.state.ring, _owners(record)
+        departing = filter(self._reports.may_hold_hints, ring.departing)
+        return owners.union(ring.stand_ins(tuple(owners)), departing)
+
+
+def _owners(record: RingRecord) -> set[NodeId]:
+    return set[NodeId]().union(*set(record.owners))
 
 
 def _needed(record: RingRecord) -> set[NodeId]:
     """The members that vote, or own a partition."""
-    return set(record.voters).union(*record.owners)
+    return _owners(record).union(record.voters)
 
 
-def _is_survived(record: RingRecord, missing: set[NodeId]) -> bool:
-    """Whether other members than these hold every write that a quorum has acknowledged."""
+def _is_survived(record: RingRecord, missing: set[NodeId], given_up: int) -> bool:
+    """Whether every write that a quorum has acknowledged is on another member than these, and than
+    a number of former members."""
     holders = replicas_needed(Consistency.QUORUM, record.n)
-    most = max(map(len, record.by_region(missing).values()))
+    most = max(map(len, record.by_region(missing).values()), default=0) + given_up
     return most < holders and not without_quorum(record, missing)
 
 

@@ -31,7 +31,7 @@ def begin(state: NodeState, mechanisms: Iterable[Mechanism]) -> list[Effect]:
     """Start the shutdown. Its write returns when every earlier one has succeeded or failed."""
     state.health.on_closing()
     effects = [effect for part in mechanisms for effect in part.close()] + _farewell(state)
-    if not state.settings.durable and not state.health.refusal:
+    if not (state.settings.durable or state.health.refusal or state.hints.is_empty):
         effects += warn_of_undelivered(state)
     rows = state.reader.stage([topology_row(state.ring.topology)] if state.ring.topology else [])
     return [*effects, e.Write(rows, e.WriteCleanShutdown(), e.WriteCleanShutdown())]

@@ -31,13 +31,14 @@ from dynamokv.protocol.base.effects import Effect, HintsRefused, Send, Write, re
 from dynamokv.protocol.base.mechanism import Mechanism
 from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
 from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.custody import is_receipt
 from dynamokv.protocol.replica.hint_store import HINT_READS, HintKind, HintPage, StoredHint
 from dynamokv.protocol.replica.requests import serve_replicate
 from dynamokv.protocol.replica.store import ClockDrift
 from dynamokv.ring.preference_list import fallback_order
 from dynamokv.ring.record import MemberState
 from dynamokv.ring.record_plan import voters_of
-from dynamokv.types import Consistency, NodeId, replicas_needed
+from dynamokv.types import NodeId
 from dynamokv.wire import messages as m
 from dynamokv.wire.message_size import message_bytes
 from dynamokv.wire.stored import keys as row_keys
@@ -52,6 +53,7 @@ NEXT_PAGE_SECONDS: Final = 2.0
 
 HINTS_FULL: Final = "the storage limit for hints is reached"
 DEPARTING: Final = "this member is leaving the ring, and accepts no hints"
+NOT_DURABLE: Final = "this member has no data directory, and the key's owners have"
 
 NO_PAGE: Final = HintPage([], [], [], [], b"")
 
@@ -67,7 +69,7 @@ def fallback_replicas(
     taking = {*state.ring.replicas(partition), *(move.next_owners if move is not None else ())}
     # ``why_not`` gives the reason why a member cannot be asked now, such as overload.
     able = {node for node in state.peers.up if not state.why_not(node)} - taking - {state.node_id}
-    able &= set(state.ring.member_ids) - state.ring.departing
+    able &= state.ring.stand_ins(state.ring.requested[partition])
     if not able:
         return {}
     down = [owner for owner in state.ring.replicas(partition) if owner in unreachable]
@@ -120,6 +122,8 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         for key, record in zip(message.keys, message.records, strict=True):
             if row_keys.partition_of(key) >= len(state.ring.owners):
                 raise ValueError("the hint names a partition that does not exist")
+            if not _may_stand_in(state, key):
+                return refuse(peer, message.id, m.RefusedReason.NOT_READY, NOT_DURABLE)
             state.store.validate(record)
             if state.horizons.is_outdated(record) and not (is_handed_on or is_renewed):
                 # The owners have deleted this version, so they would refuse it on delivery.
@@ -139,6 +143,12 @@ def serve_hint(state: NodeState, peer: bytes, message: m.Hint | m.Renewal) -> li
         return refuse(peer, message.id, m.RefusedReason.STORAGE, HINTS_FULL)
     done = Send(peer, m.Replicated(message.id))
     return [Write(state.reader.stage(rows), done, HintsRefused(peer, message.id))]
+
+
+def _may_stand_in(state: NodeState, key: bytes) -> bool:
+    """Whether a copy here is as durable as an owner's. Earlier releases ask any member."""
+    owners = state.ring.requested[row_keys.partition_of(key)]
+    return state.settings.durable or state.node_id in state.ring.stand_ins(owners)
 
 
 def _keep_for_owners(state: NodeState, found: dict[bytes, bytes]) -> list[Row]:
@@ -235,8 +245,8 @@ class HintDelivery(Mechanism):
         if now < self.due:
             return []
         self.due = state.deadlines.next_upkeep(now)
-        if state.ring.topology is None:
-            return []
+        if state.ring.topology is None or state.health.refusal:
+            return []  # A member without a place keeps its hints as they are, for ``rescue``.
         busy = self.calls.open.keys() | hints.by_target.keys()
         self.progress = {target: it for target, it in self.progress.items() if target in busy}
         effects: list[Effect] = []
@@ -266,7 +276,7 @@ class HintDelivery(Mechanism):
     def deliver(self, target: NodeId) -> list[Effect]:
         """Send the next page, if a receiver is up, and the last page is acknowledged."""
         state, hints = self.state, self.state.hints
-        if target not in hints.by_target or not hints.counted:
+        if target not in hints.by_target or not hints.counted or state.health.refusal:
             return []
         now = state.clock.monotonic()
         progress = self.progress.setdefault(target, DeliveryProgress())
@@ -314,14 +324,11 @@ class HintDelivery(Mechanism):
     # --- the outcome of a page --------------------------------------------------------------------
 
     def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
-        """Only an acknowledgement deletes hints. Any other page is sent again later."""
+        """Only a receipt deletes hints. Any other page is sent again later."""
         progress = self.progress[call.subject]
+        if is_receipt(answer, of_owner=call.peer == call.subject):
+            return self._on_taken(call.subject, progress)
         match answer:
-            case m.Replicated() | m.Siblings():
-                return self._on_taken(call.subject, progress)
-            case m.Refused(reason=m.RefusedReason.OUTDATED) if call.peer == call.subject:
-                # Only an owner's horizon proves that a write was deleted.
-                return self._on_taken(call.subject, progress)
             case m.Refresh():
                 # The target has a newer topology. The hints are checked again when that arrives.
                 return []
@@ -390,30 +397,19 @@ class HintDelivery(Mechanism):
         return self._reassign(strays) if strays else []
 
     def _reassign(self, strays: list[tuple[bytes, bytes]]) -> list[Effect]:
-        """Delete hints whose key has moved. Each that may stand for the last copy of a write
-        becomes a hint with data for every current owner."""
+        """Delete hints whose key has moved. One with data becomes a hint for every present owner.
+        One by reference is not needed, because its row stays until an owner has it."""
         state, hints = self.state, self.state.hints
         kept: dict[bytes, bytes] = {}
         for at, value in strays:
             hint = StoredHint.read(at, value)
-            if self._may_be_last_copy(hint) and (record := hints.record_of(hint)):
-                kept[hint.key] = records.join_records(kept.get(hint.key), record)
+            if hint.kind is HintKind.DATA:
+                kept[hint.key] = records.join_records(kept.get(hint.key), hint.content)
         state.load.background_rate.spend(state.clock.monotonic(), 0, len(strays))
         added = _keep_for_owners(state, kept)
         # A hint with data may replace a stray by reference, in the same row.
         replaced = dict(added)
         return self._store(hints.forget([it for it in strays if it[0] not in replaced]) + added)
-
-    def _may_be_last_copy(self, hint: StoredHint) -> bool:
-        """Whether the present owners may all lack the write that a hint stands for."""
-        state, ring = self.state, self.state.ring
-        if hint.kind is HintKind.DATA:
-            return True
-        if state.node_id in ring.replicas(hint.partition):
-            return False
-        # A move that went on without this member has carried only the writes of a quorum.
-        copies = ring.record.n - state.hints.missed_by(hint.key, ring.member_ids)
-        return copies < replicas_needed(Consistency.QUORUM, ring.record.n)
 
     def _store(self, rows: list[Row]) -> list[Effect]:
         """The write of changed hint rows, if there are any."""

@@ -4,5 +4,6 @@
 - ``streams`` fetches its first copies as blocks, from the ``stream_source`` of an owner that has
   made an offer (``offers``), several at a time over a long link (``window``). ``catch_up`` fetches
   what was written meanwhile, and anti-entropy copies the rest.
-- ``leftovers`` deletes the rows of partitions that this node does not own any more.
+- ``handoff`` sends the owners what they may lack of a partition that this node does not own any
+  more. Then ``leftovers`` deletes its rows.
 """

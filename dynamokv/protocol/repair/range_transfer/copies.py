@@ -17,6 +17,7 @@ has two phases:
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from typing import Final
 
 from dynamokv import limits
@@ -30,6 +31,8 @@ from dynamokv.ring.record import MovePhase
 from dynamokv.ring.regions import have_all_writes
 from dynamokv.types import NodeId
 from dynamokv.wire.messages import CopyReport, KnownEpoch
+from dynamokv.wire.messages.blocks import SourceCopied
+from dynamokv.wire.messages.features import Feature
 
 REPORT_SECONDS: Final = 1.0
 """Time between two reports while more copies of a phase are to come. Each costs this node a sync,
@@ -47,9 +50,10 @@ class PartitionCopy:
         tried: owners with which an exchange has ended.
         since: the last progress, in the clock's monotonic seconds.
         done: it has caught up, or is complete.
+        sources: the owners that it had equalled by then.
     """
 
-    __slots__ = ("began", "done", "equal", "joint", "mark", "since", "tried")
+    __slots__ = ("began", "done", "equal", "joint", "mark", "since", "sources", "tried")
 
     def __init__(self, began: int, mark: int, now: float, *, joint: bool) -> None:
         self.began = began
@@ -59,6 +63,7 @@ class PartitionCopy:
         self.equal: set[NodeId] = set()
         self.tried: set[NodeId] = set()
         self.done = False
+        self.sources: set[NodeId] = set()
 
 
 class PartitionCopies:
@@ -91,6 +96,10 @@ class PartitionCopies:
     def progress(self) -> int:
         """Grows while rows arrive or comparisons advance."""
         return self.steps + self.state.counters["repaired_by_exchange_fetched"]
+
+    def wake(self) -> None:
+        """More leftovers may be deleted now."""
+        self.due = self.state.clock.monotonic()
 
     def hurry(self) -> None:
         """A member is about to stop, so moves that begin now are urgent."""
@@ -149,7 +158,7 @@ class PartitionCopies:
         """Delete leftovers, and report the copies that are done."""
         if now < self.due:
             return []
-        effects = self._delete_leftovers(now) if self.leftovers.partitions else []
+        effects = self._delete_leftovers(now) if self.leftovers.deletable() else []
         self._note_progress(now)
         effects += self._ask_for_horizons()
         done = {
@@ -157,8 +166,9 @@ class PartitionCopies:
             for partition, copy in self.moving.items()
             if copy.done or self._check_done(partition, copy, now)
         }
-        waits = limits.TREE_STEP_SECONDS if self.leftovers.partitions else limits.UPKEEP_SECONDS
-        self.due = now + waits if self.leftovers.partitions or self.moving else math.inf
+        deletable = self.leftovers.deletable()
+        waits = limits.TREE_STEP_SECONDS if deletable else limits.UPKEEP_SECONDS
+        self.due = now + waits if deletable or self.moving else math.inf
         return effects + self._report_done(done, now) if done else effects
 
     def _delete_leftovers(self, now: float) -> list[Effect]:
@@ -218,8 +228,21 @@ class PartitionCopies:
             return []
         message = CopyReport(0, self.state.ring.version, [*self._stored], [*self._stored.values()])
         if leader == self.state.node_id:
-            return [e.Requeue(e.Received(leader, message))]
-        return [Send(leader, message)]
+            return [*self._tell_sources(), e.Requeue(e.Received(leader, message))]
+        return [*self._tell_sources(), Send(leader, message)]
+
+    def _tell_sources(self) -> list[Effect]:
+        """Tell the owners that give partitions up which of them this node has copied from them."""
+        state, copied = self.state, defaultdict[NodeId, list[int]](list)
+        for partition in self._stored:
+            copy, next_owners = self.moving[partition], state.ring.groups(partition)[-1]
+            for owner in sorted(copy.sources.difference(next_owners)):
+                copied[owner].append(partition)
+        return [
+            Send(owner, SourceCopied(partitions, [self._stored[it] for it in partitions]))
+            for owner, partitions in copied.items()
+            if state.features.supports(owner, Feature.CUSTODY)
+        ]
 
     def _check_done(self, partition: int, copy: PartitionCopy, now: float) -> bool:
         """Whether the copy is done now."""
@@ -239,6 +262,7 @@ class PartitionCopies:
             not self._needs_all(partition, copy)
             or all(owner in equal or owner not in state.peers.up or timed_out for owner in others)
         )
+        copy.sources = equal
         return copy.done
 
     def _needs_all(self, partition: int, copy: PartitionCopy) -> bool:

@@ -2,7 +2,8 @@
 
 That frees their space. It is also the first step when a partition *moves* to this node: its copy
 has to begin empty, because old rows would bring back values that were deleted since.
-``PartitionCopies`` enters the partitions, and calls ``delete_some`` on its ticks.
+``PartitionCopies`` enters the partitions, and calls ``delete_some`` on its ticks. A partition waits
+until its owners have its rows (``replica/custody.py``).
 
 A stored row says which move a partition's data belongs to::
 
@@ -99,6 +100,10 @@ class Leftovers:
                 rows.append((row_keys.copy_row(partition), _COPY.pack(COPY_VERSION, move.began)))
         return [Write(state.reader.stage(rows))] if rows else []
 
+    def deletable(self) -> list[int]:
+        """The partitions whose owners are known to have all of this node's rows."""
+        return [it for it in self.partitions if not self.state.custody.owes(it)]
+
     def delete_some(self, began: dict[int, int]) -> list[Effect]:
         """Delete the next rows, and begin the copies of partitions that have none any more.
 
@@ -113,7 +118,7 @@ class Leftovers:
         rows: list[Row] = []
         deletions: list[Effect] = []
         # Deletions are applied after this step, so each partition is read once in it.
-        for partition in sorted(self.partitions, key=lambda partition: partition not in began):
+        for partition in sorted(self.deletable(), key=lambda partition: partition not in began):
             # ``left`` is what remains of this step's budget, in rows. While a write is under way, a
             # partition may only seem empty: the disk may still refuse a deletion.
             if left <= 0 or state.reader.is_changing(*row_keys.partition_range(partition)):
@@ -166,10 +171,6 @@ class Leftovers:
         full disk has no room. If the drop has failed, or the engine has none, delete this page."""
         state, now = self.state, self.state.clock.monotonic()
         self._left.add(partition)
-        if state.hints.is_changing(partition) and state.health.writable:
-            # A hint may refer to the only copy of a write, and has to take the record in first. A
-            # full disk cannot store that hint, and has to be freed.
-            return []
         if partition in self._dropped:
             state.load.background_rate.spend(now, 0, len(page))
             return [Write(state.reader.stage((key, None) for key in page))]

@@ -268,8 +268,8 @@ class TombstoneCollector(Mechanism):
             return [e.Write(e.NO_ROWS, agreed(state, peer, Agreed(message.id, [])))]
         is_busy, asked = type(message) is BusyRound, message.partitions
         same = asked if is_busy else self._same(peer, message, asked)
-        # A hint may hold an acknowledged write that no owner has, and a horizon would refuse.
-        free = [p for p in same if not self.state.hints.holds(p)]
+        # This member may have an acknowledged write that no owner has, and a horizon would refuse.
+        free = [p for p in same if not state.custody.holds(p)]
         if state.node_id in state.ring.departing:
             free = []  # It may have passed hints to a member that had agreed before.
         rows = state.horizons.promise(message.time)

@@ -28,6 +28,9 @@ def moving_ring(*, joint: bool = False) -> RingRecord:
 class Copying(Bench):
     """The next owner, connected to all members."""
 
+    owners_have_all = True
+    """So no leftovers wait for a handoff."""
+
     def __init__(
         self,
         ring: RingRecord | None = None,
@@ -46,6 +49,11 @@ class Copying(Bench):
             if member.node_id != node_id:
                 self.step(e.PeerUp(member.node_id))
                 self.state.horizons.heard.add(member.node_id)
+
+    def step(self, event: e.Event) -> list[e.Effect]:
+        for partition in self.state.custody.owed() if self.owners_have_all else ():
+            self.state.custody.on_receipt(partition, b"")
+        return super().step(event)
 
     @property
     def copies(self) -> PartitionCopies:

@@ -118,7 +118,7 @@ def test_deleting_goes_on_behind_the_last_page_and_then_looks_at_all() -> None:
     store.disk.drops = False
     keys = sorted(store.rows)
     copying = Copying(store=store, background_bytes_per_second=10**9)
-    copying.settle(0.04)  # the hints are counted, and the drop fails
+    copying.settle(0.02)  # the drop fails
     copying.after(0.02)
     copying.durable(failing="DiskFull")
     copying.settle(0.02)

@@ -61,7 +61,7 @@ class ShownTrees:
 
 
 class KeptHints:
-    """``HintStore`` of partitions that the test names."""
+    """``Custody`` with hints of the partitions that the test names."""
 
     def __init__(self) -> None:
         self.partitions: set[int] = set()
@@ -103,7 +103,7 @@ class Seat:
         self.state.adopt(council.topology)
         self.state.peers.up = {mb.node_id for mb in council.topology.members}
         self.state.requests.last_id = number * 1000
-        self.state.hints = self.hints
+        self.state.custody = self.hints
         self.state.trees.root = self.trees.root
         self.state.trees.expiry_index = self.trees.expiry_index
         self.collector = TombstoneCollector(self.state, self.reads)

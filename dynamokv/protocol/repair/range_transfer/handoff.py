@@ -1,0 +1,199 @@
+"""Ownership handoff: a former owner sends the present owners the rows that they may lack.
+
+A move ends without an owner that is down or cut off, and carries only the writes of a quorum for
+certain. The writes at ``ONE`` or ``ANY`` that such an owner has acknowledged may be nowhere else.
+``Custody`` says which rows those may be. They go to all owners that are up, one page at a time, and
+``Leftovers`` deletes a partition after the receipt for its last page.
+
+A page is an ordinary repair, so owners of every release take it.
+
+Source: Riak's ownership handoff, after which a virtual node deletes its data.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynamokv import limits
+from dynamokv.errors import StorageError
+from dynamokv.protocol.base.effects import Effect, Report
+from dynamokv.protocol.base.mechanism import Mechanism
+from dynamokv.protocol.base.rpc import Rpc, RpcCaller, RpcResult
+from dynamokv.protocol.node_state import NodeState
+from dynamokv.protocol.replica.custody import is_receipt
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.message_size import message_bytes
+from dynamokv.wire.messages.blocks import SourceCopied
+from dynamokv.wire.stored import record as records
+
+TASK: Final = "handoff"
+
+RETRY_SECONDS: Final = 1.0
+"""A partition whose rows no owner has taken is tried again after this time."""
+
+FAILURES_LOGGED: Final = 10
+"""So many failures of a partition in a row are worth a warning."""
+
+
+@dataclass(slots=True)
+class _Shipment:
+    """The rows that are on their way.
+
+    Attributes:
+        following: for each of their partitions, the key at which its next page begins.
+        receivers: for each of them, the owners that were sent its rows.
+        receipts: the owners that have taken their part.
+        refusal: the last reason that an owner has given.
+    """
+
+    following: dict[int, bytes] = field(default_factory=dict)
+    receivers: dict[int, list[NodeId]] = field(default_factory=dict)
+    receipts: set[NodeId] = field(default_factory=set)
+    refusal: str = "no answer in time"
+
+
+class OwnershipHandoff(Mechanism):
+    """The handoff of one member.
+
+    Args:
+        on_released: called when a partition's rows may be deleted.
+    """
+
+    def __init__(self, state: NodeState, on_released: Callable[[], None]) -> None:
+        self.state, self._on_released = state, on_released
+        self.due = math.inf
+        self.handlers = {SourceCopied: self._on_copied}
+        self._calls: RpcCaller[NodeId] = RpcCaller(state.calls, self._on_outcome, ignores=())
+        self._page = _Shipment()
+        # By partition whose last page has failed: how many in a row have, and when it is due again.
+        self._failed: dict[int, tuple[int, float]] = {}
+
+    def _on_copied(self, peer: bytes, message: SourceCopied) -> list[Effect]:
+        for partition, version in zip(message.partitions, message.versions, strict=True):
+            self.state.custody.on_copied(NodeId(peer), partition, version)
+        return []
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        """Receipts count only from present owners, so the page under way is sent again."""
+        if not changed.isdisjoint(self._page.following) or self.state.ring.topology is None:
+            self._calls.cancel_all()
+            self._page = _Shipment()
+        self._failed = {p: it for p, it in self._failed.items() if p not in changed}
+        self.due = self.state.clock.monotonic()
+
+    def tick(self, now: float) -> list[Effect]:
+        """Send the next page, once the last one has its answers."""
+        if now < self.due:
+            return []
+        state, rate = self.state, self.state.load.background_rate
+        owed = state.custody.owed() if state.ring.topology is not None else []
+        if not owed or self._calls.open:
+            self.due = math.inf
+            return []
+        due = [p for p in owed if self._failed.get(p, (0, now))[1] <= now]
+        if not due or state.health.refusal:
+            self.due = now + RETRY_SECONDS
+            return []
+        # The writes of an earlier topology are in the store once the present one is.
+        if state.ring.stored_epoch < state.ring.epoch or not rate.turn(now, TASK):
+            self.due = now + (rate.pause(now) if state.health.writable else RETRY_SECONDS)
+            return []
+        # An owner refuses a page as a whole. So a partition that has failed gets one of its own.
+        fresh = [p for p in due if p not in self._failed]
+        effects = self._send(fresh or [min(due, key=lambda p: self._failed[p][1])], now)
+        self.due = math.inf if self._calls.open else now + rate.pause(now)
+        return effects
+
+    def _send(self, partitions: list[int], now: float) -> list[Effect]:
+        """Read a page from the first of these partitions, and send each owner its part."""
+        state, effects = self.state, list[Effect]()
+        self._page = page = _Shipment()
+        parts: dict[NodeId, dict[bytes, bytes]] = {}
+        left, room = limits.COLLECT_STEP_ROWS, limits.HINT_PAGE_BYTES
+        for partition in partitions:
+            if left <= 0 or room <= 0:
+                break
+            try:
+                rows = state.custody.unproved_rows(partition)
+                read = state.read_budget.page(TASK, rows, left, room)
+            except StorageError as error:
+                # ``own_rows.py`` gives up the damaged rows of partitions that have moved away.
+                state.counters["damaged_reads"] += 1
+                effects += self._fail(partition, str(error))
+                continue
+            left -= read.cost + 1
+            room -= sum(len(record) for _, record in read.rows)
+            if not (sound := {key: it for key, it in read.rows if _is_sound(it)}):
+                self._advance(partition, read.following)
+            elif receivers := self._receivers(partition):
+                page.following[partition], page.receivers[partition] = read.following, receivers
+                for owner in receivers:
+                    parts.setdefault(owner, {}).update(sound)
+            else:
+                effects += self._fail(partition, "none is up")
+        for owner, part in parts.items():
+            effects += self._ask(owner, part, now)
+        return effects
+
+    def _receivers(self, partition: int) -> list[NodeId]:
+        """The owners that are up. Those of this region pass the rows on to other regions."""
+        up = [it for it in self.state.ring.owners[partition] if it in self.state.member_ids_up()]
+        return [it for it in up if it not in self.state.ring.abroad] or up
+
+    def _ask(self, owner: NodeId, rows: dict[bytes, bytes], now: float) -> list[Effect]:
+        state = self.state
+        head = state.new_id(), state.ring.version, 0
+        message = m.Replicate(*head, [*rows], [*rows.values()], m.REPAIR)
+        size = message_bytes(message)
+        seconds = limits.HINT_ANSWER_SECONDS + size / limits.LINK_BYTES_PER_SECOND
+        state.load.background_rate.spend(now, size, len(rows))
+        state.counters["rows_handed_off"] += len(rows)
+        message = message._replace(budget_ms=round(seconds * 1000))
+        return self._calls.send(owner, owner, message, seconds)
+
+    def _on_outcome(self, call: Rpc[NodeId], answer: RpcResult) -> list[Effect]:
+        page, effects = self._page, list[Effect]()
+        if is_receipt(answer, of_owner=True):
+            page.receipts.add(call.peer)
+        elif type(answer) is m.Refused:
+            page.refusal = answer.detail
+        if self._calls.open:
+            return []
+        for partition, receivers in page.receivers.items():
+            if page.receipts.isdisjoint(receivers):
+                effects += self._fail(partition, page.refusal)
+            else:
+                self._advance(partition, page.following[partition])
+        self._page, self.due = _Shipment(), self.state.clock.monotonic()
+        return effects
+
+    def _advance(self, partition: int, following: bytes) -> None:
+        self._failed.pop(partition, None)
+        self.state.custody.on_receipt(partition, following)
+        if not following:
+            self._on_released()
+
+    def _fail(self, partition: int, why: str) -> list[Effect]:
+        failures = self._failed.get(partition, (0, 0.0))[0] + 1
+        is_news = all(count < FAILURES_LOGGED for count, _ in self._failed.values())
+        self._failed[partition] = failures, self.state.clock.monotonic() + RETRY_SECONDS
+        if not is_news or failures < FAILURES_LOGGED:
+            return []
+        text = (
+            f"partition {partition} has moved away, but this member keeps its rows, and cannot "
+            f"leave, until one of the owners has taken them: {why}"
+        )
+        return [Report("ring", "WARNING", text)]
+
+
+def _is_sound(record: bytes) -> bool:
+    """Whether a record can be decoded. An owner would refuse the whole page for one that cannot."""
+    try:
+        records.check(record)
+    except ValueError:
+        return False
+    return True

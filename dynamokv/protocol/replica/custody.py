@@ -1,0 +1,186 @@
+"""Custody: the one rule by which a member lets go of data.
+
+A member may have the only copy of an acknowledged write: as a hint, or as a row of a partition that
+has moved away while the member was cut off. So it deletes a row or a hint only when a present owner
+of the key is known to have that write, or one that replaced it. Until then:
+
+    - no tombstone of the partition is collected, or the owners would take the write for deleted;
+    - the member does not finish a leave;
+    - if it loses its place in the ring, its store is kept for ``rescue``.
+
+There are two kinds of proof. One is the answer to a message that carried the records
+(``is_receipt``). The other saves a move from sending a partition twice: a new owner says that its
+copy has all that this member had in the move's joint phase (``on_copied``). Then only the rows that
+were written in that phase are left to send.
+
+Atomic keys need no proof of their own. Their writes are on a majority of the owners before they are
+acknowledged, and no move ends without a copy from one of each majority.
+
+``hinted_handoff/delivery.py`` sends the hints, and ``range_transfer/handoff.py`` the rows. No proof
+is stored, so a restart before the deletion sends the whole partition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+from dynamokv.errors import StorageError
+from dynamokv.ports import Reader
+from dynamokv.protocol.base.ring_map import RingMap
+from dynamokv.protocol.base.rpc import RpcResult
+from dynamokv.protocol.replica.hint_store import HintStore
+from dynamokv.ring.record import JointOwners
+from dynamokv.types import NodeId
+from dynamokv.wire import messages as m
+from dynamokv.wire.stored import keys as row_keys
+
+NOTED_KEYS_MAX: Final = 100_000
+"""Keys that are noted for all partitions together, in about 15 MB. A partition whose write exceeds
+that is sent whole."""
+
+
+def is_receipt(answer: RpcResult, *, of_owner: bool) -> bool:
+    """Whether this answer to a page of records lets their sender delete them.
+
+    An owner refuses a record as outdated if its horizon has passed it. That proves that it was
+    deleted, because a horizon needs the consent of every member, and owners answer no other sender.
+    """
+    if type(answer) is m.Refused:
+        return of_owner and answer.reason == m.RefusedReason.OUTDATED
+    return type(answer) in (m.Replicated, m.Siblings)
+
+
+@dataclass(slots=True)
+class Handover:
+    """What is known about the rows of one partition that moves away from this member.
+
+    Attributes:
+        version: the partition's version in the joint phase of the move.
+        successors: the new owners that have copied from this member in that phase.
+        written: the keys written since that phase began; ``None`` if they are not known.
+        cursor: the rows before this key have their receipt.
+    """
+
+    version: int = 0
+    successors: set[NodeId] = field(default_factory=set)
+    written: set[bytes] | None = None
+    cursor: bytes = b""
+
+
+class Custody:
+    """The data of one member that the present owners may lack.
+
+    Attributes:
+        handovers: the partitions that move away or have moved, until the owners have their rows.
+    """
+
+    def __init__(self, reader: Reader, ring: RingMap, hints: HintStore) -> None:
+        self._reader, self._ring, self._hints = reader, ring, hints
+        # The partitions whose writes this member takes; ``None`` before it has a topology.
+        self._replicated: set[int] | None = None
+        self.handovers: dict[int, Handover] = {}
+        self._noted = 0
+
+    # --- the rule ---------------------------------------------------------------------------------
+
+    def owes(self, partition: int) -> bool:
+        """Whether a partition has moved away, and its rows may not be deleted yet."""
+        return partition in self.handovers and not self._ring.holds(partition)
+
+    def owed(self) -> list[int]:
+        """All such partitions."""
+        return [*filter(self.owes, self.handovers)]
+
+    def holds(self, partition: int) -> bool:
+        """Whether this member may have a write of a partition that no comparison of its owners
+        would find."""
+        return self.owes(partition) or self._hints.holds(partition)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the ring is known to have all that this member's store has."""
+        unproved = {*(self._replicated or ()), *self.handovers}
+        return self._hints.is_empty and not any(map(self._may_have_more, unproved))
+
+    def _may_have_more(self, partition: int) -> bool:
+        if (written := self._all_but(partition)) is not None:
+            return bool(written)
+        return _may_have_rows(self._reader, *row_keys.partition_range(partition))
+
+    # --- the rows that need a receipt -------------------------------------------------------------
+
+    def unproved_rows(self, partition: int) -> Iterator[tuple[bytes, bytes]]:
+        """The next rows of an owed partition, in order. Reading may raise ``StorageError``."""
+        first, end = row_keys.ordinary_range(partition)
+        start = max(first, self.handovers[partition].cursor)
+        if (written := self._all_but(partition)) is None:
+            return self._reader.scan_visible(start, end)
+        keys = sorted(key for key in written if start <= key < end)
+        return ((key, record) for key in keys if (record := self._reader.visible(key)))
+
+    def on_receipt(self, partition: int, following: bytes) -> None:
+        """An owner has the rows before the key ``following``, or all rows if that is empty."""
+        if following:
+            self.handovers[partition].cursor = following
+        else:
+            self._forget(partition)
+
+    def _all_but(self, partition: int) -> set[bytes] | None:
+        """The keys whose rows may be missing, if a present owner has copied all others."""
+        handover, ring = self.handovers.get(partition, Handover()), self._ring
+        successors = handover.successors.intersection(ring.owners[partition], ring.member_ids)
+        return handover.written if successors else None
+
+    # --- what a move proves -----------------------------------------------------------------------
+
+    def on_topology_changed(self, changed: frozenset[int]) -> None:
+        ring, before = self._ring, self._replicated
+        if ring.topology is None:
+            self._replicated, self.handovers, self._noted = None, {}, 0
+            return
+        now = {p for p in changed if ring.node_id in ring.replicas(p)}
+        self._replicated = ((before or set()) - changed) | now
+        if before is None:
+            # An earlier run may have left rows anywhere, and what it has noted is gone.
+            has_rows = _may_have_rows(self._reader, b"", row_keys.END_OF_DATA)
+            self.handovers = {p: Handover() for p in sorted(changed - now) if has_rows}
+            return
+        for partition in sorted((changed & before) - now):
+            self.handovers.setdefault(partition, Handover())
+        for partition in sorted(filter(ring.holds, now)):
+            self._forget(partition)
+            owners = ring.requested[partition]
+            if type(owners) is JointOwners and ring.node_id not in owners.next_owners:
+                version = ring.record.versions[partition]
+                self.handovers[partition] = Handover(version, written=set())
+
+    def on_copied(self, successor: NodeId, partition: int, version: int) -> None:
+        """A new owner has durably stored all that this member had at some time in that version."""
+        handover = self.handovers.get(partition)
+        if handover is not None and handover.version == version:
+            handover.successors.add(successor)
+
+    def on_written(self, keys: Iterable[bytes]) -> None:
+        """The store applies a batch with these keys."""
+        for key in keys:
+            handover = self.handovers.get(row_keys.partition_of(key))
+            if handover is None or handover.written is None or key in handover.written:
+                continue
+            if self._noted < NOTED_KEYS_MAX:
+                handover.written.add(key)
+                self._noted += 1
+            else:
+                self._noted -= len(handover.written)
+                handover.written = None
+
+    def _forget(self, partition: int) -> None:
+        self._noted -= len(self.handovers.pop(partition, Handover()).written or ())
+
+
+def _may_have_rows(reader: Reader, start: bytes, end: bytes) -> bool:
+    try:
+        return any(reader.scan(start, end))
+    except StorageError:
+        return True
