@@ -25,7 +25,7 @@ from tests.simulation.campaign.inspection import hints_of
 from tests.simulation.campaign.machines import is_at_rest
 from tests.simulation.collecting_ring import HEAL_SECONDS
 from tests.simulation.sloppy.ring import RegionalRing
-from tests.simulation.sloppy.users import LEVELS_APART, NAMES, Users
+from tests.simulation.sloppy.users import LEVELS_APART, NAMES, Users, beside_busiest
 
 SETTLE_SECONDS: Final = 0.3
 """A partition is settled this long after its connections have broken."""
@@ -93,7 +93,7 @@ class SloppyTrial(RegionalRing):
         return struck
 
     def split_round(self):
-        self.strike({self.split: 3, self.settled_split: 4, self.cut_one_way: 1})
+        self.strike({self.split: 3, self.settled_split: 4, self.cut_one_way: 1, self.flap: 2})
         self.call(8)
         faults = {self.restart: 3, self.mend_one: 3, self.split: 2, self.disturb_frames: 1}
         self.strike(faults | {self.kill_and_write: 2, self.join: 1, self.leave: 1, self.remove: 1})
@@ -241,6 +241,25 @@ class SloppyTrial(RegionalRing):
         self.call(14)
         self.users.settle({})
         return True
+
+    def flap(self):
+        """A member that is no owner writes a key in two partitions, and delivers its hints in
+        between. Its second write has not seen the first, and may be delivered late."""
+        owners = self.owners(NAMES[0])
+        others = [it for it in self._durable() if it in self.callers() and it not in owners]
+        if not others:
+            return False
+        at = self.random.choice(others)
+        name = beside_busiest(at, b"flapping")
+        for _ in range(2):
+            self.return_all()
+            self.comes(self.is_whole, 1.5)
+            self.network.partition([at.address], [it.address for it in owners])
+            self.cluster.run(self.network.notice_ns / SECOND + SETTLE_SECONDS)
+            if at in self.callers():
+                self.users.start(at, self.users.add_sibling(at, name))
+            self.cluster.run(0.1)
+        return self.random.random() < 0.5 or self.delay_hints()
 
     def cut_one_way(self):
         """Requests arrive and their answers do not, or the reverse."""

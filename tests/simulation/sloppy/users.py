@@ -137,8 +137,8 @@ class Users:
         is_written = yield from self.put_once(at, level)
         self.histories.seen["writes before the cut is noticed"] += is_unnoticed and is_written
 
-    def add_sibling(self, at):
-        yield from self._put(at, Consistency.ANY, NAMES[:1], [NOTHING_SEEN], delete=False)
+    def add_sibling(self, at, name=NAMES[0]):
+        yield from self._put(at, Consistency.ANY, [name], [NOTHING_SEEN], delete=False)
 
     def fill_set(self, at, level):
         yield from self._change_set(at, level, self.random.sample(ITEMS, 1), ())
@@ -163,8 +163,7 @@ class Users:
 
     def leave_a_tombstone(self, at):
         """Make the owners of the busiest key want a horizon, without writing that key."""
-        names = (name_of(b"", b"unused %d" % number) for number in count())
-        name = next(it for it in names if _partition(at, it) == _partition(at, NAMES[0]))
+        name = beside_busiest(at, b"unused")
         yield m.PutRequest(0, 0, BUDGET_MS, Consistency.ONE, False, True, 0, [name], [b""], [])
 
     def change_set(self, at, level):
@@ -333,6 +332,12 @@ class Users:
     def _report(self, at, level, text):
         seconds = self.ring.cluster.now_ns / 1e9
         self.histories.wrong.append(f"{seconds:.3f} {at.name}, {Consistency(level).name}: {text}")
+
+
+def beside_busiest(at, prefix):
+    """The first name with this prefix in the partition of the busiest key."""
+    names = (name_of(b"", b"%s %d" % (prefix, number)) for number in count())
+    return next(it for it in names if _partition(at, it) == _partition(at, NAMES[0]))
 
 
 def _scope(at):
