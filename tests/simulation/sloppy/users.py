@@ -279,9 +279,11 @@ class Users:
             elif not has_owner:
                 self._report(at, level, f"{name} is called missing, but no owner has answered")
             shown = set(records.dots_of(record) if record else ())
+            # The context of a receipt also replaces a write that the owners never had.
+            known = record and histories.known_to(record) | histories.writes_in(record)
             for quorum in self._quorums(at, level, sloppy=reply.sloppy):
                 due = promised.get((name, quorum), set())
-                if missed := due - histories.known_to(record) - histories.collected[name]:
+                if missed := due.difference(known, histories.collected[name]):
                     self._report(at, level, f"{name} lacks acknowledged writes: {missed}")
                 if back := shown & set().union(*map(histories.replaces.get, due)):
                     self._report(at, level, f"{name} shows replaced writes: {back}")
