@@ -29,6 +29,7 @@ from __future__ import annotations
 import math
 from collections.abc import Container, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from dynamokv import limits
@@ -54,6 +55,10 @@ CLAIM_SECONDS: Final = 5.0
 RELAYED: Final = 1 << 62
 """The id of a join request that another member passes on. It gets no answer, except from an
 earlier release, which takes it for an ordinary id."""
+
+ANOTHER_REPLACEMENT: Final = (
+    "another member is being replaced: waiting until its partitions are copied"
+)
 
 
 class JoinServer:
@@ -287,17 +292,15 @@ class JoinServer:
             text = taken(holder.address, holder.node_id)
             text += f"; this process replaces that member if it stays down for {left:.0f} s more"
             return no(origin, m.JoinReason.BUSY, with_cure(self.state, text))
-        lost_before = [it for it in self.state.ring.record.members if it.state is MemberState.LOST]
-        if self._successor in self.changes.wanted or any(it.durable for it in lost_before):
-            text = "another member is being replaced: waiting until its partitions are copied"
-            return no(origin, m.JoinReason.BUSY, with_cure(self.state, text))
+        if self._successor in self.changes.wanted or _is_replacing(self.state.ring.record):
+            return no(origin, m.JoinReason.BUSY, with_cure(self.state, ANOTHER_REPLACEMENT))
         if unchecked := self.checks.hold_back(origin, request):
             return unchecked
         topology, lost = self.state.ring.record, holder.node_id
         steps = [voting_without(self.state.peers, topology, [lost])]
         self._successor = request.node_id if holder.durable else b""
         self._replacing[holder] = NodeId(request.node_id)
-        steps.append(lambda record: record.marked(lost, MemberState.LOST))
+        steps.append(partial(_without_predecessor, lost))
         return self._grant(origin, request, steps)
 
     def report_replaced(self, topology: RingRecord) -> list[Effect]:
@@ -359,3 +362,15 @@ class JoinServer:
         began = self._claims.get(at, (now, now))[0]
         self._claims[at] = began, now
         return now - began
+
+
+def _is_replacing(record: RingRecord) -> bool:
+    return any(it.durable and it.state is MemberState.LOST for it in record.members)
+
+
+def _without_predecessor(lost: NodeId, record: RingRecord) -> RingRecord:
+    """The step that gives up a replaced member. A removal may have been decided since the request,
+    and the two together could leave a partition without a quorum."""
+    if _is_replacing(record):
+        raise ValueError(ANOTHER_REPLACEMENT)
+    return record.marked(lost, MemberState.LOST)

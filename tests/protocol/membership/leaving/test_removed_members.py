@@ -1,5 +1,7 @@
 """The writes of a removed member stay with it, and no removal takes the last copy of a quorum."""
 
+import math
+
 import pytest
 
 from dynamokv.protocol.base import effects as e
@@ -194,3 +196,23 @@ def test_a_member_that_has_left_in_order_holds_no_removal_back():
     ring.kill(away)
     ring.leave(leaving)
     ring.cluster.run_until(lambda: is_gone(ring, away), 60, every=0.1)
+
+
+@pytest.mark.slow
+def test_a_replacement_waits_for_a_removal_that_overtakes_it():
+    """Both members were given up, and their partition had too few owners left to copy from."""
+    ring = ChangingRing(7, partitions=1)
+    leader, *others = in_order(ring)
+    removed, replaced = [it for it in others if it.state.ring.owns_data][:2]
+    ring.kill(removed, replaced)
+    ring.cluster.run(3.0)
+    changes = core_of(leader).life.changes
+    changes._next_at = math.inf  # Both requests wait for the next record.
+    ring.call(leader, Management.REMOVE, removed.address)
+    successor = ring.start("n8", replace=replaced.address, seeds=(leader.address,))
+    ring.cluster.run_until(lambda: len(changes.wanted) == 2)
+    changes._next_at = 0.0
+    ring.cluster.run(3.0)
+    assert not is_member(leader, removed)
+    assert is_member(leader, replaced)
+    assert not successor.refused
