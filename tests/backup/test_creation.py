@@ -84,11 +84,8 @@ def test_a_sibling_that_was_evicted_since_the_last_backup_is_not_restored(tmp_pa
         row = member.state.ring.locate(name_of(b"", b"key"))[0]
         (older, newer), known = records.decode(member.engine.get(row))
         evicted = records.encode(KeyState((Version(older.dot, b"", True), newer), known))
-        member.feed(
-            Received(
-                b"p" * 16, m.Replicate(0, member.state.ring.version, 0, [row], [evicted], m.REPAIR)
-            )
-        )
+        repair = m.Replicate(0, member.state.ring.version, 0, [row], [evicted], m.REPAIR)
+        member.feed(Received(member.state.node_id, repair))
         ring.advance(0.1)
         assert list(ring[0].read("key").values) == ["newer"]
         create(ring[0], tmp_path)

@@ -53,7 +53,7 @@ def is_receipt(answer: RpcResult, *, of_owner: bool) -> bool:
 
 
 @dataclass(slots=True)
-class Handover:
+class MoveProof:
     """What is known about the rows of one partition that moves away from this member.
 
     Attributes:
@@ -73,25 +73,25 @@ class Custody:
     """The data of one member that the present owners may lack.
 
     Attributes:
-        handovers: the partitions that move away or have moved, until the owners have their rows.
+        proofs: for the partitions that move away or have moved, until the owners have their rows.
     """
 
     def __init__(self, reader: Reader, ring: RingMap, hints: HintStore) -> None:
         self._reader, self._ring, self._hints = reader, ring, hints
         # The partitions whose writes this member takes; ``None`` before it has a topology.
         self._replicated: set[int] | None = None
-        self.handovers: dict[int, Handover] = {}
+        self.proofs: dict[int, MoveProof] = {}
         self._noted = 0
 
     # --- the rule ---------------------------------------------------------------------------------
 
     def owes(self, partition: int) -> bool:
         """Whether a partition has moved away, and its rows may not be deleted yet."""
-        return partition in self.handovers and not self._ring.holds(partition)
+        return partition in self.proofs and not self._ring.holds(partition)
 
     def owed(self) -> list[int]:
         """All such partitions."""
-        return [*filter(self.owes, self.handovers)]
+        return [*filter(self.owes, self.proofs)]
 
     def holds(self, partition: int) -> bool:
         """Whether this member may have a write of a partition that no comparison of its owners
@@ -101,7 +101,7 @@ class Custody:
     @property
     def is_empty(self) -> bool:
         """Whether the ring is known to have all that this member's store has."""
-        unproved = {*(self._replicated or ()), *self.handovers}
+        unproved = {*(self._replicated or ()), *self.proofs}
         return self._hints.is_empty and not any(map(self._may_have_more, unproved))
 
     def _may_have_more(self, partition: int) -> bool:
@@ -114,7 +114,7 @@ class Custody:
     def unproved_rows(self, partition: int) -> Iterator[tuple[bytes, bytes]]:
         """The next rows of an owed partition, in order. Reading may raise ``StorageError``."""
         first, end = row_keys.ordinary_range(partition)
-        start = max(first, self.handovers[partition].cursor)
+        start = max(first, self.proofs[partition].cursor)
         if (written := self._all_but(partition)) is None:
             return self._reader.scan_visible(start, end)
         keys = sorted(key for key in written if start <= key < end)
@@ -123,60 +123,60 @@ class Custody:
     def on_receipt(self, partition: int, following: bytes) -> None:
         """An owner has the rows before the key ``following``, or all rows if that is empty."""
         if following:
-            self.handovers[partition].cursor = following
+            self.proofs[partition].cursor = following
         else:
             self._forget(partition)
 
     def _all_but(self, partition: int) -> set[bytes] | None:
         """The keys whose rows may be missing, if a present owner has copied all others."""
-        handover, ring = self.handovers.get(partition, Handover()), self._ring
-        successors = handover.successors.intersection(ring.owners[partition], ring.member_ids)
-        return handover.written if successors else None
+        proof, ring = self.proofs.get(partition, MoveProof()), self._ring
+        successors = proof.successors.intersection(ring.owners[partition], ring.member_ids)
+        return proof.written if successors else None
 
     # --- what a move proves -----------------------------------------------------------------------
 
     def on_topology_changed(self, changed: frozenset[int]) -> None:
         ring, before = self._ring, self._replicated
         if ring.topology is None:
-            self._replicated, self.handovers, self._noted = None, {}, 0
+            self._replicated, self.proofs, self._noted = None, {}, 0
             return
         now = {p for p in changed if ring.node_id in ring.replicas(p)}
         self._replicated = ((before or set()) - changed) | now
         if before is None:
             # An earlier run may have left rows anywhere, and what it has noted is gone.
             has_rows = _may_have_rows(self._reader, b"", row_keys.END_OF_DATA)
-            self.handovers = {p: Handover() for p in sorted(changed - now) if has_rows}
+            self.proofs = {p: MoveProof() for p in sorted(changed - now) if has_rows}
             return
         for partition in sorted((changed & before) - now):
-            self.handovers.setdefault(partition, Handover())
+            self.proofs.setdefault(partition, MoveProof())
         for partition in sorted(filter(ring.holds, now)):
             self._forget(partition)
             owners = ring.requested[partition]
             if type(owners) is JointOwners and ring.node_id not in owners.next_owners:
                 version = ring.record.versions[partition]
-                self.handovers[partition] = Handover(version, written=set())
+                self.proofs[partition] = MoveProof(version, written=set())
 
     def on_copied(self, successor: NodeId, partition: int, version: int) -> None:
         """A new owner has durably stored all that this member had at some time in that version."""
-        handover = self.handovers.get(partition)
-        if handover is not None and handover.version == version:
-            handover.successors.add(successor)
+        proof = self.proofs.get(partition)
+        if proof is not None and proof.version == version:
+            proof.successors.add(successor)
 
     def on_written(self, keys: Iterable[bytes]) -> None:
         """The store applies a batch with these keys."""
         for key in keys:
-            handover = self.handovers.get(row_keys.partition_of(key))
-            if handover is None or handover.written is None or key in handover.written:
+            proof = self.proofs.get(row_keys.partition_of(key))
+            if proof is None or proof.written is None or key in proof.written:
                 continue
             if self._noted < NOTED_KEYS_MAX:
-                handover.written.add(key)
+                proof.written.add(key)
                 self._noted += 1
             else:
-                self._noted -= len(handover.written)
-                handover.written = None
+                self._noted -= len(proof.written)
+                proof.written = None
 
     def _forget(self, partition: int) -> None:
-        self._noted -= len(self.handovers.pop(partition, Handover()).written or ())
+        self._noted -= len(self.proofs.pop(partition, MoveProof()).written or ())
 
 
 def _may_have_rows(reader: Reader, start: bytes, end: bytes) -> bool:

@@ -374,7 +374,7 @@ class MerkleTrees:
         # If a batch holds a row more than once, the last one counts.
         before: dict[bytes, bytes | None] = {}
         after = dict(rows)
-        if self.custody and self.custody.handovers:
+        if self.custody and self.custody.proofs:
             self.custody.on_written(after)
         for key, new in after.items():
             # ``partition_of``, inlined: this runs for each row of each write.

@@ -23,7 +23,6 @@ from dynamokv.wire.stored.set_values import SET_HEADER
 from tests.protocol.repair.range_transfer.copying import NEW, Copying
 from tests.protocol.single_node import (
     ACTOR,
-    CLIENT,
     ELSE,
     NAME,
     NOW,
@@ -173,7 +172,7 @@ def writes_that_grow(member):
     key, written = member.state.ring.locate(NAME)[0], record((ELSE, NOW - 5, bytes(1000)))
     yield e.Request(1, put_request(level=1))
     yield e.Request(2, atomic(KEY, b"1"))
-    yield e.Received(CLIENT, m.Replicate(7, 1, 5000, [key], [written]))
+    yield e.Received(member.me, m.Replicate(7, 1, 5000, [key], [written]))
 
 
 def test_a_write_over_an_unreadable_row_is_refused_like_any_other(monkeypatch):

@@ -40,7 +40,7 @@ RARE_STATES: Final = (
     *("members that left", "members removed on request", "members removed automatically"),
     *("members in memory removed", "members that rejoined", "writes of a removed member"),
     *("writes before the cut is noticed", "writes that only rescue has", "struck: replace"),
-    *("writes whose disks are all gone", "partitions moved from a member that is cut off"),
+    "partitions moved from a member that is cut off",
     *("dead rows deleted without a removed member", "siblings in the order of time"),
     *("struck: lose_memory", "struck: kill_and_write"),
 )

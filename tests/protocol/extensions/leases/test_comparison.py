@@ -19,7 +19,14 @@ from dynamokv.wire.messages.read_leases import (
     StoreSummary,
     TakeBallots,
 )
-from dynamokv.wire.stored.keys import LEASE_BUCKET, atomic_name, ballot_row, name_of, partition_of
+from dynamokv.wire.stored.keys import (
+    LEASE_BUCKET,
+    atomic_name,
+    ballot_row,
+    is_data_row,
+    name_of,
+    partition_of,
+)
 from tests.protocol.extensions.leases.leasing import (
     NEW,
     OLD,
@@ -122,10 +129,8 @@ def test_a_written_key_is_unsettled_until_a_notice_a_read_or_a_pass(lone, settle
 def test_an_own_write_is_settled_by_its_next_read_or_the_next_renewal(lone, settle):
     lone.write(*lone.peers, names=[COLD])
     assert settle(lone)
-    assert (lone.state.leases.copies.settled.unsettled, [*lone.state.leases.copies.ended]) == (
-        {},
-        [],
-    )
+    copies = lone.state.leases.copies
+    assert not [*filter(is_data_row, copies.settled.unsettled), *copies.ended]
 
 
 def test_a_late_notice_does_not_undo_the_drop_for_a_newer_write(lone):

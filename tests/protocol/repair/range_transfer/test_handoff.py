@@ -130,7 +130,7 @@ def test_too_many_writes_to_note_send_the_whole_partition(monkeypatch):
 def test_a_large_partition_goes_page_by_page():
     keys = [*map(row, range(limits.COLLECT_STEP_ROWS + 1))]
     former, taken = Former(rows=[*keys, row(0, PARTITION + 1)]), []
-    former.state.custody.handovers[PARTITION + 1] = custody.Handover()
+    former.state.custody.proofs[PARTITION + 1] = custody.MoveProof()
     while keys[0] in former.store.rows:
         pages = former.pages()
         taken += pages[NEW].keys if pages else []
