@@ -292,8 +292,8 @@ class ChangeError(DynamoKVError):
 
 
 class ChangeRefused(ChangeError):
-    """The ring refused a membership change, such as ``leave`` or ``remove``. Nothing was changed;
-    the message gives the reason."""
+    """The ring refused a membership change, such as ``leave`` or ``remove``. Nothing was changed,
+    unless the message says so. It gives the reason."""
 
 
 class ChangeTimeout(ChangeError, TimeoutError):

@@ -4,6 +4,8 @@ change would move.
 Rules:
     - A call for a departure ends when the topology does not name the member any more. Its
       partitions have other owners by then.
+    - The ring also ends the leave of a member that is cut off. If that member has writes left, its
+      own call fails, because success tells the caller to delete its directory.
     - The request is repeated to whichever member decides, until the topology shows it. So it
       survives the loss of that member.
     - It is also repeated if the caller stops waiting, or is sent to another member because this one
@@ -44,6 +46,11 @@ LEARN_SECONDS: Final = 3.0
 
 _NOT_HERE: Final = "this member has left the ring, or is cut off from it: call another member"
 
+_LEFT_WHILE_AWAY: Final = (
+    "the ring has ended the leave while this member was cut off, so it may have the only copies of "
+    "some writes: keep its data directory, and run `python -m dynamokv rescue` on it"
+)
+
 _STOPS: Final = (m.Management.HAND_OVER, m.Management.HAND_OVER_ON_GUESS, m.Management.STEP_ASIDE)
 
 _STATES: Final[dict[int, int]] = {
@@ -74,6 +81,7 @@ class Manager:
         self.hand_over = HandOver(state, join_server.changes, copies, self._ask_leader)
         self.drops = RegionDrops(state, join_server.changes, recovery.begin)
         self._restarted_at = -math.inf
+        self._last_epoch_as_member = 0
         self._join_server = join_server
         self._recovery = recovery
         # Requests by the callers that wait for them. ``tick`` sends each to the present leader.
@@ -175,6 +183,8 @@ class Manager:
         state, ring, now = self.state, self.state.ring, self.state.clock.monotonic()
         self.hand_over.on_topology_changed(changed)
         mine = ring.topology.member(state.node_id) if ring.topology is not None else None
+        if mine is not None:
+            self._last_epoch_as_member = ring.epoch
         is_leaving = mine is not None and mine.state is MemberState.LEAVING
         if is_leaving and now < self._restarted_at + LEARN_SECONDS and not self.stays:
             stay = m.ChangeRequest(state.new_id(), state.node_id, MemberState.UP)
@@ -186,11 +196,20 @@ class Manager:
         member = self._member(request)
         if member is None:
             self._waiting.cancel(origin)
+            if self._has_left_writes_behind(request):
+                return refused(origin, _LEFT_WHILE_AWAY)
             return [done(origin, {})]
         if self._cannot_serve(origin):
             self._detach(origin)
             return (undecided if origin.peer == LOCAL else not_here)(origin, _NOT_HERE)
         return [] if _is_granted(request, member) else self._ask_leader(request)
+
+    def _has_left_writes_behind(self, request: m.ChangeRequest) -> bool:
+        """Whether this member has missed the end of its own leave, and the ring may lack writes."""
+        state = self.state
+        is_own = (request.node_id, request.state) == (state.node_id, MemberState.LEAVING)
+        has_missed_records = state.ring.epoch > self._last_epoch_as_member + 1
+        return is_own and has_missed_records and not state.custody.is_empty
 
     def _pursue_in_background(self, request: m.ChangeRequest) -> list[Effect]:
         state, member = self.state, self._member(request)

@@ -114,6 +114,20 @@ def test_a_store_with_hints_is_kept_if_the_leader_does_not_wait():
     assert "rescue" in warnings[0]
 
 
+def test_a_leave_that_the_ring_ends_during_a_cut_says_to_keep_the_directory():
+    """Success would tell the caller to delete the only copies."""
+    ring, holder = written_alone()
+    ticket = ring.call(holder, Management.LEAVE, holder.address)
+    assert (
+        ring.result(ring.members[0], ring.call(ring.members[0], Management.LEAVE, holder.address))
+        == {}
+    )
+    ring.cluster.network.heal()
+    ring.cluster.run_until(lambda: ticket in holder.replies, 30, every=0.1)
+    assert type(failed := holder.replies[ticket]) is Failed
+    assert "keep its data directory" in str(failed)
+
+
 def test_a_departing_member_acknowledges_no_sloppy_write():
     ring, holder, _, _ = departing()
     ring.kill(*ring.members)
