@@ -34,6 +34,7 @@ from dynamokv.ring.record_plan import home_of
 from dynamokv.types import Actor, NodeId
 from dynamokv.wire.messages.atomic import READ, AtomicDone
 from dynamokv.wire.messages.features import Feature
+from dynamokv.wire.stored.key_kinds import ITEM_BYTE, hashed_part
 
 TopologyListener: TypeAlias = Callable[[frozenset[int]], None]
 """Gets the partitions whose owners or moves have changed."""
@@ -171,7 +172,8 @@ class NodeState(ProcessState):
         """
         # ``locate``, inlined: such a read takes only some microseconds in total.
         ring = self.ring
-        partition = position_of(name, ring.seed) >> ring.shift
+        hashed = hashed_part(name) if ITEM_BYTE in name else name
+        partition = position_of(hashed, ring.seed) >> ring.shift
         if self.node_id not in ring.requested[partition] or self.health.why_not(READ_ALONE):
             return None
         if self.store.note_reads is not None:

@@ -18,6 +18,7 @@ from dynamokv.ring.record import ClearMark, JointOwners, MemberState, RingRecord
 from dynamokv.types import REGIONAL, NodeId
 from dynamokv.wire.messages.features import Feature
 from dynamokv.wire.stored import keys as row_keys
+from dynamokv.wire.stored.key_kinds import ITEM_BYTE, hashed_part
 
 NO_OWNERS: tuple[NodeId, ...] = ()
 
@@ -146,7 +147,8 @@ class RingMap:
 
     def locate(self, name: bytes) -> tuple[bytes, tuple[NodeId, ...]]:
         """The row key of a name, and its owners."""
-        partition = position_of(name, self.seed) >> self.shift
+        hashed = hashed_part(name) if ITEM_BYTE in name else name
+        partition = position_of(hashed, self.seed) >> self.shift
         return self.prefixes[partition] + name, self.requested[partition]
 
     def owns(self, name: bytes) -> bool:
@@ -157,11 +159,17 @@ class RingMap:
         """The row keys of names, and their common owners; ``None`` if the owners differ."""
         if len(names) == 1:
             # ``locate``, inlined: nearly every request comes here.
-            partition = position_of(names[0], self.seed) >> self.shift
-            return [self.prefixes[partition] + names[0]], self.requested[partition]
+            (name,) = names
+            hashed = hashed_part(name) if ITEM_BYTE in name else name
+            partition = position_of(hashed, self.seed) >> self.shift
+            return [self.prefixes[partition] + name], self.requested[partition]
         if self.shared_owners is not None:
             seed, shift, prefixes = self.seed, self.shift, self.prefixes
-            keys = [prefixes[position_of(name, seed) >> shift] + name for name in names]
+            keys = [
+                prefixes[position_of(hashed_part(it) if ITEM_BYTE in it else it, seed) >> shift]
+                + it
+                for it in names
+            ]
             return keys, self.shared_owners
         found = [self.locate(name) for name in names]
         shared = {owners for _, owners in found}
