@@ -105,6 +105,9 @@ class Reader(Protocol):
     def scan_readable(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Like ``scan_visible``, but without the ranges that the store has quarantined."""
 
+    def walk_visible(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """``visible`` rows as ``Walks.walk`` returns them, with any engine."""
+
     def is_changing(self, start: bytes, end: bytes) -> bool:
         """Whether a write of a row with start <= key < end is queued or under way."""
 
@@ -224,8 +227,8 @@ class StorageEngine(Protocol):
     then fails on this member, and other owners can answer it. Never return ``None`` or end a scan
     early in place of an error: that would say that the rows do not exist.
 
-    **Optional methods** are those of ``DropsRanges``, ``Checkpoints``, ``Quarantines`` and
-    ``ReportsLoss``.
+    **Optional methods** are those of ``Walks``, ``DropsRanges``, ``Checkpoints``, ``Quarantines``
+    and ``ReportsLoss``.
 
     Attributes:
         forgot: whether the opening found that writes may be missing, for example because it cut off
@@ -296,6 +299,21 @@ class StorageEngine(Protocol):
     def close(self) -> None:
         """Flush, close all files, and unlock the directory, even if scans are unfinished. A second
         call does nothing."""
+
+
+class Walks(Protocol):
+    """An optional extension of ``StorageEngine``: read a few rows from either end of a wide range,
+    for a page of an ordered bucket. Without it, the member uses ``scan``, and reads the whole range
+    for each page in reverse."""
+
+    def walk(self, start: bytes, end: bytes, *, reverse: bool) -> Iterator[Row]:
+        """A lazy iterator over the rows with start <= key < end, in key order or in reverse. Its
+        cost should depend on the rows that are taken, not on the width of the range.
+
+        It need not be a snapshot, but a row that exists throughout comes exactly once. A key of the
+        range that has no row may come in its place in the order, with ``None``. That lets the
+        member pause within a long run of deleted rows. Threading and errors are as for ``scan``.
+        """
 
 
 class DropsRanges(Protocol):
