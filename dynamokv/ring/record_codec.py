@@ -42,9 +42,14 @@ FORMAT_WITH_REGIONS: Final = 3
 uses it."""
 FORMAT_WITH_LEVEL: Final = 4
 """It has the level after the regions, and is used only if that is not 0."""
+FORMAT_WITH_KEY_KINDS: Final = 5
+"""The same fields, for levels above ``FORMAT_4_LEVEL_MAX``. Only by an unknown format does a member
+of 0.5.0 notice, at its start, that it would misplace the keys in its store."""
+
+FORMAT_4_LEVEL_MAX: Final = 14
 
 _FIELDS: Final = 14
-"""Of format 1. Each later format has one more."""
+"""Of format 1. Each later format up to 4 has one more."""
 
 _FIELDS_MAX: Final = 64
 """Fields of any later format, so that it is refused as such."""
@@ -70,7 +75,7 @@ def encode(record: RingRecord) -> list[Any]:
     number = FORMAT_WITH_REGIONS if record.regions else FORMAT_WITH_CLEARS if clears else FORMAT
     number = FORMAT_WITH_LEVEL if record.level else number
     return [
-        number,
+        FORMAT_WITH_KEY_KINDS if record.level > FORMAT_4_LEVEL_MAX else number,
         record.cluster_id,
         record.cluster,
         epoch,
@@ -101,14 +106,17 @@ def decode(fields: object) -> RingRecord:
     """
     row = check_row("ring record", fields, 1, _FIELDS_MAX)
     number = row[0]
-    if type(number) is not int or not FORMAT <= number <= FORMAT_WITH_LEVEL:
-        raise ValueError(f"this release reads ring records of format 1 to 4, not {shown(number)}")
+    if type(number) is not int or not FORMAT <= number <= FORMAT_WITH_KEY_KINDS:
+        raise ValueError(f"this release reads ring records of format 1 to 5, not {shown(number)}")
+    levels = int(number == FORMAT_WITH_LEVEL), FORMAT_4_LEVEL_MAX
+    if number == FORMAT_WITH_KEY_KINDS:
+        number, levels = FORMAT_WITH_LEVEL, (FORMAT_4_LEVEL_MAX + 1, U64_MAX)
     count = _FIELDS + number - FORMAT
     row = [*check_row("ring record", row, count, count), *[(), (), 0][number - FORMAT :]]
     # The field that a format adds is not empty in it, or an earlier format would be used.
     clears = check_row("clears", row[14], int(number == FORMAT_WITH_CLEARS), limits.CLEAR_MARKS_MAX)
     regions = check_row("regions", row[15], int(number == FORMAT_WITH_REGIONS), limits.REPLICAS_MAX)
-    level = check_integer("level", row[16], int(number == FORMAT_WITH_LEVEL), U64_MAX)
+    level = check_integer("level", row[16], *levels)
     epoch = check_integer("epoch", row[3], 1, U64_MAX)
     partitions = check_integer("partitions", row[4], 1, limits.PARTITIONS_MAX)
     rows = check_row("members", row[9], 1, limits.MEMBERS_MAX)

@@ -237,10 +237,10 @@ REFUSED: list[tuple[str, Damage, str]] = [
     ("no list", lambda fields: None, "ring record must be a list of 1 to 64 items, not None"),
     ("a map", lambda fields: {}, "ring record must be a list of 1 to 64 items, not dict"),
     ("endless", lambda fields: fields * 9, "ring record must be a list of 1 to 64 items"),
-    ("a newer format", put(0, 5), "reads ring records of format 1 to 4, not 5"),
-    ("format is true", put(0, True), "reads ring records of format 1 to 4, not True"),
+    ("a newer format", put(0, 6), "reads ring records of format 1 to 5, not 6"),
+    ("format is true", put(0, True), "reads ring records of format 1 to 5, not True"),
     ("a field more", lambda fields: [*fields, 0], "a list of 14 to 14 items, not list of length"),
-    ("a newer one with more", lambda fields: [5, *fields], "format 1 to 4, not 5"),
+    ("a newer one with more", lambda fields: [6, *fields], "format 1 to 5, not 6"),
     ("cluster id", put(1, b"short"), "cluster_id must have 16 bytes"),
     ("epoch", put(3, "1"), "epoch must be an integer from 1 to .* not str"),
     ("partitions", put(4, 2**32), "partitions must be an integer from 1 to 32768"),
@@ -341,3 +341,15 @@ def test_a_record_has_the_fourth_format_only_with_a_level() -> None:
         assert is_known(encode(record), record)
         with pytest.raises(ValueError, match="level"):
             decode([*encode(record)[:-1], 0])
+
+
+def test_a_level_that_0_5_would_ignore_has_the_fifth_format() -> None:
+    golden = (ROOT / "tests" / "golden" / "record-ring-v5.bin").read_bytes()
+    assert codec.encode(encode(EXAMPLE.needing(15))) == golden
+    for record in (EXAMPLE.needing(15), CLEARED.needing(15), IN_REGIONS.needing(15)):
+        number, *fields, _ = encode(record)
+        assert number == 5
+        assert decode(encode(record)) == record
+        for wrong in ([4, *fields, 15], [5, *fields, 14]):
+            with pytest.raises(ValueError, match="level"):
+                decode(wrong)

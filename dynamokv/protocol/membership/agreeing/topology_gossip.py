@@ -66,7 +66,7 @@ class TopologyGossip:
         if level < Feature.REGIONS:
             topology = without_regions(topology)
         # With the level, a client passes over the members that the ring refuses.
-        needed = needed_level(topology)[0] if level >= Feature.RING_LEVELS else 0
+        needed = min(needed_level(topology)[0], level) if level >= Feature.RING_LEVELS else 0
         return encode(replace(topology, context_key=b"", clears=(), level=int(needed)))
 
     def on_known_epoch(self, peer: bytes, message: KnownEpoch) -> list[Effect]:
